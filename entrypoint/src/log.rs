@@ -17,8 +17,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::config::{LogFormat, LogLevel};
-use crate::log::printable::OneLineFields;
-use crate::log::recent_events::Recent;
+use crate::log::printable::OneLineFieldFormatter;
+use crate::log::recent_events::RecentEventsLayer;
 
 /// The number of lines buffered while the log driver is blocked. A full queue typically takes well under 1 MiB.
 const QUEUE: usize = 2048;
@@ -51,13 +51,13 @@ pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
             .with_span_list(false)
             .finish()
             .with(quiet)
-            .with(Recent)
+            .with(RecentEventsLayer)
             .init(),
         LogFormat::Text => builder
-            .fmt_fields(OneLineFields)
+            .fmt_fields(OneLineFieldFormatter)
             .finish()
             .with(quiet)
-            .with(Recent)
+            .with(RecentEventsLayer)
             .init(),
     }
     std::panic::set_hook(Box::new(|panic| {
@@ -67,7 +67,7 @@ pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
 }
 
 /// The number of log lines dropped so far because standard output was blocked.
-pub(crate) fn lost_lines() -> usize {
+pub(crate) fn dropped_line_count() -> usize {
     OUT.get()
         .map_or(0, |out| out.error_counter().dropped_lines())
 }
@@ -104,7 +104,7 @@ pub(crate) fn error_chain(error: &dyn Error) -> String {
 }
 
 /// Converts an error into [`Observed::Unknown`], with the error chain as the reason.
-pub(crate) fn to_observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
+pub(crate) fn unknown_on_error<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
     match result {
         Ok(value) => Observed::Known(value),
         Err(error) => Observed::Unknown(format!("{:#}", error.into())),

@@ -13,16 +13,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::change_log::ChangeLog;
 use crate::api::control_port;
-use crate::api::metrics::{QdrantMetrics, cloudwatch};
-use crate::api::overview::peers::{PeersFile, Ports};
+use crate::api::metrics::{QdrantMetricsCache, cloudwatch};
+use crate::api::overview::peers::{PeersFileUpdater, QdrantPorts};
 use crate::backup::BackupStore;
 use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
-use crate::cli::{self, EX_UNAVAILABLE, Next};
+use crate::cli::{self, AfterCommand, EX_UNAVAILABLE};
 use crate::config::{Auto, Config, RepairMode};
 use crate::membership::freeze_detector::FreezeDetector;
 use crate::platform::aws::keep_protected::ProtectionKeeper;
-use crate::platform::aws::protection::Endpoint;
+use crate::platform::aws::protection::AgentEndpoint;
 use crate::platform::aws::service_api::EcsApi;
 use crate::platform::aws::service_poller::ServicePoller;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
@@ -40,7 +40,7 @@ use crate::restore::sources::RestoreSources;
 use crate::store::records::StoreRecords;
 use crate::store::{self, StoreHandle};
 use crate::task::Observer;
-use crate::task::{Task, TaskParts, freeze_threshold};
+use crate::task::{Task, TaskDependencies, freeze_threshold};
 use crate::{events, log};
 
 /// The path of the Qdrant binary in the image.
@@ -79,8 +79,8 @@ pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
             exit_code(runtime.block_on(passthrough::run(through, program, variable)))
         }
         None => match runtime.block_on(cli::execute(args)) {
-            Next::Exit(code) => code,
-            Next::RunTask(config) => runtime.block_on(run(*config, runbook)),
+            AfterCommand::Exit(code) => code,
+            AfterCommand::RunTask(config) => runtime.block_on(run(*config, runbook)),
         },
     };
     // Do not wait for blocking threads: a hung store call would keep the process from exiting.
@@ -148,18 +148,18 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let identity = identity::discover(&config, &http, METADATA_LIMIT)
         .await
         .context("cannot determine the task's identity")?;
-    let config = Arc::new(Config::clone(&config).at(identity.address));
+    let config = Arc::new(Config::clone(&config).adapt_listeners_to(identity.address));
     qdrant::check_ports(&config).context("Qdrant cannot listen on its ports")?;
     let disk = Disk::open(config.qdrant.storage_path.clone())
         .context("cannot open the storage directory")?;
     let held = disk.lock(&identity.task, DISK_LOCK_TIMEOUT).await;
     let held = held.context("cannot lock the storage directory")?;
-    disk.belongs_to(&identity.task)
+    disk.clear_foreign_ready_marker(&identity.task)
         .context("cannot check which task owns the storage directory")?;
     // This does no I/O yet, because an unreachable EFS would block startup.
     let place = store::open(&config.store, &config.aws).context("cannot set up the store")?;
-    let backup_store = BackupStore::of(&config, Arc::clone(&place));
-    let changes = ChangeLog::new(Arc::clone(&place), config.store_timeout);
+    let backup_store = BackupStore::from_config(&config, Arc::clone(&place));
+    let change_log = ChangeLog::new(Arc::clone(&place), config.store_timeout);
     let saved_points = SavedPoints::new(Arc::clone(&place), backup_store.cipher());
     let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
@@ -169,7 +169,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let ours = Qdrant::new(&config, identity.address, tls.clone());
     let mut ours = ours.context("cannot set up Qdrant")?;
     ours.detect_build().await;
-    let between = tls.as_ref().and_then(Tls::between_tasks);
+    let between = tls.as_ref().and_then(Tls::control_port_client_config);
     let observer = Observer::new(&config, identity.address, ours.client(), between);
     let observer = observer.context("cannot set up peer discovery")?;
     announce(&config, &identity, &store_records);
@@ -193,8 +193,9 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let file_server = FileServer::new(backup_store.clone());
     let backup_requests = BackupRequests::new(&config, ours.client().clone());
     let inventory = Inventory::new(&config, backup_store.clone());
-    let sources = RestoreSources::new(&config, backup_store.clone());
-    let restore_requests = RestoreRequests::new(&config, ours.client().clone(), sources.clone());
+    let restore_sources = RestoreSources::new(&config, backup_store.clone());
+    let restore_requests =
+        RestoreRequests::new(&config, ours.client().clone(), restore_sources.clone());
     let suspension = ours.suspension().clone();
     let freeze_detector = FreezeDetector::watch(freeze_threshold(&config), move || {
         suspension.suspend_after_freeze()
@@ -202,7 +203,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     .context("cannot start the thread that detects process freezes")?;
     let prober = observer.prober().clone();
     let (rescue_orders, received_orders) = tokio::sync::mpsc::channel(WAITING_RESCUE_ORDERS);
-    let (task, shared_state, canary) = Task::new(TaskParts {
+    let (task, shared_state, canary) = Task::new(TaskDependencies {
         config: Arc::clone(&config),
         identity,
         disk,
@@ -216,19 +217,19 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
         waiting_tasks: waiting_tasks.clone(),
         freeze_detector,
         backup_store,
-        restore_sources: sources.clone(),
+        restore_sources: restore_sources.clone(),
         saved_points: saved_points.clone(),
-        rescue_orders: received_orders,
+        queued_remedies: received_orders,
     });
     let keys = [&config.qdrant.api_key, &config.qdrant.alt_api_key];
     let keys = keys.into_iter().flatten().cloned().collect();
-    let ports = Ports {
+    let qdrant_ports = QdrantPorts {
         http: config.qdrant.http_port,
         grpc: config.qdrant.grpc_port,
     };
-    let handles = control_port::BackupHandles {
+    let handles = control_port::SubsystemHandles {
         file_server,
-        loader: ReplicaLoader::new(
+        replica_loader: ReplicaLoader::new(
             qdrant_client.clone(),
             config.control_port,
             config.qdrant.api_key.clone(),
@@ -236,19 +237,19 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
         backup_requests,
         inventory,
         restore_requests,
-        sources,
-        monitoring: control_port::Monitoring {
+        restore_sources,
+        monitoring: control_port::MonitoringState {
             runbook,
             read_only_key: config.qdrant.read_only_api_key.clone(),
             jwt_rbac: config.qdrant.jwt_rbac,
-            changes,
+            change_log,
             saved_points,
             rescue_orders,
             prober,
             canary,
-            qdrant: QdrantMetrics::new(qdrant_client.clone()),
-            ports,
-            storage: config.qdrant.storage_path.clone(),
+            qdrant_metrics: QdrantMetricsCache::new(qdrant_client.clone()),
+            qdrant_ports,
+            storage_dir: config.qdrant.storage_path.clone(),
             control_port: config.control_port,
             tls,
         },
@@ -259,8 +260,8 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
         config.cloudwatch,
         namespace,
     ));
-    let peers_file = PeersFile::new(records, shared_state.clone(), ports);
-    task.driver
+    let peers_file = PeersFileUpdater::new(records, shared_state.clone(), qdrant_ports);
+    task.leader_job_driver
         .spawn("peers.json", move || peers_file.clone())
         .detach();
     let liveness_timeout = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
@@ -287,12 +288,12 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
 /// Starts task protection if it is enabled. With `dry-run` it stays off: the controller would never drain a protected
 /// task, so every deployment would block until an operator intervenes.
 fn protection(config: &Config, http: Wire) -> Option<ProtectionKeeper> {
-    let (Auto::Auto, RepairMode::Act, Some(agent)) =
+    let (Auto::Auto, RepairMode::Execute, Some(agent)) =
         (config.protection, config.repair_mode, &config.agent_uri)
     else {
         return None;
     };
-    let endpoint = Endpoint::new(agent, http);
+    let endpoint = AgentEndpoint::new(agent, http);
     Some(ProtectionKeeper::start(endpoint, config.protection_minutes))
 }
 
@@ -313,7 +314,7 @@ fn announce(config: &Config, identity: &Identity, store_records: &StoreRecords) 
         identity.address,
         identity.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default()
     );
-    for line in config.summary(identity.address) {
+    for line in config.startup_summary(identity.address) {
         tracing::info!(event = events::SUMMARY, "{line}");
     }
 }

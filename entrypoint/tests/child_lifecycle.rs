@@ -11,7 +11,7 @@
 mod child_support;
 
 use child_support::{TIMEOUT, capture_output, line, script, start, until_dead};
-use entrypoint::qdrant::process::{Oom, SpawnError, Stopped, spawn};
+use entrypoint::qdrant::process::{OomKilled, SpawnError, StopOutcome, spawn};
 use nix::sys::signal::{SigSet, Signal};
 use std::{
     fs,
@@ -34,7 +34,7 @@ async fn every_waiter_gets_the_exit_code() {
     let child = spawn(script("exit 42", here())).await.unwrap();
     let (one, two) = tokio::join!(child.wait(), child.wait());
     assert_eq!(
-        (one.code, one.signal, one.exit_code()),
+        (one.code, one.signal, one.code_to_propagate()),
         (Some(42), None, 42)
     );
     assert_eq!(one, two);
@@ -51,10 +51,10 @@ async fn death_by_signal_n_gives_exit_code_128_plus_n() {
     let child = spawn(script("kill -USR1 $$", here())).await.unwrap();
     let exit = child.wait().await;
     assert_eq!(
-        (exit.code, exit.signal, exit.exit_code()),
+        (exit.code, exit.signal, exit.code_to_propagate()),
         (None, Some(10), 138)
     );
-    assert_eq!((exit.oom, exit.killed_by_us), (Oom::No, false));
+    assert_eq!((exit.oom, exit.killed_by_us), (OomKilled::No, false));
 }
 
 #[tokio::test]
@@ -64,18 +64,18 @@ async fn the_cgroup_counter_distinguishes_an_oom_kill_from_other_kills() {
     for (script_text, expected) in [
         (
             "echo 'oom_kill 1' > $DIR/memory.events; kill -KILL $$",
-            Oom::Yes,
+            OomKilled::Yes,
         ),
-        ("kill -KILL $$", Oom::No),
-        ("rm $DIR/memory.events; kill -KILL $$", Oom::Unknown),
+        ("kill -KILL $$", OomKilled::No),
+        ("rm $DIR/memory.events; kill -KILL $$", OomKilled::Unknown),
     ] {
         fs::write(dir.path().join("memory.events"), "oom_kill 0\n").unwrap();
         let mut spec = script(script_text, dir.path());
-        spec.cgroup.membership = dir.path().join("cgroup");
+        spec.cgroup.proc_cgroup_file = dir.path().join("cgroup");
         spec.cgroup.mount = dir.path().into();
         let exit = spawn(spec).await.unwrap().wait().await;
         assert_eq!(
-            (exit.exit_code(), exit.oom),
+            (exit.code_to_propagate(), exit.oom),
             (137, expected),
             "{script_text}"
         );
@@ -90,8 +90,14 @@ async fn a_stop_waits_for_the_flush() {
                 echo ready; while :; do sleep 5 & wait $!; done";
     let (child, mut lines) = start(text, dir.path()).await;
     assert_eq!(line(&mut lines).await, "ready");
-    let Stopped { exit, forced } = child.stop(Signal::SIGTERM, Duration::from_secs(30)).await;
-    assert_eq!((exit.exit_code(), forced), (7, false));
+    let StopOutcome {
+        exit,
+        killed_after_grace_period,
+    } = child.stop(Signal::SIGTERM, Duration::from_secs(30)).await;
+    assert_eq!(
+        (exit.code_to_propagate(), killed_after_grace_period),
+        (7, false)
+    );
     assert_eq!(
         fs::read_to_string(dir.path().join("flushed")).unwrap(),
         "done\n"
@@ -105,14 +111,17 @@ async fn a_child_that_ignores_term_is_killed_with_its_group_after_the_grace_peri
     let grandchild: u32 = line(&mut lines).await.parse().unwrap();
     let grace = Duration::from_millis(300);
     let asked = Instant::now();
-    let Stopped { exit, forced } = child.stop(Signal::SIGTERM, grace).await;
+    let StopOutcome {
+        exit,
+        killed_after_grace_period,
+    } = child.stop(Signal::SIGTERM, grace).await;
     assert!(
         asked.elapsed() >= grace,
         "killed after {:?}",
         asked.elapsed()
     );
-    assert_eq!((exit.signal, forced), (Some(9), true));
-    assert_eq!((exit.killed_by_us, exit.oom), (true, Oom::No));
+    assert_eq!((exit.signal, killed_after_grace_period), (Some(9), true));
+    assert_eq!((exit.killed_by_us, exit.oom), (true, OomKilled::No));
     until_dead("grandchild", grandchild);
 }
 
@@ -120,7 +129,7 @@ async fn a_child_that_ignores_term_is_killed_with_its_group_after_the_grace_peri
 async fn the_rest_of_the_process_group_is_killed_when_the_child_exits() {
     let (child, mut lines) = start("sleep 600 >/dev/null 2>&1 & echo $!; exit 3", here()).await;
     let left_behind: u32 = line(&mut lines).await.parse().unwrap();
-    assert_eq!(child.wait().await.exit_code(), 3);
+    assert_eq!(child.wait().await.code_to_propagate(), 3);
     until_dead("left behind", left_behind);
 }
 
@@ -130,7 +139,7 @@ async fn the_child_has_its_own_group_only_the_given_environment_and_no_blocked_s
     let text = "env | sort; grep ^SigBlk /proc/self/status; cut -d' ' -f5 /proc/$$/stat";
     let (child, mut lines) = start(text, here()).await;
     let exit = child.wait().await;
-    assert_eq!(exit.exit_code(), 0);
+    assert_eq!(exit.code_to_propagate(), 0);
     let mut output = Vec::new();
     // The channel closes when the last writer closes the pipe.
     while let Some(line) = lines.recv().await {
@@ -172,7 +181,7 @@ async fn the_child_outlives_the_thread_and_the_runtime_that_spawned_it() {
     tokio::task::spawn_blocking(move || fs::write(fifo, "7\n").unwrap())
         .await
         .unwrap();
-    assert_eq!(child.wait().await.exit_code(), 7);
+    assert_eq!(child.wait().await.code_to_propagate(), 7);
 }
 
 #[tokio::test]
@@ -213,7 +222,10 @@ async fn spawn_errors_are_one_actionable_line() {
     };
 
     let missing = fails(dir.path().join("qdrant"), None).await;
-    assert!(matches!(missing, SpawnError::Missing { .. }), "{missing:?}");
+    assert!(
+        matches!(missing, SpawnError::ProgramNotFound { .. }),
+        "{missing:?}"
+    );
     assert_eq!(missing.exit_code(), 127);
     let no_exec = fails(file("no_exec", "#!/bin/sh\n", 0o644), None).await;
     assert!(

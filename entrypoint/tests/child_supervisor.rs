@@ -15,7 +15,7 @@ mod child_support;
 
 use child_support::{TIMEOUT, until, until_dead};
 use entrypoint::qdrant::process::passthrough::{self, Passthrough, Trigger};
-use entrypoint::qdrant::process::{Environment, Reaper, Spec, spawn};
+use entrypoint::qdrant::process::{Environment, Reaper, SpawnSpec, spawn};
 use nix::{
     errno::Errno,
     sys::{
@@ -61,9 +61,9 @@ fn supervisor() {
     }));
 }
 
-fn sh(text: &str) -> Spec {
+fn sh(text: &str) -> SpawnSpec {
     let args = vec!["-c".into(), text.into()];
-    Spec::new(
+    SpawnSpec::new(
         "/bin/sh".into(),
         args,
         Environment::InheritedPlus(Vec::new()),
@@ -74,14 +74,14 @@ async fn hold() -> i32 {
     run(sh("echo child $$; exec sleep 600")).await
 }
 
-async fn run(spec: Spec) -> i32 {
-    spawn(spec).await.unwrap().wait().await.exit_code()
+async fn run(spec: SpawnSpec) -> i32 {
+    spawn(spec).await.unwrap().wait().await.code_to_propagate()
 }
 
 /// Children and orphans exit concurrently. Every child's exit code must be delivered, and every orphan reaped.
 async fn orphans(reaper: Reaper) -> i32 {
     const ROUNDS: i32 = 40;
-    let mut reaped = reaper.reaped();
+    let mut reaped = reaper.reaped_count();
     tokio::spawn(reaper.run());
     let children = (0..ROUNDS).map(|n| async move {
         // The subshell exits before the background process that it starts, which orphans that process.
@@ -110,7 +110,7 @@ async fn pass_through() -> i32 {
     let program = std::env::var_os(PROGRAM).unwrap_or_else(|| "/bin/sh".into());
     let all = Passthrough {
         args,
-        why: Trigger::Flag("-c".into()),
+        trigger: Trigger::UnhandledFlag("-c".into()),
     };
     passthrough::run(all, program.into(), |name| std::env::var_os(name)).await
 }

@@ -13,7 +13,9 @@ use std::{
     time::Duration,
 };
 
-use entrypoint::config::{Config, ConfigError, DnsType, Env, OLD_NAMES, Source, render_check};
+use entrypoint::config::{
+    Config, ConfigError, DnsType, Env, OLD_NAMES, ValueSource, render_effective_config,
+};
 
 type Map = BTreeMap<String, String>;
 
@@ -81,7 +83,7 @@ fn a_cluster() {
         .unwrap();
     assert_eq!(
         (ready.value.as_deref(), ready.source),
-        (Some("6"), Source::Default)
+        (Some("6"), ValueSource::Default)
     );
 }
 
@@ -358,7 +360,7 @@ fn questionable_values_are_warnings() {
     assert_eq!(config.warnings.len(), 2, "{:?}", config.warnings);
     assert!(config.warnings[0].starts_with("ENTRYPOINT_LOSS_TIMEOUT=3m: "));
     assert!(config.warnings[1].starts_with("ENTRYPOINT_STOP_TIMEOUT=2m 1s: "));
-    assert!(render_check(&config).contains("warning: ENTRYPOINT_LOSS_TIMEOUT=3m"));
+    assert!(render_effective_config(&config).contains("warning: ENTRYPOINT_LOSS_TIMEOUT=3m"));
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -367,7 +369,7 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn the_check_shows_values_with_their_source() {
-    let text = render_check(&read(&[
+    let text = render_effective_config(&read(&[
         ("ENTRYPOINT_HEARTBEAT", "500ms"),
         ("QDRANT__SERVICE__API_KEY", "k"),
     ]));
@@ -399,7 +401,7 @@ fn invalid_utf8_is_an_error() {
     let lines = Config::from_env(&BTreeMap::from([(name, bad.clone())])).unwrap_err();
     assert!(matches!(
         &lines[0],
-        ConfigError::Unknown {
+        ConfigError::UnknownVariable {
             nearest: "ENTRYPOINT_HEARTBEAT",
             ..
         }
@@ -521,7 +523,7 @@ fn qdrants_files_are_read_in_its_order() {
     let config = read(&[]);
     assert_eq!(config.qdrant.http_port, 7333);
     assert!(config.qdrant.api_key.as_ref().unwrap().matches(b"secret"));
-    assert_eq!(config.min_replication_factor.desired(), Some(3));
+    assert_eq!(config.min_replication_factor.enforced(), Some(3));
     let set = config.qdrant_env_overrides();
     for (name, value) in [
         ("QDRANT__CLUSTER__ENABLED", "true"),
@@ -536,7 +538,7 @@ fn qdrants_files_are_read_in_its_order() {
         "{:?}",
         config.warnings
     );
-    assert!(render_check(&config).contains("config/production.yaml)"));
+    assert!(render_effective_config(&config).contains("config/production.yaml)"));
     assert_eq!(
         read(&[("QDRANT__SERVICE__HTTP_PORT", "7444")])
             .qdrant
@@ -547,14 +549,14 @@ fn qdrants_files_are_read_in_its_order() {
         "local.yaml",
         "storage:\n  collection:\n    replication_factor: 2\n",
     );
-    assert_eq!(read(&[]).min_replication_factor.desired(), Some(2));
+    assert_eq!(read(&[]).min_replication_factor.enforced(), Some(2));
 }
 
 #[test]
 fn both_programs_listen_on_ipv6_in_an_ipv6_only_network() {
     let six = "fd00::5".parse().unwrap();
     let at = |pairs: &[(&str, &str)], address| {
-        let config = read(pairs).at(address);
+        let config = read(pairs).adapt_listeners_to(address);
         let overrides = config.qdrant_env_overrides().iter();
         let host_overrides = overrides
             .filter(|(name, _)| *name == "QDRANT__SERVICE__HOST")
@@ -615,7 +617,7 @@ fn secrets_are_never_printed() {
             .unwrap()
             .matches(secret.as_bytes())
     );
-    for text in [render_check(&config), format!("{config:?}")] {
+    for text in [render_effective_config(&config), format!("{config:?}")] {
         assert!(text.contains("hidden"), "{text}");
         assert!(!text.contains(secret), "{text}");
     }
@@ -763,7 +765,7 @@ fn collection_defaults_follow_the_cluster_size() {
 #[test]
 fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     let factor = |n| ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", n);
-    let wanted = |pairs: &[(&str, &str)]| read(pairs).min_replication_factor.desired();
+    let wanted = |pairs: &[(&str, &str)]| read(pairs).min_replication_factor.enforced();
     assert_eq!(wanted(&[]), Some(3));
     assert_eq!(wanted(&[factor("2")]), Some(2));
     assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "off")]), None);
@@ -771,7 +773,7 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     // A user-set replication factor of 2 gives a write consistency factor of 1.
     let given = given(&[factor("2")]);
     assert_eq!(given["STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR"], "1");
-    let shown = render_check(&read(&[factor("2")]));
+    let shown = render_effective_config(&read(&[factor("2")]));
     let line = shown
         .lines()
         .find(|line| line.starts_with("ENTRYPOINT_REPLICATION_FACTOR "));
@@ -803,12 +805,12 @@ fn both_names_of_the_replication_factor_override_its_derived_default() {
         assert_eq!(
             read(&[qdrants, (name, "4")])
                 .min_replication_factor
-                .desired(),
+                .enforced(),
             Some(4),
             "{name}"
         );
         assert_eq!(
-            read(&[(name, "off")]).min_replication_factor.desired(),
+            read(&[(name, "off")]).min_replication_factor.enforced(),
             None,
             "{name}"
         );
@@ -854,7 +856,7 @@ fn old_variable_names_still_work() {
 #[test]
 fn backups_are_on_where_the_store_is_shared() {
     let on = |entries: &[(&str, &str)]| {
-        let [on, off, _] = read(entries).summary([10, 0, 0, 1].into());
+        let [on, off, _] = read(entries).startup_summary([10, 0, 0, 1].into());
         assert_ne!(on.contains("backups"), off.contains("backups"));
         on.contains("backups")
     };
@@ -881,7 +883,7 @@ fn the_summary_of_a_dry_run_lists_repairs_as_disabled_and_backups_as_enabled() {
             ("ENTRYPOINT_BACKUP_INTERVAL", "1h"),
             ("ENTRYPOINT_REPAIR", mode),
         ];
-        read(&entries).summary([10, 0, 0, 1].into())
+        read(&entries).startup_summary([10, 0, 0, 1].into())
     };
     let [on, off, _] = summary("dry-run");
     assert!(on.contains("backups") && off.contains("repairs"), "{on}");
@@ -892,9 +894,9 @@ fn the_summary_of_a_dry_run_lists_repairs_as_disabled_and_backups_as_enabled() {
 #[test]
 fn a_task_definition_of_the_first_release_defaults_to_archives() {
     let old = ("ENTRYPOINT_SETS", "1h");
-    assert!(!read(&[old]).uses_repository());
-    assert!(read(&[old, ("ENTRYPOINT_BACKUP_FORMAT", "restic")]).uses_repository());
-    assert!(read(&[("ENTRYPOINT_BACKUP_INTERVAL", "1h")]).uses_repository());
+    assert!(!read(&[old]).uses_restic());
+    assert!(read(&[old, ("ENTRYPOINT_BACKUP_FORMAT", "restic")]).uses_restic());
+    assert!(read(&[("ENTRYPOINT_BACKUP_INTERVAL", "1h")]).uses_restic());
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, ffi::OsString, os::unix::ffi::OsStringExt};
 
-use entrypoint::config::{Config, Source, render_check};
+use entrypoint::config::{Config, ValueSource, render_effective_config};
 use proptest::{collection::btree_map, prelude::*};
 
 /// The declared variable names, so that random values reach the parsers.
@@ -91,7 +91,7 @@ proptest! {
     fn no_environment_makes_it_panic(map in btree_map(any_name(), any_bytes(), 0..12)) {
         match Config::from_env(&map) {
             Ok(config) => {
-                prop_assert!(!render_check(&config).is_empty());
+                prop_assert!(!render_effective_config(&config).is_empty());
             }
             Err(errors) => {
                 prop_assert!(!errors.is_empty());
@@ -109,7 +109,7 @@ proptest! {
         let first = Config::from_env(&map).map_err(|e| TestCaseError::fail(format!("{e:?}")))?;
         let mut again = map.clone();
         for effective in &first.effective {
-            if let (Some(value), Source::Set) = (&effective.value, effective.source)
+            if let (Some(value), ValueSource::Environment) = (&effective.value, effective.source)
                 && !effective.name.ends_with("API_KEY")
             {
                 again.insert(effective.name.to_owned(), value.clone());
@@ -123,7 +123,7 @@ proptest! {
     fn a_secret_never_reaches_the_output(key in "[!-~]{12,40}") {
         let map = BTreeMap::from([("QDRANT__SERVICE__API_KEY", key.as_str())]);
         let config = Config::from_env(&map).map_err(|e| TestCaseError::fail(format!("{e:?}")))?;
-        prop_assert!(!render_check(&config).contains(&key));
+        prop_assert!(!render_effective_config(&config).contains(&key));
         let debug = format!("{config:?}");
         prop_assert!(!debug.contains(&key));
     }

@@ -63,7 +63,12 @@ fn overview() -> Value {
 /// Serves the page as the control port does, and returns the overviews in order, repeating the last. If `overviews` is
 /// empty, every request for an overview gets 401.
 async fn serve(overviews: Vec<Value>) -> SocketAddr {
-    serve_page(page::html(RUNBOOK), page::POLICY.clone(), overviews).await
+    serve_page(
+        page::html(RUNBOOK),
+        page::CSP_HEADER_VALUE.clone(),
+        overviews,
+    )
+    .await
 }
 
 async fn serve_page(html: String, policy: String, overviews: Vec<Value>) -> SocketAddr {
@@ -197,7 +202,7 @@ async fn an_operator_restores_and_decides_by_clicks() {
     let scenarios = include_str!("../src/api/page/tests/actions.js");
     let both = format!("<script type=\"module\" nonce=\"test\">{scenarios}</script>{PAGE_SCRIPT}");
     let html = page::html(RUNBOOK).replacen(PAGE_SCRIPT, &both, 1);
-    let policy = page::POLICY.replace("script-src", "script-src 'nonce-test'");
+    let policy = page::CSP_HEADER_VALUE.replace("script-src", "script-src 'nonce-test'");
     let mut overview = overview();
     overview["backups"]["kept"] = json!({ "newest": "20261222T214500Z", "all": [{
         "id": "20261222T214500Z", "at": 1_797_975_900, "complete": true, "verified": null, "bad": false,

@@ -9,7 +9,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use axum::http::Request;
-    use entrypoint::backup::archive::{Fault, Verifier, verify};
+    use entrypoint::backup::archive::{DefectKind, Verifier, verify};
     use qdrant_api::wire::{Connections, Wire};
     use serde_json::{Value, json};
 
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(summary.bytes, bytes.len() as u64);
         assert!(summary.segments >= 1 && summary.entries > 10, "{summary:?}");
         assert_eq!(
-            summary.unknown, 0,
+            summary.unrecognized_entries, 0,
             "the snapshot has entries that the verifier does not know"
         );
 
@@ -158,6 +158,9 @@ mod tests {
         let mut more = bytes.clone();
         more.push(0);
         let refused = verify(more.as_slice()).unwrap_err().to_string();
-        assert!(refused.contains(&Fault::Trailing.to_string()), "{refused}");
+        assert!(
+            refused.contains(&DefectKind::TrailingData.to_string()),
+            "{refused}"
+        );
     }
 }

@@ -9,7 +9,7 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::process::{Child, Command, Stdio};
 
-    use entrypoint::store::{Created, DirectoryStore, Key, Prefix, Store};
+    use entrypoint::store::{CreateOutcome, DirectoryStore, Key, Prefix, Store};
 
     const PLACE: &str = "STORE_TEST_PLACE";
     const KEYS: usize = 40;
@@ -61,7 +61,7 @@ mod tests {
         output
     }
 
-    fn claim_all(store: &dyn Store) -> Vec<(usize, Created)> {
+    fn claim_all(store: &dyn Store) -> Vec<(usize, CreateOutcome)> {
         let token = std::process::id().to_string();
         let claim = |n| key(&format!("generations/{n:06}/claim.json"));
         (0..KEYS)
@@ -76,8 +76,8 @@ mod tests {
             wait_for_start();
             for (n, verdict) in claim_all(&DirectoryStore::new(place)) {
                 let winner = match verdict {
-                    Created::Ours => std::process::id().to_string(),
-                    Created::Exists(theirs) => String::from_utf8(theirs).unwrap(),
+                    CreateOutcome::OursStored => std::process::id().to_string(),
+                    CreateOutcome::OtherExists(theirs) => String::from_utf8(theirs).unwrap(),
                 };
                 println!("\nwinner {n} {winner}");
             }
@@ -164,7 +164,7 @@ mod tests {
             let next = key(&format!("next/{round}"));
             assert_eq!(
                 store.create(&next, value(0).as_bytes()).unwrap(),
-                Created::Ours
+                CreateOutcome::OursStored
             );
         }
     }
@@ -216,7 +216,7 @@ mod tests {
         let store = DirectoryStore::new(&root);
         assert_eq!(
             store.create(&key("identity.json"), b"ours").unwrap(),
-            Created::Ours
+            CreateOutcome::OursStored
         );
         let fill = |n: usize| store.put(&key(&format!("members/{n}")), &[1; 60_000]);
         let (count, error) = (0..100)
@@ -234,7 +234,7 @@ mod tests {
             (files, store.list(&Prefix::root()).unwrap().len()),
             (count, count + 1)
         );
-        let theirs = Created::Exists(b"ours".to_vec());
+        let theirs = CreateOutcome::OtherExists(b"ours".to_vec());
         assert_eq!(
             store.create(&key("identity.json"), b"other").unwrap(),
             theirs
@@ -277,7 +277,7 @@ mod tests {
         );
         assert_eq!(
             store.create(&key("identity.json"), b"ours").unwrap(),
-            Created::Ours
+            CreateOutcome::OursStored
         );
         assert_eq!(
             store.create(&key("identity.json"), b"other").unwrap(),

@@ -36,24 +36,31 @@ fn assert_up_to_date(path: &str, generated: &str) {
 
 #[test]
 fn the_metrics_page_is_up_to_date() {
-    assert_up_to_date("docs/metrics.md", &docs::metrics());
+    assert_up_to_date("docs/metrics.md", &docs::render_metrics_page());
 }
 
 #[test]
 fn the_prometheus_rules_are_up_to_date() {
-    assert_up_to_date("deploy/alarms/prometheus.yaml", &rules::prometheus());
+    assert_up_to_date(
+        "deploy/alarms/prometheus.yaml",
+        &rules::render_prometheus_rules(),
+    );
 }
 
 #[test]
 fn the_runbooks_alarm_summaries_are_up_to_date() {
     let page = fs::read_to_string(at("docs/runbook.md")).unwrap();
-    let generated = docs::runbook(&page).expect("each alarm has a section that begins with `*`");
+    let generated =
+        docs::updated_runbook(&page).expect("each alarm has a section that begins with `*`");
     assert_up_to_date("docs/runbook.md", &generated);
 }
 
 #[test]
 fn the_cloudformation_alarms_are_up_to_date() {
-    assert_up_to_date("deploy/source/alarms.yaml", &docs::template());
+    assert_up_to_date(
+        "deploy/source/alarms.yaml",
+        &docs::render_cloudformation_alarms(),
+    );
 }
 
 /// Treats every word with an underscore as a metric name, because no function or label in the queries has one.

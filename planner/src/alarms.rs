@@ -33,9 +33,11 @@ pub struct AlarmDefinition {
     /// The condition that raises the alarm.
     pub condition: &'static str,
     /// The impact on data and clients.
-    pub meaning: &'static str,
+    #[serde(rename = "meaning")]
+    pub impact: &'static str,
     /// The operator's first step.
-    pub action: &'static str,
+    #[serde(rename = "action")]
+    pub operator_action: &'static str,
 }
 
 macro_rules! alarms {
@@ -61,8 +63,8 @@ macro_rules! alarms {
                         name: $text,
                         severity: Severity::$severity,
                         condition: $condition,
-                        meaning: $meaning,
-                        action: $action,
+                        impact: $meaning,
+                        operator_action: $action,
                     },)*
                 }
             }
@@ -246,7 +248,7 @@ alarms! {
 
 impl AlarmName {
     /// Whether this warning comes and goes in normal operation. It is logged at INFO, and notifies only if it lasts.
-    pub fn is_routine(self) -> bool {
+    pub fn is_routine_warning(self) -> bool {
         matches!(
             self,
             Self::DiskHigh
@@ -272,7 +274,8 @@ pub struct ActiveAlarm {
     /// The alarm's entry in the catalog.
     pub name: AlarmName,
     /// The message, with the details of this occurrence.
-    pub text: String,
+    #[serde(rename = "text")]
+    pub message: String,
 }
 
 impl ActiveAlarm {
@@ -280,7 +283,7 @@ impl ActiveAlarm {
     pub fn new(name: AlarmName, text: impl fmt::Display) -> Self {
         Self {
             name,
-            text: text.to_string(),
+            message: text.to_string(),
         }
     }
 }
@@ -296,9 +299,9 @@ pub fn keep_messages_stable(before: &[ActiveAlarm], now: Vec<ActiveAlarm>) -> Ve
         let named = is_named(alarm.name) || !alone(before, alarm.name) || !alone(&now, alarm.name);
         let same = before.iter().find(|one| one.name == alarm.name);
         if let (false, Some(same)) = (named, same)
-            && words(&same.text) == words(&alarm.text)
+            && words(&same.message) == words(&alarm.message)
         {
-            alarm.text.clone_from(&same.text);
+            alarm.message.clone_from(&same.message);
         }
     }
     steady
@@ -334,13 +337,13 @@ mod tests {
     #[test]
     fn a_critical_alarm_asks_for_an_action() {
         for alarm in AlarmName::ALL {
-            let action = alarm.entry().action.to_lowercase();
+            let action = alarm.entry().operator_action.to_lowercase();
             let can_wait = ["none", "usually none", "leave", "wait"]
                 .iter()
                 .any(|word| action.starts_with(word));
             let is_critical = alarm.entry().severity == Severity::Critical;
             assert!(
-                !(is_critical && (can_wait || alarm.is_routine())),
+                !(is_critical && (can_wait || alarm.is_routine_warning())),
                 "{alarm}"
             );
         }
@@ -349,7 +352,7 @@ mod tests {
     #[test]
     fn sentences_fit_a_table() {
         for entry in AlarmName::ALL.iter().map(|alarm| alarm.entry()) {
-            for text in [entry.condition, entry.meaning, entry.action] {
+            for text in [entry.condition, entry.impact, entry.operator_action] {
                 assert!(text.ends_with(['.', '?']), "{text}");
                 assert!(
                     !text.contains(['|', '\n', '"']) && !text.contains("  "),

@@ -9,8 +9,7 @@ use derive_more::Display;
 const PREFIX: &str = "entrypoint-canary-";
 /// The number of hexadecimal digits that follow the prefix in a canary's name.
 const TOKEN: usize = 16;
-/// The number of points that a canary writes.
-pub const POINTS: u64 = 8;
+pub const POINTS_PER_RUN: u64 = 8;
 
 /// A collection name in the format that canaries use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,25 +50,22 @@ pub struct CanaryInput {
     /// The number of unreachable nodes; `None` if unknown.
     pub unreachable_nodes: Option<usize>,
     /// How many more collections `storage.max_collections` allows; `None` without a limit.
-    pub free_collections: Option<usize>,
+    pub free_collection_slots: Option<usize>,
 }
 
-/// Why the canary does not run.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum CanaryPause {
+pub enum CanarySkipReason {
     /// Another task is the leader.
     #[display("only the leader runs the canary")]
     NotController,
     /// The last Raft write failed, or its result is unknown.
     #[display("cannot confirm that Raft is committing entries")]
-    NoCommits,
+    RaftNotCommitting,
     /// A backup is being restored.
     #[display("a backup is being restored")]
     Restoring,
-    /// An operator has paused the controller.
     #[display("the controller is paused (run `entrypoint resume` to continue)")]
-    Paused,
-    /// This task is shutting down.
+    ControllerPaused,
     #[display("this task is being stopped")]
     Stopping,
     /// A node is unreachable, and creating a collection would block on it.
@@ -84,74 +80,80 @@ pub enum CanaryPause {
 ///
 /// # Errors
 /// Returns the first condition that prevents it.
-pub fn may_begin(input: &CanaryInput) -> Result<(), CanaryPause> {
+pub fn may_begin(input: &CanaryInput) -> Result<(), CanarySkipReason> {
     match input {
         CanaryInput {
             is_leader: false, ..
-        } => Err(CanaryPause::NotController),
+        } => Err(CanarySkipReason::NotController),
         CanaryInput {
             is_stopping: true, ..
-        } => Err(CanaryPause::Stopping),
-        CanaryInput { paused: true, .. } => Err(CanaryPause::Paused),
+        } => Err(CanarySkipReason::Stopping),
+        CanaryInput { paused: true, .. } => Err(CanarySkipReason::ControllerPaused),
         CanaryInput {
             restoring: true, ..
-        } => Err(CanaryPause::Restoring),
-        CanaryInput { can_commit, .. } if *can_commit != Some(true) => Err(CanaryPause::NoCommits),
+        } => Err(CanarySkipReason::Restoring),
+        CanaryInput { can_commit, .. } if *can_commit != Some(true) => {
+            Err(CanarySkipReason::RaftNotCommitting)
+        }
         CanaryInput {
             unreachable_nodes, ..
-        } if *unreachable_nodes != Some(0) => Err(CanaryPause::NodesUnreachable),
+        } if *unreachable_nodes != Some(0) => Err(CanarySkipReason::NodesUnreachable),
         CanaryInput {
-            free_collections: Some(0 | 1),
+            free_collection_slots: Some(0 | 1),
             ..
-        } => Err(CanaryPause::CollectionLimit),
+        } => Err(CanarySkipReason::CollectionLimit),
         _ => Ok(()),
     }
 }
 
 /// The state of a suspected canary collection, read just before it is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leftover<'a> {
-    /// The collection's name.
+pub struct SuspectedCanary<'a> {
     pub name: &'a str,
     /// The recent canaries recorded in the cluster metadata; empty if it cannot be read.
-    pub recorded: &'a [String],
+    pub recorded_canaries: &'a [String],
     /// The collection's point count; `None` if counting failed.
-    pub points: Option<u64>,
+    pub point_count: Option<u64>,
     /// Whether an alias points to the collection; `None` if unknown.
-    pub aliased: Option<bool>,
+    pub has_alias: Option<bool>,
 }
 
-/// Why a collection is not deleted.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum KeepCollection {
-    /// The name does not have the canary format.
+pub enum KeepCollectionReason {
     #[display("its name does not match the naming pattern of canary collections")]
     NotACanaryName,
     /// The cluster metadata does not list the collection as a canary.
     #[display("the cluster metadata does not list it as a canary collection")]
-    Record,
+    NotRecordedAsCanary,
     /// The collection has more points than a canary writes, or the count is unknown.
     #[display("it may hold points that the canary did not write")]
-    Points,
+    MayHaveTooManyPoints,
     /// An alias points to the collection, or the aliases are unknown.
     #[display("an alias may point to it")]
-    Alias,
+    MayHaveAlias,
 }
 
 /// Checks that a collection is a canary and may be deleted. If any fact is unknown, the collection is kept.
 ///
 /// # Errors
 /// Returns the reason to keep the collection.
-pub fn may_delete(leftover: &Leftover<'_>) -> Result<CanaryName, KeepCollection> {
-    let name = CanaryName::parse(leftover.name).ok_or(KeepCollection::NotACanaryName)?;
-    if !leftover.recorded.iter().any(|name| name == leftover.name) {
-        return Err(KeepCollection::Record);
+pub fn may_delete(leftover: &SuspectedCanary<'_>) -> Result<CanaryName, KeepCollectionReason> {
+    let name = CanaryName::parse(leftover.name).ok_or(KeepCollectionReason::NotACanaryName)?;
+    if !leftover
+        .recorded_canaries
+        .iter()
+        .any(|name| name == leftover.name)
+    {
+        return Err(KeepCollectionReason::NotRecordedAsCanary);
     }
-    if leftover.points.is_none_or(|points| points > POINTS) {
-        return Err(KeepCollection::Points);
+    if leftover
+        .point_count
+        .is_none_or(|points| points > POINTS_PER_RUN)
+    {
+        return Err(KeepCollectionReason::MayHaveTooManyPoints);
     }
-    if leftover.aliased != Some(false) {
-        return Err(KeepCollection::Alias);
+    if leftover.has_alias != Some(false) {
+        return Err(KeepCollectionReason::MayHaveAlias);
     }
     Ok(name)
 }
@@ -162,12 +164,12 @@ mod tests {
 
     const NAME: &str = "entrypoint-canary-00000000000000ff";
 
-    fn left(recorded: &[String]) -> Leftover<'_> {
-        Leftover {
+    fn left(recorded_canaries: &[String]) -> SuspectedCanary<'_> {
+        SuspectedCanary {
             name: NAME,
-            recorded,
-            points: Some(POINTS),
-            aliased: Some(false),
+            recorded_canaries,
+            point_count: Some(POINTS_PER_RUN),
+            has_alias: Some(false),
         }
     }
 
@@ -190,23 +192,38 @@ mod tests {
     #[test]
     fn a_collection_is_kept_unless_every_check_passes() {
         let before = "entrypoint-canary-0000000000000001";
-        let recorded = [before, NAME, "docs"].map(str::to_owned);
-        let left = left(&recorded);
+        let recorded_canaries = [before, NAME, "docs"].map(str::to_owned);
+        let left = left(&recorded_canaries);
         assert_eq!(may_delete(&left).unwrap().as_str(), NAME);
-        let kept = |leftover: Leftover<'_>| may_delete(&leftover).unwrap_err();
+        let kept = |leftover: SuspectedCanary<'_>| may_delete(&leftover).unwrap_err();
         let name = "docs";
         assert_eq!(
-            kept(Leftover { name, ..left }),
-            KeepCollection::NotACanaryName
+            kept(SuspectedCanary { name, ..left }),
+            KeepCollectionReason::NotACanaryName
         );
-        for recorded in [&recorded[..0], &recorded[..1]] {
-            assert_eq!(kept(Leftover { recorded, ..left }), KeepCollection::Record);
+        for recorded_canaries in [&recorded_canaries[..0], &recorded_canaries[..1]] {
+            assert_eq!(
+                kept(SuspectedCanary {
+                    recorded_canaries,
+                    ..left
+                }),
+                KeepCollectionReason::NotRecordedAsCanary
+            );
         }
-        for points in [None, Some(POINTS + 1)] {
-            assert_eq!(kept(Leftover { points, ..left }), KeepCollection::Points);
+        for point_count in [None, Some(POINTS_PER_RUN + 1)] {
+            assert_eq!(
+                kept(SuspectedCanary {
+                    point_count,
+                    ..left
+                }),
+                KeepCollectionReason::MayHaveTooManyPoints
+            );
         }
-        for aliased in [None, Some(true)] {
-            assert_eq!(kept(Leftover { aliased, ..left }), KeepCollection::Alias);
+        for has_alias in [None, Some(true)] {
+            assert_eq!(
+                kept(SuspectedCanary { has_alias, ..left }),
+                KeepCollectionReason::MayHaveAlias
+            );
         }
     }
 
@@ -222,38 +239,41 @@ mod tests {
         let no = |input: CanaryInput| may_begin(&input).unwrap_err();
         let (is_leader, yes) = (false, true);
         let free = |free| CanaryInput {
-            free_collections: Some(free),
+            free_collection_slots: Some(free),
             ..healthy
         };
-        assert_eq!([0, 1].map(free).map(no), [CanaryPause::CollectionLimit; 2]);
+        assert_eq!(
+            [0, 1].map(free).map(no),
+            [CanarySkipReason::CollectionLimit; 2]
+        );
         assert_eq!(may_begin(&free(2)), Ok(()));
         assert_eq!(
             no(CanaryInput {
                 is_leader,
                 ..healthy
             }),
-            CanaryPause::NotController
+            CanarySkipReason::NotController
         );
         assert_eq!(
             no(CanaryInput {
                 is_stopping: yes,
                 ..healthy
             }),
-            CanaryPause::Stopping
+            CanarySkipReason::Stopping
         );
         assert_eq!(
             no(CanaryInput {
                 paused: yes,
                 ..healthy
             }),
-            CanaryPause::Paused
+            CanarySkipReason::ControllerPaused
         );
         assert_eq!(
             no(CanaryInput {
                 restoring: yes,
                 ..healthy
             }),
-            CanaryPause::Restoring
+            CanarySkipReason::Restoring
         );
         for can_commit in [None, Some(false)] {
             assert_eq!(
@@ -261,7 +281,7 @@ mod tests {
                     can_commit,
                     ..healthy
                 }),
-                CanaryPause::NoCommits
+                CanarySkipReason::RaftNotCommitting
             );
         }
         for unreachable_nodes in [None, Some(1)] {
@@ -270,7 +290,7 @@ mod tests {
                     unreachable_nodes,
                     ..healthy
                 }),
-                CanaryPause::NodesUnreachable
+                CanarySkipReason::NodesUnreachable
             );
         }
     }

@@ -29,32 +29,29 @@ const fn hours(count: u64) -> Duration {
 /// The usage and total size of a disk or of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Bytes in use.
-    pub used: u64,
-    /// Total size in bytes.
-    pub size: u64,
+    pub used_bytes: u64,
+    pub total_bytes: u64,
 }
 
 impl Usage {
     /// The fraction in use; 0 if the size is zero.
     pub fn used_fraction(self) -> f64 {
-        match self.size {
+        match self.total_bytes {
             0 => 0.0,
-            size => self.used as f64 / size as f64,
+            size => self.used_bytes as f64 / size as f64,
         }
     }
 
-    /// The number of free bytes.
-    pub fn free(self) -> u64 {
-        self.size.saturating_sub(self.used)
+    pub fn free_bytes(self) -> u64 {
+        self.total_bytes.saturating_sub(self.used_bytes)
     }
 }
 
 /// The alarm conditions that currently apply to a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pressure {
+pub struct UsageAlarmConditions {
     /// Usage is above the high threshold.
-    pub high: bool,
+    pub is_usage_high: bool,
     /// The resource will soon be full at the current growth rate.
     pub fills_soon: bool,
     /// Almost no space is left.
@@ -63,17 +60,17 @@ pub struct Pressure {
 
 /// The usage history of one disk, or of memory.
 #[derive(Clone, Debug, Default)]
-pub struct Capacity {
+pub struct UsageHistory {
     samples: VecDeque<(Duration, u64)>,
-    pressure: Pressure,
+    pressure: UsageAlarmConditions,
 }
 
-impl Capacity {
+impl UsageHistory {
     /// Records the usage at time `at`, which may come from any monotonic clock.
-    pub fn observe(&mut self, at: Duration, level: Usage) -> Pressure {
+    pub fn observe(&mut self, at: Duration, level: Usage) -> UsageAlarmConditions {
         let due = |(last, _): &(Duration, u64)| at.saturating_sub(*last) >= SAMPLE;
         if self.samples.back().is_none_or(due) {
-            self.samples.push_back((at, level.used));
+            self.samples.push_back((at, level.used_bytes));
         }
         while let Some((first, _)) = self.samples.front()
             && at.saturating_sub(*first) > WINDOW
@@ -87,10 +84,16 @@ impl Capacity {
         } else {
             SOON.0
         };
-        self.pressure = Pressure {
-            high: part >= if self.pressure.high { HIGH.1 } else { HIGH.0 },
+        self.pressure = UsageAlarmConditions {
+            is_usage_high: part
+                >= if self.pressure.is_usage_high {
+                    HIGH.1
+                } else {
+                    HIGH.0
+                },
             fills_soon: left.is_some_and(|left| left <= limit),
-            full: level.size > 0 && (level.free() < RESERVE || part > 1.0 - RESERVE_PART),
+            full: level.total_bytes > 0
+                && (level.free_bytes() < RESERVE || part > 1.0 - RESERVE_PART),
         };
         self.pressure
     }
@@ -102,7 +105,7 @@ impl Capacity {
             return None;
         }
         let rate = slope(&self.samples)?;
-        let seconds = level.free() as f64 / rate;
+        let seconds = level.free_bytes() as f64 / rate;
         // Ignore projections of decades or more, which could also overflow a `Duration`.
         (rate > 0.0 && seconds < 1e9).then(|| Duration::from_secs_f64(seconds))
     }
@@ -129,10 +132,10 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn at(used: u64) -> Usage {
+    fn at(used_bytes: u64) -> Usage {
         Usage {
-            used,
-            size: 100 * GIB,
+            used_bytes,
+            total_bytes: 100 * GIB,
         }
     }
 
@@ -142,8 +145,8 @@ mod tests {
 
     #[test]
     fn high_is_raised_at_eighty_percent_and_clears_with_hysteresis() {
-        let mut disk = Capacity::default();
-        let mut high = |minute, part| disk.observe(minutes(minute), at(part * GIB)).high;
+        let mut disk = UsageHistory::default();
+        let mut high = |minute, part| disk.observe(minutes(minute), at(part * GIB)).is_usage_high;
         assert!(!high(0, 79));
         assert!(high(1, 80));
         assert!(high(2, 76), "stays raised just below the threshold");
@@ -152,7 +155,7 @@ mod tests {
 
     #[test]
     fn steady_growth_is_projected() {
-        let mut disk = Capacity::default();
+        let mut disk = UsageHistory::default();
         // At 100 MiB per minute, 60 GiB fill up in ten hours and 30 GiB in five.
         let mut soon = None;
         for minute in 0..600 {
@@ -167,13 +170,13 @@ mod tests {
 
     #[test]
     fn a_short_history_or_flat_usage_projects_no_growth() {
-        let mut disk = Capacity::default();
+        let mut disk = UsageHistory::default();
         assert!(!disk.observe(minutes(0), at(10 * GIB)).fills_soon);
         assert!(
             !disk.observe(minutes(5), at(50 * GIB)).fills_soon,
             "five minutes"
         );
-        let mut still = Capacity::default();
+        let mut still = UsageHistory::default();
         for minute in 0..120 {
             assert!(!still.observe(minutes(minute), at(70 * GIB)).fills_soon);
         }
@@ -181,18 +184,21 @@ mod tests {
 
     #[test]
     fn almost_no_free_space_counts_as_full_at_any_disk_size() {
-        let mut disk = Capacity::default();
+        let mut disk = UsageHistory::default();
         assert!(!disk.observe(minutes(0), at(97 * GIB)).full);
         assert!(disk.observe(minutes(1), at(99 * GIB)).full);
         let small = Usage {
-            used: GIB,
-            size: GIB + (400 << 20),
+            used_bytes: GIB,
+            total_bytes: GIB + (400 << 20),
         };
-        assert!(Capacity::default().observe(minutes(0), small).full);
-        let none = Usage { used: 0, size: 0 };
+        assert!(UsageHistory::default().observe(minutes(0), small).full);
+        let none = Usage {
+            used_bytes: 0,
+            total_bytes: 0,
+        };
         assert_eq!(
-            Capacity::default().observe(minutes(0), none),
-            Pressure::default()
+            UsageHistory::default().observe(minutes(0), none),
+            UsageAlarmConditions::default()
         );
     }
 }

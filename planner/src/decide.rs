@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, QuarantineReason, Reason};
-use crate::membership::memory::{ElapsedTime, MembershipState, count};
+use crate::membership::memory::{ElapsedTime, MembershipState, advance_capped};
 use crate::membership::quorum_recovery::may_claim;
 use crate::membership::{claimant, joiner, member, newcomer, readiness};
 use crate::observation::Observation;
@@ -24,7 +24,7 @@ pub fn decide(
     let mut decision = by_role(settings, memory, observation);
     report_adrift(settings, memory, &mut decision);
     if let Action::Quarantine(ground) = &decision.action {
-        memory.is_quarantining = !matches!(ground, QuarantineReason::Superseded { .. });
+        memory.is_quarantining = !matches!(ground, QuarantineReason::GenerationSuperseded { .. });
     }
     decision.commit_index = may_claim::last_known_commit(observation);
     let mark = observation
@@ -32,20 +32,21 @@ pub fn decide(
         .label
         .as_ref()
         .and_then(|s| s.recovery_claim.as_ref());
-    decision.recovery.raft_was_reset = mark.is_some_and(|mark| mark.raft_was_reset);
-    decision.recovery.cannot_vote = observation.disk.cannot_vote(settings.address);
+    decision.recovery_status.raft_was_reset = mark.is_some_and(|mark| mark.raft_was_reset);
+    decision.recovery_status.cannot_vote = observation.disk.cannot_vote(settings.address);
     readiness::keep_ready(settings, memory, observation, &mut decision);
     decision
 }
 
 /// Raises a catch-all alarm if the task stays outside a working cluster and no other alarm explains why.
 fn report_adrift(settings: &Settings, memory: &mut MembershipState, decision: &mut Decision) {
-    let limit = settings.loss_timeout * 3;
+    let limit = settings.generation_loss_timeout * 3;
     // A member whose Qdrant does not respond does not count as working.
-    let works = decision.state == NodeState::Member && decision.reason != Reason::QdrantStarting;
+    let works =
+        decision.reported_state == NodeState::Member && decision.reason != Reason::QdrantStarting;
     memory.not_a_member_for = match works {
         true => Duration::ZERO,
-        false => count(memory.not_a_member_for, memory.timer_step, limit),
+        false => advance_capped(memory.not_a_member_for, memory.timer_step, limit),
     };
     if memory.not_a_member_for >= limit && decision.alarms.is_empty() {
         decision.alarms.push(Alarm::NotAMember {
@@ -61,14 +62,14 @@ fn by_role(
     observation: &Observation,
 ) -> Decision {
     let Some(label) = &observation.disk.label else {
-        if observation.disk.joined || observation.disk.collections {
-            return Decision::wait(Phase::Blocked, Reason::SeeAlarm)
-                .state(NodeState::HoldsData)
-                .alarm(Alarm::ForeignData);
+        if observation.disk.has_joined_raft || observation.disk.has_collections {
+            return Decision::wait(Phase::NeedsOperator, Reason::SeeAlarm)
+                .with_state(NodeState::HoldsData)
+                .with_alarm(Alarm::DataWithoutLabel);
         }
         return newcomer::decide(settings, memory, observation);
     };
-    let mut decision = match label.stage {
+    let mut decision = match label.membership_stage {
         Stage::Founding => claimant::decide(settings, memory, observation, label),
         Stage::Joining => joiner::decide(settings, memory, observation, label),
         Stage::Member => member::decide(settings, memory, observation, label),
@@ -85,15 +86,15 @@ impl Decision {
             action: Action::Wait,
             reason,
             alarms: Vec::new(),
-            state: NodeState::Empty,
+            reported_state: NodeState::Empty,
             generation: None,
-            suspend: false,
-            renew_lease: false,
-            probe_commit: false,
+            suspend_qdrant: false,
+            renew_claim_lease: false,
+            make_probe_write: false,
             ready: Err(NotReady::NotMember),
             quorum_lost: false,
             commit_index: None,
-            recovery: RecoveryStatus::default(),
+            recovery_status: RecoveryStatus::default(),
         }
     }
 
@@ -105,11 +106,14 @@ impl Decision {
     }
 
     /// Sets the state that this task reports to other tasks.
-    pub(crate) fn state(self, state: NodeState) -> Self {
-        Self { state, ..self }
+    pub(crate) fn with_state(self, reported_state: NodeState) -> Self {
+        Self {
+            reported_state,
+            ..self
+        }
     }
 
-    pub(crate) fn alarm(mut self, alarm: Alarm) -> Self {
+    pub(crate) fn with_alarm(mut self, alarm: Alarm) -> Self {
         self.alarms.push(alarm);
         self
     }

@@ -7,7 +7,7 @@ mod reason;
 pub use alarm::Alarm;
 pub use fault::Fault;
 pub use reason::Reason;
-use reason::with_admitted_task;
+use reason::message_with_admitted_task;
 
 use core::fmt;
 use core::net::IpAddr;
@@ -17,30 +17,27 @@ use derive_more::Display;
 
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::records::{
-    Admission, ClaimMode, ClusterIdentity, NodeState, RecoveryStatus, StoppedForClaim,
+    Admission, ClaimMode, ClusterIdentity, NodeState, RecoveryStatus, StoppedForRecoveryClaim,
 };
 
 /// One iteration's decision. It contains at most one action; `reason` and `alarms` explain why nothing more is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The task's lifecycle phase.
     pub phase: Phase,
-    /// The action to execute in this iteration.
     pub action: Action,
-    /// Why this action was chosen.
     pub reason: Reason,
     /// Problems that need an operator's attention.
     pub alarms: Vec<Alarm>,
     /// The state that this task reports to other tasks until the next iteration.
-    pub state: NodeState,
+    pub reported_state: NodeState,
     /// The generation that this task reports to other tasks.
     pub generation: Option<GenerationId>,
     /// Qdrant must be suspended, because its peer may have been removed without its knowledge.
-    pub suspend: bool,
+    pub suspend_qdrant: bool,
     /// Whether to renew the lease of this task's claim with the next heartbeat.
-    pub renew_lease: bool,
+    pub renew_claim_lease: bool,
     /// Make a probe write to check whether Raft still commits.
-    pub probe_commit: bool,
+    pub make_probe_write: bool,
     /// Whether the load balancer may send traffic to this task.
     pub ready: Result<(), NotReady>,
     /// Whether to report to other tasks that no Raft write has committed on this node for the loss timeout.
@@ -48,7 +45,7 @@ pub struct Decision {
     /// The last known commit index, to report to other tasks.
     pub commit_index: Option<u64>,
     /// The recovery details to report while this task's data is not being served.
-    pub recovery: RecoveryStatus,
+    pub recovery_status: RecoveryStatus,
 }
 
 /// A task's lifecycle phase.
@@ -66,7 +63,6 @@ pub enum Phase {
     /// Joining a formed generation.
     #[display("joining")]
     Joining,
-    /// A member of the cluster.
     #[display("member")]
     Member,
     /// Forming a new generation with the other survivors of a quorum loss, keeping its data.
@@ -75,9 +71,8 @@ pub enum Phase {
     /// Qdrant is stopped because the cluster continues without this node.
     #[display("fenced")]
     Fenced,
-    /// Unable to proceed without an operator.
     #[display("blocked")]
-    Blocked,
+    NeedsOperator,
 }
 
 /// An action for the entrypoint to execute. Every action is idempotent. Destructive actions carry the precondition
@@ -88,7 +83,7 @@ pub enum Action {
     Wait,
     /// Claim the next generation for a new, empty cluster: record the claim on disk (stage `Founding`) with a new
     /// token, then create the store identity and the claim in the store.
-    Claim {
+    ClaimBootstrap {
         /// The generation number to claim.
         number: u64,
         /// The formed generation that the new one follows.
@@ -97,7 +92,7 @@ pub enum Action {
         mode: ClaimMode,
     },
     /// Claim a generation for quorum recovery: record the claim on disk with a new token, then create it in the store.
-    ClaimRecovery {
+    ClaimQuorumRecovery {
         /// The generation number to claim.
         number: u64,
         /// The generation that lost its quorum.
@@ -112,16 +107,16 @@ pub enum Action {
         behind: BTreeSet<PeerId>,
     },
     /// Retry writing the store identity and the claim recorded on disk, because they are missing from the store.
-    RepeatClaim,
+    RetryClaimWrite,
     /// Record the outcome `abandoned` for an open claim.
-    Abandon {
+    AbandonClaim {
         /// The claimed generation number.
         number: u64,
         /// A human-readable reason.
         why: String,
     },
     /// Record the outcome `formed` for this task's claim.
-    FormGeneration,
+    RecordGenerationFormed,
     /// Record on disk that this task is a full member of this generation.
     RecordMembership(ClusterIdentity),
     /// Start Qdrant as the first peer of the generation that this task has claimed.
@@ -139,11 +134,11 @@ pub enum Action {
     StartMember,
     /// Record on disk that this peer has left the old generation, and start Qdrant with `--reinit` as the only voter
     /// of the claimed one.
-    StartReinit,
+    ReinitAsSoleVoter,
     /// Record on disk that Qdrant is stopped for a quorum recovery led by another task, then stop it immediately.
-    StopForClaim(StoppedForClaim),
+    StopForQuorumRecovery(StoppedForRecoveryClaim),
     /// Remove a failed quorum recovery claim from the disk. Only valid if the Raft state was not reset.
-    Resume,
+    ClearFailedRecoveryClaim,
     /// Mark the disk as rejoining, and start Qdrant with `--reinit` and the member at `via` as its bootstrap peer. This
     /// keeps the data and resets the Raft state.
     StartRejoin {
@@ -163,17 +158,17 @@ pub enum Action {
         settled: BTreeSet<PeerId>,
     },
     /// Write the cluster identity to the cluster metadata and wait for the commit.
-    PublishIdentity(ClusterIdentity),
+    PublishClusterIdentity(ClusterIdentity),
     /// Clear the on-disk `restore` flag, because the restore has finished.
-    FinishRestore,
+    ClearRestoreFlag,
     /// Rewrite the store identity and this generation's claim and outcome in a store that has lost them.
-    RecreateRecords(ClusterIdentity),
+    RecreateStoreRecords(ClusterIdentity),
     /// Kill Qdrant with SIGKILL, because it must stop serving immediately.
     KillQdrant,
     /// Make Qdrant replace its view of the cluster with a Raft snapshot from the leader.
     RequestRaftSnapshot,
     /// Delete Qdrant's files and the record of their generation (the data label) from the disk.
-    Discard(DiscardReason),
+    DeleteLocalData(DiscardReason),
     /// Quarantine Qdrant's files and remove the record of their generation (the data label).
     Quarantine(QuarantineReason),
 }
@@ -182,17 +177,17 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QuarantineReason {
     /// A newer generation has replaced the one that this disk's data belongs to.
-    Superseded {
+    GenerationSuperseded {
         /// The generation that replaced this disk's.
         newer: GenerationId,
     },
     /// This peer was removed, and every shard is fully replicated without it.
-    Removed {
+    PeerRemoved {
         /// The address of the leader that reports the cluster as fully replicated without this peer.
         leader: IpAddr,
     },
     /// Qdrant cannot run with the data, and the controller permits the quarantine.
-    Permitted {
+    PermittedByController {
         /// The address of the leader whose cluster metadata holds the permission.
         leader: IpAddr,
     },
@@ -207,29 +202,27 @@ pub enum DiscardReason {
         generation: GenerationId,
     },
     /// Another task claimed the same generation number first.
-    ClaimLost {
+    LostClaimRace {
         /// The generation that this task tried to claim.
         generation: GenerationId,
     },
     /// The disk holds no collections, and its Qdrant must not run again.
-    Dataless,
+    NoCollections,
 }
 
 /// Why the load balancer gets a 503.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum NotReady {
-    /// This task is not a member of the cluster.
     NotMember,
     /// Qdrant's own `/readyz` has not returned 200 yet.
-    Qdrant,
+    QdrantNotReady,
     /// Qdrant has a fault, or its replica states are not yet confirmed to match the leader's.
-    Unconfirmed,
+    HealthUnconfirmed,
     /// Qdrant is a Raft learner, not a voter yet.
     Learner,
     /// The controller lets new members become ready one at a time, and has not admitted this one yet.
     NotAdmitted(Option<Admission>),
-    /// The new cluster has not reached its initial size.
-    Forming {
+    BelowInitialSize {
         /// The number of reachable members, including this task.
         members: usize,
         /// The number of members required.
@@ -245,17 +238,17 @@ impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotMember => f.write_str("this task is not a member of the cluster"),
-            Self::Qdrant => f.write_str("Qdrant on this task is not ready"),
-            Self::Unconfirmed => f.write_str(
+            Self::QdrantNotReady => f.write_str("Qdrant on this task is not ready"),
+            Self::HealthUnconfirmed => f.write_str(
                 "this task has not yet confirmed that its Qdrant is healthy and has the same replica states as the \
                  leader",
             ),
             Self::Learner => f.write_str("Qdrant on this task is not a Raft voter yet"),
             Self::NotAdmitted(grant) => {
                 f.write_str("this task is waiting for the controller's permission to serve")?;
-                with_admitted_task(f, grant.as_ref())
+                message_with_admitted_task(f, grant.as_ref())
             }
-            Self::Forming { members, desired } => {
+            Self::BelowInitialSize { members, desired } => {
                 write!(f, "the cluster is still forming: it has {members} of {desired} members")
             }
             Self::QdrantHung => f.write_str(

@@ -10,11 +10,13 @@ use derive_more::Display;
 
 use crate::decision::{DiscardReason, QuarantineReason};
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence::{is_replicated_without_us, quarantine_permitted_by};
+use crate::membership::evidence::{leader_not_needing_our_data, quarantine_permitted_by};
 use crate::observation::{Disk, Observation, Store};
 use crate::observed::Observed;
-use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
-use crate::records::{CleanShutdown, ClusterIdentity, DataLabel, FORMAT, PendingRejoin, Stage};
+use crate::records::backup::{BackupManifest, BackupScope, BackupTrigger};
+use crate::records::{
+    CleanShutdown, ClusterIdentity, DataLabel, FORMAT, RejoinAfterQuorumRecovery, Stage,
+};
 
 /// Why an irreversible action was refused.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
@@ -33,7 +35,7 @@ fn label_of(disk: &Disk) -> Result<&DataLabel, Refused> {
 /// Checks that Qdrant's files on this disk may be deleted for the given reason.
 ///
 /// `store` must be a fresh read. A disk that holds a collection is never wiped.
-pub fn may_discard(
+pub fn may_delete_local_data(
     reason: &DiscardReason,
     disk: &Disk,
     child_runs: bool,
@@ -44,20 +46,21 @@ pub fn may_discard(
     }
     let label = label_of(disk)?;
     match reason {
-        DiscardReason::Dataless => {
-            if label.stage == Stage::Founding {
+        DiscardReason::NoCollections => {
+            if label.membership_stage == Stage::Founding {
                 return refuse("the outcome of this task's claim is unknown");
             }
-            if disk.collections {
+            if disk.has_collections {
                 return refuse("the disk holds collections");
             }
             Ok(())
         }
-        DiscardReason::ClaimAbandoned { generation } | DiscardReason::ClaimLost { generation } => {
-            if label.stage != Stage::Founding || label.generation != *generation {
+        DiscardReason::ClaimAbandoned { generation }
+        | DiscardReason::LostClaimRace { generation } => {
+            if label.membership_stage != Stage::Founding || label.generation != *generation {
                 return refuse("the disk does not belong to this claim");
             }
-            if disk.collections {
+            if disk.has_collections {
                 // No peer was admitted, but Qdrant's port was open, so a client could have written data to this disk.
                 return refuse("the disk holds collections");
             }
@@ -70,19 +73,20 @@ pub fn may_discard(
             let entry = store.generations.get(&generation.number);
             match (reason, entry) {
                 (_, None) => refuse("the claim is not in the store"),
-                (DiscardReason::ClaimLost { .. }, Some(entry)) => {
-                    if entry.claim.token == generation.token {
+                (DiscardReason::LostClaimRace { .. }, Some(entry)) => {
+                    if entry.claim.token == generation.claim_token {
                         return refuse("the claim belongs to this task");
                     }
                     Ok(())
                 }
-                (_, Some(entry)) if entry.claim.token != generation.token => {
+                (_, Some(entry)) if entry.claim.token != generation.claim_token => {
                     refuse("the claim belongs to another task")
                 }
                 // Any outcome other than this claim's own `formed` ends the claim. Either it was abandoned, or a
                 // delayed write, sent before the store was wiped, recorded another claim's outcome.
                 (_, Some(entry))
-                    if entry.outcome.is_some() && entry.formed(generation.number).is_none() =>
+                    if entry.outcome.is_some()
+                        && entry.identity_if_formed(generation.number).is_none() =>
                 {
                     Ok(())
                 }
@@ -96,7 +100,7 @@ pub fn may_discard(
 ///
 /// `proven` is the highest formed generation, freshly read from the store or from a confirmed member's cluster
 /// metadata. `authorised_by` is the leader that reported in this iteration that the data is not needed, or that the
-/// controller permits the quarantine ([`member_that_permits`]).
+/// controller permits the quarantine ([`leader_permitting_quarantine`]).
 pub fn may_quarantine(
     reason: &QuarantineReason,
     disk: &Disk,
@@ -108,18 +112,18 @@ pub fn may_quarantine(
         return refuse("Qdrant is still running");
     }
     let label = label_of(disk)?;
-    if label.stage == Stage::Founding {
+    if label.membership_stage == Stage::Founding {
         return refuse("the outcome of this task's claim is unknown");
     }
     let newer = match reason {
-        QuarantineReason::Superseded { newer } => newer,
-        QuarantineReason::Removed { .. } => {
+        QuarantineReason::GenerationSuperseded { newer } => newer,
+        QuarantineReason::PeerRemoved { .. } => {
             return match authorised_by {
                 Some(_) => Ok(()),
                 None => refuse("no leader confirms that the cluster is complete without this peer"),
             };
         }
-        QuarantineReason::Permitted { .. } => {
+        QuarantineReason::PermittedByController { .. } => {
             return match authorised_by {
                 Some(_) => Ok(()),
                 None => refuse("the controller does not permit the quarantine"),
@@ -139,7 +143,7 @@ pub fn may_quarantine(
 
 /// Returns the leader that authorizes this quarantine in the current observation. Returns `None` if there is none, or
 /// if the reason depends on generation records instead of a leader.
-pub fn member_that_permits(
+pub fn leader_permitting_quarantine(
     reason: &QuarantineReason,
     service: &str,
     task: &TaskId,
@@ -147,9 +151,11 @@ pub fn member_that_permits(
     label: &DataLabel,
 ) -> Option<IpAddr> {
     match reason {
-        QuarantineReason::Superseded { .. } => None,
-        QuarantineReason::Removed { .. } => is_replicated_without_us(service, observation, label),
-        QuarantineReason::Permitted { .. } => {
+        QuarantineReason::GenerationSuperseded { .. } => None,
+        QuarantineReason::PeerRemoved { .. } => {
+            leader_not_needing_our_data(service, observation, label)
+        }
+        QuarantineReason::PermittedByController { .. } => {
             quarantine_permitted_by(service, task, observation, label)
         }
     }
@@ -170,12 +176,16 @@ pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result
     let Some((claim, previous)) = label.claimed_generation() else {
         return refuse("the data label records no claim");
     };
-    let formed = store.formed().map(|formed| &formed.generation);
+    let formed = store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation);
     if formed != previous {
         return refuse("this task's claim is not based on the highest formed generation");
     }
     match store.open_claim() {
-        Some((number, entry)) if number == claim.number && entry.claim.token == claim.token => {
+        Some((number, entry))
+            if number == claim.number && entry.claim.token == claim.claim_token =>
+        {
             Ok(())
         }
         _ => refuse("the pending claim in the store is not this task's"),
@@ -184,11 +194,9 @@ pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result
 
 /// The Raft status of the local Qdrant after the final backup, read while it was isolated from all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SoleVoter {
-    /// The local peer id.
-    pub peer: PeerId,
-    /// The peers in the local Qdrant's Raft configuration.
-    pub peers: BTreeSet<PeerId>,
+pub struct IsolatedRaftStatus {
+    pub local_peer: PeerId,
+    pub raft_peers: BTreeSet<PeerId>,
     /// Whether the local Qdrant is a voter and the leader.
     pub is_leader: bool,
     /// Whether a Raft write committed. Because the node was isolated, a commit proves that it is the only voter.
@@ -206,7 +214,7 @@ pub fn may_record_clean_shutdown(
     disk: &Disk,
     child_runs: bool,
     store: &Observed<Store>,
-    alone: &SoleVoter,
+    alone: &IsolatedRaftStatus,
     manifest: &BackupManifest,
     task: &TaskId,
 ) -> Result<CleanShutdown, Refused> {
@@ -215,32 +223,37 @@ pub fn may_record_clean_shutdown(
     }
     let label = label_of(disk)?;
     let busy = label.recovery_claim.is_some()
-        || label.rejoin.is_some()
-        || label.stopped_for_claim.is_some();
-    if label.stage != Stage::Member || busy {
+        || label.pending_rejoin.is_some()
+        || label.stopped_for_recovery_claim.is_some();
+    if label.membership_stage != Stage::Member || busy {
         return refuse("this task is not a full member, or is taking part in a quorum recovery");
     }
-    if label.restore {
+    if label.has_unfinished_restore {
         return refuse("cannot confirm that the restore has finished");
     }
-    if disk.peer_id != Some(alone.peer) {
+    if disk.peer_id != Some(alone.local_peer) {
         return refuse("Qdrant reported a different peer id than the one on this disk");
     }
-    if alone.peers != BTreeSet::from([alone.peer]) {
+    if alone.raft_peers != BTreeSet::from([alone.local_peer]) {
         return refuse("the local Qdrant lists other peers");
     }
     // A removed peer also lists no other peers, so the peer list alone proves nothing.
     if !alone.is_leader || !alone.can_commit {
         return refuse("the local Qdrant has not proven that it is the only voter");
     }
-    let of_all = manifest.scope == BackupScope::All && manifest.origin == BackupOrigin::Final;
-    if !of_all || manifest.source.generation != label.generation {
+    let of_all =
+        manifest.scope == BackupScope::AllCollections && manifest.trigger == BackupTrigger::Final;
+    if !of_all || manifest.provenance.generation != label.generation {
         return refuse("the backup is not the final one of this generation");
     }
-    if manifest.source.cluster != label.store_id {
+    if manifest.provenance.store_id != label.store_id {
         return refuse("the backup belongs to another cluster");
     }
-    if manifest.collections.iter().any(|entry| !entry.complete) {
+    if manifest
+        .collections
+        .iter()
+        .any(|entry| !entry.has_all_shards)
+    {
         return refuse("not every collection is complete in the backup");
     }
     let store = match store {
@@ -250,7 +263,11 @@ pub fn may_record_clean_shutdown(
     if store.identity.as_ref().map(|identity| &identity.store_id) != Some(&label.store_id) {
         return refuse("the store does not belong to this cluster");
     }
-    if store.formed().map(|formed| &formed.generation) != Some(&label.generation) {
+    if store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation)
+        != Some(&label.generation)
+    {
         return refuse("this task's generation is not the highest formed one");
     }
     if let Some((number, open)) = store.open_claim() {
@@ -262,8 +279,8 @@ pub fn may_record_clean_shutdown(
     Ok(CleanShutdown {
         format: FORMAT,
         generation: label.generation.clone(),
-        backup: manifest.backup,
-        peer: alone.peer,
+        final_backup: manifest.backup,
+        sole_peer: alone.local_peer,
         task: task.clone(),
     })
 }
@@ -272,7 +289,11 @@ pub fn may_record_clean_shutdown(
 ///
 /// The data is kept, but this peer can never vote in its old generation again, and entries that were not known to be
 /// committed are discarded. `store` must be a fresh read.
-pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Result<(), Refused> {
+pub fn may_reinit_as_sole_voter(
+    disk: &Disk,
+    child_runs: bool,
+    store: &Observed<Store>,
+) -> Result<(), Refused> {
     if child_runs {
         return refuse("Qdrant is still running");
     }
@@ -280,7 +301,7 @@ pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Res
     let Some(mark) = &label.recovery_claim else {
         return refuse("the data label on this disk has no quorum recovery claim");
     };
-    if label.stage != Stage::Member || !disk.collections {
+    if label.membership_stage != Stage::Member || !disk.has_collections {
         return refuse("this disk holds no collections of a cluster member");
     }
     if disk
@@ -310,7 +331,7 @@ pub fn may_rejoin(
         return refuse("the generation and this disk's data belong to different stores");
     }
     let mark = label
-        .rejoin
+        .pending_rejoin
         .as_ref()
         .filter(|_| label.generation == formed.generation);
     let again = mark.is_some();
@@ -319,13 +340,14 @@ pub fn may_rejoin(
         return refuse("the Raft state on this disk already belongs to the new generation");
     }
     if !again
-        && (label.stage == Stage::Founding || label.generation.number >= formed.generation.number)
+        && (label.membership_stage == Stage::Founding
+            || label.generation.number >= formed.generation.number)
     {
         return refuse("the data on this disk is not from an earlier generation");
     }
     if disk
         .peer_id
-        .is_none_or(|us| !formed.survivors.contains(&us))
+        .is_none_or(|us| !formed.quorum_loss_survivors.contains(&us))
     {
         return refuse("the generation does not list the peer on this disk as a survivor");
     }
@@ -337,17 +359,21 @@ pub fn may_rejoin(
 }
 
 /// Whether the Raft state on this disk already belongs to the generation being rejoined. Either the Raft term is in its
-/// range ([`GenerationId::first_term`]), or the voters no longer include any peer that quorum recovery excluded.
-pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &PendingRejoin) -> bool {
-    let by_term = disk.term >= generation.first_term();
+/// range ([`GenerationId::first_raft_term`]), or the voters no longer include any peer that quorum recovery excluded.
+pub fn has_rejoined(
+    disk: &Disk,
+    generation: &GenerationId,
+    mark: &RejoinAfterQuorumRecovery,
+) -> bool {
+    let by_term = disk.term >= generation.first_raft_term();
     let comparable = !mark.departed_voters.is_empty() && !disk.voters.is_empty();
     let by_voters = comparable && disk.voters.is_disjoint(&mark.departed_voters);
-    disk.joined && (by_term || by_voters)
+    disk.has_joined_raft && (by_term || by_voters)
 }
 
 /// Checks that this task's quorum recovery claim may be removed from its disk, so that the peer runs in its old
 /// generation again.
-pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
+pub fn may_clear_recovery_claim(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
         return refuse("the data label on this disk has no quorum recovery claim");
     };
@@ -358,9 +384,14 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
         Observed::Known(store) => store,
         Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
-    match store.generations.get(&mark.claim.number) {
-        Some(entry) if entry.claim.token != mark.claim.token => Ok(()),
-        Some(entry) if entry.outcome.is_some() && entry.formed(mark.claim.number).is_none() => {
+    match store.generations.get(&mark.claimed_generation.number) {
+        Some(entry) if entry.claim.token != mark.claimed_generation.claim_token => Ok(()),
+        Some(entry)
+            if entry.outcome.is_some()
+                && entry
+                    .identity_if_formed(mark.claimed_generation.number)
+                    .is_none() =>
+        {
             Ok(())
         }
         _ => refuse("this task's claim may still succeed"),
@@ -369,17 +400,25 @@ pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
 
 /// Checks that Qdrant may restart after being stopped for another task's quorum recovery claim. That claim must have
 /// failed permanently, because writes accepted here would be missing from the new generation.
-pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
-    let Some(held) = &label.stopped_for_claim else {
+pub fn may_restart_after_failed_claim(
+    label: &DataLabel,
+    store: &Observed<Store>,
+) -> Result<(), Refused> {
+    let Some(held) = &label.stopped_for_recovery_claim else {
         return Ok(());
     };
     let store = match store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
-    match store.generations.get(&held.claim.number) {
-        Some(entry) if entry.claim.token != held.claim.token => Ok(()),
-        Some(entry) if entry.outcome.is_some() && entry.formed(held.claim.number).is_none() => {
+    match store.generations.get(&held.claimed_generation.number) {
+        Some(entry) if entry.claim.token != held.claimed_generation.claim_token => Ok(()),
+        Some(entry)
+            if entry.outcome.is_some()
+                && entry
+                    .identity_if_formed(held.claimed_generation.number)
+                    .is_none() =>
+        {
             Ok(())
         }
         _ => refuse("the claim for which Qdrant was stopped may still succeed"),

@@ -50,12 +50,12 @@ impl fmt::Display for PeerId {
 /// The number orders generations. The token distinguishes two generations with the same number, which can only
 /// occur if the store was wiped or replaced.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[display("{number} ({token})")]
+#[display("{number} ({claim_token})")]
 pub struct GenerationId {
     /// The sequence number, starting at 1.
     pub number: u64,
-    /// The token of the claim.
-    pub token: Token,
+    #[serde(rename = "token")]
+    pub claim_token: Token,
 }
 
 impl GenerationId {
@@ -64,7 +64,7 @@ impl GenerationId {
     /// Raft messages carry no cluster id, so the old majority could depose the new leader when it resumes. The higher
     /// term prevents that, because Raft ignores messages from lower terms. Fencing alone is too slow: a resumed Qdrant
     /// sends messages before its entrypoint has observed the cluster.
-    pub fn first_term(&self) -> u64 {
+    pub fn first_raft_term(&self) -> u64 {
         self.number.saturating_mul(1 << 32)
     }
 }

@@ -3,7 +3,6 @@
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-/// The name of a Qdrant collection.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CollectionName(pub String);
@@ -23,7 +22,6 @@ pub struct ShardId(pub u32);
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[display("{collection}/{}", shard.0)]
 pub struct ShardRef {
-    /// The collection that the shard belongs to.
     pub collection: CollectionName,
     /// The shard's id within the collection.
     pub shard: ShardId,

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{PeerId, TaskId};
 use crate::observed::Observed;
 use crate::records::{
-    Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, ControllerOrders, DataLabel, MemberRecord,
-    NodeReport, StoreIdentity,
+    AdmissionAndDrain, Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
+    HeartbeatRecord, NodeReport, StoreIdentity,
 };
 
 /// Everything that one iteration observed.
@@ -20,11 +20,10 @@ pub struct Observation {
     /// The result of this iteration's DNS lookup.
     pub dns: Dns,
     /// The probe result for each address found in DNS or the store, excluding this task's own.
-    pub peers: BTreeMap<IpAddr, Probe>,
-    /// The local Qdrant process.
+    pub probes: BTreeMap<IpAddr, Probe>,
     pub qdrant_process: QdrantProcess,
     /// A description of Qdrant's last exit, if it is in a crash loop on this disk.
-    pub crash_loop: Option<String>,
+    pub crash_loop_last_exit: Option<String>,
 }
 
 impl Observation {
@@ -43,12 +42,12 @@ pub struct Disk {
     /// The record of which generation the data belongs to; `None` if no generation has used this disk.
     pub label: Option<DataLabel>,
     /// Whether the Raft term on disk is above 0, which shows that Qdrant has been a member (docs/qdrant.md).
-    pub joined: bool,
+    pub has_joined_raft: bool,
     /// At least one collection directory exists. Every peer has a directory for every collection, so even a node
     /// without shards can tell that the cluster holds data.
-    pub collections: bool,
+    pub has_collections: bool,
     /// Whether data from an earlier generation is quarantined on this disk.
-    pub quarantined: bool,
+    pub has_quarantined_data: bool,
     /// The peer id in the Raft state, when there is one.
     pub peer_id: Option<PeerId>,
     /// Whether an earlier entrypoint process that used this disk became ready.
@@ -60,7 +59,7 @@ pub struct Disk {
     /// The term in the Raft state; 0 if there is no Raft state.
     pub term: u64,
     /// The address of this peer in the Raft state.
-    pub address: Option<IpAddr>,
+    pub own_address_in_raft: Option<IpAddr>,
     /// Why a member's Raft state on disk is missing or corrupt. The other Raft fields then describe the last state that
     /// could be read.
     pub raft_damage: Option<String>,
@@ -70,26 +69,29 @@ impl Disk {
     /// The state of a disk that Qdrant has never used.
     pub const EMPTY: Self = Self {
         label: None,
-        joined: false,
-        collections: false,
-        quarantined: false,
+        has_joined_raft: false,
+        has_collections: false,
+        has_quarantined_data: false,
         peer_id: None,
         was_ready: false,
         voters: BTreeSet::new(),
         commit_index: None,
         term: 0,
-        address: None,
+        own_address_in_raft: None,
         raft_damage: None,
     };
 
     /// Whether this peer cannot help form a quorum, no matter how long the other peers wait for it.
     pub(crate) fn cannot_vote(&self, current: IpAddr) -> bool {
-        self.has_moved(current) || self.raft_damage.is_some()
+        self.has_address_changed(current) || self.raft_damage.is_some()
     }
 
     /// Whether the other voters know this peer by an address other than `current`.
-    pub(crate) fn has_moved(&self, current: IpAddr) -> bool {
-        self.voters.len() > 1 && self.address.is_some_and(|recorded| recorded != current)
+    pub(crate) fn has_address_changed(&self, current: IpAddr) -> bool {
+        self.voters.len() > 1
+            && self
+                .own_address_in_raft
+                .is_some_and(|recorded| recorded != current)
     }
 }
 
@@ -102,12 +104,12 @@ pub struct Store {
     /// All generations that have a claim.
     pub generations: BTreeMap<u64, Generation>,
     /// The heartbeat records of all other tasks.
-    pub members: BTreeMap<TaskId, MemberRecord>,
+    pub heartbeat_records: BTreeMap<TaskId, HeartbeatRecord>,
     /// This task's latest heartbeat was read back in this iteration.
     pub own_heartbeat_seen: bool,
     /// Whether any backup exists, in which case a lost cluster is restored instead of starting empty. `None` if this
     /// was not checked.
-    pub backups: Option<bool>,
+    pub has_backups: Option<bool>,
     /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
     pub clean_shutdown: Option<ObservedCleanShutdown>,
 }
@@ -118,7 +120,7 @@ pub struct ObservedCleanShutdown {
     /// The clean-shutdown record as read from the store.
     pub record: CleanShutdown,
     /// The final backup has a manifest and no tombstone, and no later backup has a manifest.
-    pub is_newest: bool,
+    pub is_final_backup_newest: bool,
 }
 
 /// One generation in the store.
@@ -127,7 +129,7 @@ pub struct Generation {
     /// The claim that reserved this generation number.
     pub claim: Claim,
     /// The last heartbeat of the claimant's lease; `None` before the first.
-    pub lease: Option<u64>,
+    pub lease_heartbeat: Option<u64>,
     /// The claim's outcome; `None` while the claim is open.
     pub outcome: Option<ClaimOutcome>,
 }
@@ -135,11 +137,11 @@ pub struct Generation {
 impl Generation {
     /// Returns the cluster identity if this claim was formed. An outcome that names another claim is a late write from
     /// before the store was wiped. It means that this claim can never be formed.
-    pub fn formed(&self, number: u64) -> Option<&ClusterIdentity> {
+    pub fn identity_if_formed(&self, number: u64) -> Option<&ClusterIdentity> {
         match &self.outcome {
-            Some(ClaimOutcome::Formed(formed))
+            Some(ClaimOutcome::GenerationFormed(formed))
                 if formed.generation.number == number
-                    && formed.generation.token == self.claim.token =>
+                    && formed.generation.claim_token == self.claim.token =>
             {
                 Some(formed)
             }
@@ -150,7 +152,7 @@ impl Generation {
 
 impl Store {
     /// The identity of the highest formed generation, which is the current cluster (R1).
-    pub fn formed(&self) -> Option<&ClusterIdentity> {
+    pub fn current_cluster_identity(&self) -> Option<&ClusterIdentity> {
         self.highest_formed().map(|(_, formed)| formed)
     }
 
@@ -158,15 +160,17 @@ impl Store {
         self.generations
             .iter()
             .rev()
-            .find_map(|(number, generation)| Some((generation, generation.formed(*number)?)))
+            .find_map(|(number, generation)| {
+                Some((generation, generation.identity_if_formed(*number)?))
+            })
     }
 
     /// The deployment stack that owns this store's cluster: the stack of the highest formed generation, or else the
     /// one that created the store.
-    pub fn stack(&self) -> Option<&str> {
+    pub fn owning_stack(&self) -> Option<&str> {
         match self.highest_formed() {
-            Some((generation, _)) => generation.claim.stack.as_deref(),
-            None => self.identity.as_ref()?.stack.as_deref(),
+            Some((generation, _)) => generation.claim.deployment_stack.as_deref(),
+            None => self.identity.as_ref()?.deployment_stack.as_deref(),
         }
     }
 
@@ -179,8 +183,7 @@ impl Store {
             .then_some((*number, generation))
     }
 
-    /// The generation number for the next claim.
-    pub fn next_number(&self) -> u64 {
+    pub fn next_generation_number(&self) -> u64 {
         self.generations
             .last_key_value()
             .map_or(1, |(number, _)| number.saturating_add(1))
@@ -207,20 +210,20 @@ pub enum Dns {
 pub enum Probe {
     /// An entrypoint returned a node report. It counts as a confirmed member only if its cluster metadata holds a
     /// cluster identity.
-    Task {
+    Reported {
         /// The node report that the task returned.
         report: Box<NodeReport>,
         /// The cluster identity in the probed task's cluster metadata. Read only if the task reports being a member.
         cluster_identity: Option<ClusterIdentity>,
         /// The permission and drain order in the probed task's cluster metadata; `None` if they were not read.
-        orders: Option<ControllerOrders>,
+        orders: Option<AdmissionAndDrain>,
     },
     /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
     /// service or a malformed response. Holds a description.
     Inconclusive(String),
     /// The probe failed for a local reason, so nothing is known about the address, not even that it is unreachable.
     /// Holds the error message.
-    NotProbed(String),
+    FailedLocally(String),
     /// No port responded. Also used if only a stale record names the address and the response proves that no
     /// entrypoint runs there.
     Unreachable,
@@ -244,7 +247,6 @@ pub enum QdrantProcess {
 /// The cluster status reported by the local Qdrant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Qdrant {
-    /// The local peer id.
     pub peer_id: PeerId,
     /// Whether the local Qdrant is the Raft leader and has committed its first entries: `leader == peer_id`,
     /// `commit >= 2`, and it lists itself as a peer (docs/qdrant.md).
@@ -263,10 +265,9 @@ pub struct Qdrant {
     pub cluster_identity: Observed<Option<ClusterIdentity>>,
     /// Whether the last probe write, which tests that Raft works, committed; `None` if none was requested.
     pub can_commit: Option<bool>,
-    /// The local Qdrant's Raft commit index.
     pub commit_index: u64,
     /// The controller's current permission and drain order, from the local Qdrant's cluster metadata.
-    pub orders: Observed<ControllerOrders>,
+    pub admission_and_drain: Observed<AdmissionAndDrain>,
     /// Whether the cluster metadata records that the restore into this generation has finished. Read only while the
     /// on-disk `restore` flag is set.
     pub is_restore_finished: Observed<bool>,

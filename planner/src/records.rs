@@ -33,22 +33,22 @@ pub const FORMAT: u32 = 1;
 pub const CLUSTER_IDENTITY_KEY: &str = "entrypoint.generation";
 
 /// The cluster metadata key that a member writes to test whether Raft can still commit entries.
-pub const PROBE_KEY: &str = "entrypoint.probe";
+pub const RAFT_COMMIT_PROBE_KEY: &str = "entrypoint.probe";
 
-/// The key of [`ControllerOrders`] in Qdrant's cluster metadata.
-pub const ORDERS_KEY: &str = "entrypoint.orders";
+/// The key of [`AdmissionAndDrain`] in Qdrant's cluster metadata.
+pub const ADMISSION_AND_DRAIN_KEY: &str = "entrypoint.orders";
 
 /// `identity.json`: the owner of the store. Created once, by the first claimant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StoreIdentity {
-    /// Format of this record.
     pub format: u32,
     /// Identifies the store, and therefore the cluster.
     pub store_id: StoreId,
     /// The service that owns the store (`ENTRYPOINT_SERVICE`).
     pub service: String,
     /// The deployment stack that created the store (`ENTRYPOINT_STACK`), if set.
-    pub stack: Option<String>,
+    #[serde(rename = "stack")]
+    pub deployment_stack: Option<String>,
 }
 
 /// How a generation starts.
@@ -68,7 +68,6 @@ pub enum ClaimMode {
 /// `generations/N/claim.json`: a task's exclusive attempt to start generation N.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claim {
-    /// Format of this record.
     pub format: u32,
     /// Uniquely identifies this claim.
     pub token: Token,
@@ -77,37 +76,40 @@ pub struct Claim {
     /// The task that made the claim.
     pub task: TaskId,
     /// Where the claimant's Qdrant will listen for its peers.
-    pub uri: String,
+    #[serde(rename = "uri")]
+    pub claimant_peer_uri: String,
     /// The formed generation that this one follows; `None` for the first.
-    pub previous: Option<GenerationId>,
+    #[serde(rename = "previous")]
+    pub previous_generation: Option<GenerationId>,
     /// The claimant's deployment stack (`ENTRYPOINT_STACK`), if set. It owns the new cluster, even if another stack
     /// created the store.
     #[serde(default)]
-    pub stack: Option<String>,
+    #[serde(rename = "stack")]
+    pub deployment_stack: Option<String>,
     /// Quorum recovery only: the peers that keep their data, including the claimant, with their tasks. No other peer's
     /// data is carried over.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub survivors: BTreeMap<PeerId, TaskId>,
     /// Quorum recovery only: the Raft peers that were unreachable.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub missing: BTreeSet<PeerId>,
+    #[serde(rename = "missing")]
+    pub unreachable_peers: BTreeSet<PeerId>,
     /// Quorum recovery only: the surviving peers that have stayed stopped since an earlier attempt reset their Raft
     /// state. Other replicas of their shards are more recent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "behind")]
-    pub stale_peers: BTreeSet<PeerId>,
+    pub outdated_survivors: BTreeSet<PeerId>,
 }
 
 /// `generations/N/lease.json`: the claimant's heartbeat while its claim is open. Only the claimant overwrites it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Lease {
-    /// Format of this record.
+pub struct ClaimLease {
     pub format: u32,
-    /// The token of the claim whose lease this is.
-    pub token: Token,
+    #[serde(rename = "token")]
+    pub claim_token: Token,
     /// Incremented on each renewal. Observers measure on their own clocks how long it stays unchanged.
     #[serde(rename = "beat")]
-    pub heartbeat: u64,
+    pub renewal_counter: u64,
 }
 
 /// `generations/N/outcome.json`: the outcome of a claim. The first write wins.
@@ -115,7 +117,8 @@ pub struct Lease {
 #[serde(rename_all = "snake_case")]
 pub enum ClaimOutcome {
     /// The generation exists and is the cluster until a higher one is formed.
-    Formed(ClusterIdentity),
+    #[serde(rename = "formed")]
+    GenerationFormed(ClusterIdentity),
     /// The claim will never be formed.
     Abandoned {
         /// Format of this record.
@@ -131,7 +134,6 @@ pub enum ClaimOutcome {
 /// that a peer is a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterIdentity {
-    /// Format of this record.
     pub format: u32,
     /// The service name, which distinguishes a foreign cluster at a reused address (docs/qdrant.md).
     pub service: String,
@@ -140,7 +142,8 @@ pub struct ClusterIdentity {
     /// The generation's number and token.
     pub generation: GenerationId,
     /// The previous generation; `None` for the first.
-    pub previous: Option<GenerationId>,
+    #[serde(rename = "previous")]
+    pub previous_generation: Option<GenerationId>,
     /// The id of the peer that bootstrapped the generation.
     #[serde(rename = "founder")]
     pub bootstrapper: PeerId,
@@ -151,13 +154,15 @@ pub struct ClusterIdentity {
     /// The peers that carried their data over from the previous generation. Non-empty if and only if this generation
     /// started with a quorum recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub survivors: BTreeSet<PeerId>,
-    /// The survivors whose data may be stale; see [`Claim::stale_peers`].
+    #[serde(rename = "survivors")]
+    pub quorum_loss_survivors: BTreeSet<PeerId>,
+    /// The survivors whose data may be stale; see [`Claim::outdated_survivors`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "behind")]
-    pub stale_peers: BTreeSet<PeerId>,
+    pub outdated_survivors: BTreeSet<PeerId>,
     /// The generation started with a restore, or inherited one, that had not finished when this record was written. No
     /// task serves clients until the restore has finished.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub restore: bool,
+    #[serde(rename = "restore")]
+    pub has_unfinished_restore: bool,
 }

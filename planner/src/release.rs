@@ -11,10 +11,10 @@ use crate::ids::TaskId;
 use crate::obstacle::Obstacle;
 
 /// The placeholder for an unknown version, which is not comparable with any other.
-pub const UNKNOWN: &str = "unknown";
+pub const UNKNOWN_VERSION: &str = "unknown";
 
 /// Whether `one` is an older version than `other`; `None` if either is unknown.
-pub fn is_older(one: Option<&str>, other: Option<&str>) -> Option<bool> {
+pub fn is_older_version(one: Option<&str>, other: Option<&str>) -> Option<bool> {
     let read = |release: Option<&str>| Version::parse(release?).ok();
     let (one, other) = (read(one)?, read(other)?);
     Some(one.cmp_precedence(&other) == Ordering::Less)
@@ -24,7 +24,7 @@ pub fn is_older(one: Option<&str>, other: Option<&str>) -> Option<bool> {
 ///
 /// # Errors
 /// Fails if there are no tasks, or if a task reports no valid version.
-pub fn oldest<'a>(
+pub fn oldest_qdrant_version<'a>(
     tasks: impl IntoIterator<Item = (&'a TaskId, Option<&'a str>)>,
 ) -> Result<String, Obstacle> {
     let mut oldest: Option<&str> = None;
@@ -32,8 +32,8 @@ pub fn oldest<'a>(
         let unknown = || format!("task {} does not report its Qdrant version", task.0);
         let runs = runs.ok_or_else(unknown)?;
         let older = match oldest {
-            None => is_older(Some(runs), Some(runs)).map(|_| true),
-            Some(oldest) => is_older(Some(runs), Some(oldest)),
+            None => is_older_version(Some(runs), Some(runs)).map(|_| true),
+            Some(oldest) => is_older_version(Some(runs), Some(oldest)),
         };
         if older.ok_or_else(unknown)? {
             oldest = Some(runs);

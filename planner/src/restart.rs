@@ -18,14 +18,14 @@ pub struct RestartPolicy {
 
 /// Counts Qdrant's exits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Restarts {
+pub struct QdrantExitTracker {
     streak: u32,
     total: u64,
 }
 
 /// When to restart Qdrant after an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Restart {
+pub struct RestartDecision {
     /// How long to wait before the next start: `min`, doubled with every consecutive exit, up to `max`.
     pub delay: Duration,
     /// The number of consecutive exits with no stable run between them, including this one.
@@ -34,9 +34,9 @@ pub struct Restart {
     pub crash_loop: bool,
 }
 
-impl Restarts {
+impl QdrantExitTracker {
     /// Records the exit of a child process that ran for `uptime`.
-    pub fn on_exit(&mut self, policy: &RestartPolicy, uptime: Duration) -> Restart {
+    pub fn on_exit(&mut self, policy: &RestartPolicy, uptime: Duration) -> RestartDecision {
         if uptime > policy.stable_after {
             self.streak = 0;
         }
@@ -49,7 +49,7 @@ impl Restarts {
             .saturating_mul(factor)
             .min(policy.max_delay)
             .max(policy.min_delay);
-        Restart {
+        RestartDecision {
             delay,
             streak: self.streak,
             crash_loop: self.streak >= CRASH_LOOP,
@@ -57,7 +57,7 @@ impl Restarts {
     }
 
     /// Ends a crash loop whose cause has been removed.
-    pub fn end_streak(&mut self) {
+    pub fn reset_crash_loop(&mut self) {
         self.streak = 0;
     }
 
@@ -67,9 +67,8 @@ impl Restarts {
         self.streak >= CRASH_LOOP
     }
 
-    /// The total number of recorded exits.
     #[must_use]
-    pub fn total(&self) -> u64 {
+    pub fn total_exits(&self) -> u64 {
         self.total
     }
 }
@@ -87,7 +86,7 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_up_to_its_maximum_and_resets_after_a_stable_run() {
-        let mut r = Restarts::default();
+        let mut r = QdrantExitTracker::default();
         let short = Duration::from_secs(1);
         let waits: Vec<u128> = (0..8)
             .map(|_| r.on_exit(&POLICY, short).delay.as_millis())
@@ -101,19 +100,19 @@ mod tests {
         let after = r.on_exit(&POLICY, POLICY.stable_after + Duration::from_nanos(1));
         assert_eq!(
             after,
-            Restart {
+            RestartDecision {
                 delay: POLICY.min_delay,
                 streak: 1,
                 crash_loop: false
             },
             "a stable run resets the streak"
         );
-        assert_eq!(r.total(), 10);
+        assert_eq!(r.total_exits(), 10);
     }
 
     #[test]
     fn five_in_a_row_are_a_crash_loop() {
-        let mut r = Restarts::default();
+        let mut r = QdrantExitTracker::default();
         let loops: Vec<bool> = (0..6)
             .map(|_| r.on_exit(&POLICY, Duration::ZERO).crash_loop)
             .collect();
@@ -128,8 +127,8 @@ mod tests {
         ) {
             let ms = Duration::from_millis;
             let policy = RestartPolicy { min_delay: ms(min), max_delay: ms(min + above), stable_after: ms(calm) };
-            let mut restarts = Restarts::default();
-            let mut before: Option<Restart> = None;
+            let mut restarts = QdrantExitTracker::default();
+            let mut before: Option<RestartDecision> = None;
             for run in runs {
                 let now = restarts.on_exit(&policy, ms(run));
                 prop_assert!(now.delay >= policy.min_delay && now.delay <= policy.max_delay);
@@ -149,7 +148,7 @@ mod tests {
         fn no_bounds_make_it_overflow(min in any::<u64>(), max in any::<u64>(), exits in 1usize..200) {
             let s = Duration::from_secs;
             let policy = RestartPolicy { min_delay: s(min), max_delay: s(max), stable_after: Duration::MAX };
-            let mut restarts = Restarts::default();
+            let mut restarts = QdrantExitTracker::default();
             for _ in 0..exits {
                 let delay = restarts.on_exit(&policy, Duration::ZERO).delay;
                 prop_assert!(delay >= s(min) && delay <= s(max.max(min)));

@@ -6,14 +6,14 @@ use core::time::Duration;
 use crate::ids::TaskId;
 
 /// The number of consecutive DNS responses required before bootstrapping.
-pub(crate) const DNS_ANSWERS: usize = 3;
+pub(crate) const DNS_RESPONSES_TO_BOOTSTRAP: usize = 3;
 
 /// Cloud Map returns at most this many addresses, so a shorter response is complete.
 /// <https://docs.aws.amazon.com/cloud-map/latest/api/API_DnsConfig.html>
-pub const DNS_LIMIT: usize = 8;
+pub const MAX_ADDRESSES_PER_DNS_RESPONSE: usize = 8;
 
 /// How long a joining task waits for a leader before it tries any member. Elections take 2 to 4 s (docs/qdrant.md).
-pub const ELECTION_TIME: Duration = Duration::from_secs(6);
+pub const LEADER_WAIT_BEFORE_JOIN: Duration = Duration::from_secs(6);
 
 /// A task's identity, timeouts and options.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,27 +27,27 @@ pub struct Settings {
     /// The deployment stack (`ENTRYPOINT_STACK`), if set.
     pub stack: Option<String>,
     /// Take over a store created by another stack and abandon its cluster (`ENTRYPOINT_ADOPT_STORE=fresh`).
-    pub adopt_fresh: bool,
+    pub take_over_foreign_store: bool,
     /// The number of members required before any task of a new cluster becomes ready.
-    pub ready_peers: usize,
+    pub initial_cluster_size: usize,
     /// The interval between a member's heartbeats.
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// The longest normal interval between iterations: two heartbeats plus the deadlines of a slow iteration. A longer
     /// one means that this task was paused, and resets all timers.
     pub max_iteration_gap: Duration,
     /// A task that was paused for this long may have been removed from the cluster in the meantime. The value is half
     /// the timeout after which an unreachable peer is removed.
-    pub freeze_threshold: Duration,
+    pub suspect_removal_after_freeze: Duration,
     /// A claim whose lease has not been renewed for this long may be abandoned.
     pub claim_timeout: Duration,
     /// A generation whose members have all been unreachable for this long is lost.
-    pub loss_timeout: Duration,
+    pub generation_loss_timeout: Duration,
     /// How long DNS responses that do not list this task must be stable before they are trusted. Must exceed the time
     /// that members need to recreate their records in a wiped store.
-    pub dns_settle: Duration,
+    pub dns_settle_time: Duration,
     /// Recover from a quorum loss automatically (rule R8). If false, raise an alarm and wait for an operator.
-    pub quorum_recovery: bool,
+    pub auto_quorum_recovery: bool,
     /// Restore a lost cluster from its backups automatically (rule R7). If false, raise an alarm and wait for an
     /// operator.
-    pub restore: bool,
+    pub auto_restore: bool,
 }

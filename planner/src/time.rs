@@ -10,7 +10,7 @@ use core::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Seconds per day. Unix time has no leap seconds.
-pub(crate) const DAY: u64 = 24 * 60 * 60;
+pub(crate) const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// A UTC timestamp between the years 1970 and 9999.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,7 +18,7 @@ pub struct Utc(u64);
 
 /// A calendar date and time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Civil {
+pub struct CalendarDateTime {
     /// The four-digit year.
     pub year: u64,
     /// The month, from 1 to 12.
@@ -35,15 +35,15 @@ pub struct Civil {
 
 impl Utc {
     /// The last timestamp with a four-digit year.
-    pub const LAST: Self = Self(253_402_300_799);
+    pub const MAX: Self = Self(253_402_300_799);
 
-    /// Converts from Unix time; `None` after [`Utc::LAST`].
+    /// Converts from Unix time; `None` after [`Utc::MAX`].
     pub fn from_unix(seconds: u64) -> Option<Self> {
-        (seconds <= Self::LAST.0).then_some(Self(seconds))
+        (seconds <= Self::MAX.0).then_some(Self(seconds))
     }
 
     /// Converts from a calendar date; `None` if the date is invalid or out of range.
-    pub fn from_civil(civil: Civil) -> Option<Self> {
+    pub fn from_calendar(civil: CalendarDateTime) -> Option<Self> {
         let exists = (1970..=9999).contains(&civil.year)
             && (1..=12).contains(&civil.month)
             && (1..=days_of_month(civil.year, civil.month)).contains(&civil.day)
@@ -55,17 +55,19 @@ impl Utc {
         }
         let months: u64 = (1..civil.month).map(|m| days_of_month(civil.year, m)).sum();
         let days = days_before(civil.year) - days_before(1970) + months + civil.day - 1;
-        Self::from_unix(days * DAY + civil.hour * 3600 + civil.minute * 60 + civil.second)
+        Self::from_unix(
+            days * SECONDS_PER_DAY + civil.hour * 3600 + civil.minute * 60 + civil.second,
+        )
     }
 
     /// Returns the Unix time in seconds.
-    pub fn unix(self) -> u64 {
+    pub fn unix_seconds(self) -> u64 {
         self.0
     }
 
     /// The date and time of day.
-    pub fn civil(self) -> Civil {
-        let days = self.0 / DAY + days_before(1970);
+    pub fn to_calendar(self) -> CalendarDateTime {
+        let days = self.0 / SECONDS_PER_DAY + days_before(1970);
         // 400 years have 146,097 days. The estimate can be off by one near New Year, which the loops correct.
         let mut year = days * 400 / 146_097 + 1;
         while days_before(year) > days {
@@ -80,11 +82,11 @@ impl Utc {
             day -= days_of_month(year, month);
             month += 1;
         }
-        Civil {
+        CalendarDateTime {
             year,
             month,
             day: day + 1,
-            hour: self.0 % DAY / 3600,
+            hour: self.0 % SECONDS_PER_DAY / 3600,
             minute: self.0 % 3600 / 60,
             second: self.0 % 60,
         }
@@ -95,9 +97,9 @@ impl Utc {
         Duration::from_secs(self.0.saturating_sub(earlier.0))
     }
 
-    /// Adds the whole seconds of `time`, saturating at [`Utc::LAST`].
+    /// Adds the whole seconds of `time`, saturating at [`Utc::MAX`].
     pub fn plus(self, time: Duration) -> Self {
-        Self(self.0.saturating_add(time.as_secs()).min(Self::LAST.0))
+        Self(self.0.saturating_add(time.as_secs()).min(Self::MAX.0))
     }
 
     /// Subtracts the whole seconds of `time`, saturating at the start of 1970.
@@ -106,7 +108,7 @@ impl Utc {
     }
 
     /// Parses exactly the format that `write` produces, by extracting the digits and checking that they round-trip.
-    pub(crate) fn read(text: &str, write: impl Fn(Civil) -> String) -> Option<Self> {
+    pub(crate) fn read(text: &str, write: impl Fn(CalendarDateTime) -> String) -> Option<Self> {
         let digits: Option<Vec<u64>> = text
             .bytes()
             .filter(u8::is_ascii_digit)
@@ -115,7 +117,7 @@ impl Utc {
         let digits: [u64; 14] = digits?.try_into().ok()?;
         let [a, b, c, d, month @ .., s1, s0] = digits;
         let [m1, m0, d1, d0, h1, h0, i1, i0] = month;
-        let civil = Civil {
+        let civil = CalendarDateTime {
             year: a * 1000 + b * 100 + c * 10 + d,
             month: m1 * 10 + m0,
             day: d1 * 10 + d0,
@@ -123,7 +125,7 @@ impl Utc {
             minute: i1 * 10 + i0,
             second: s1 * 10 + s0,
         };
-        let moment = Self::from_civil(civil)?;
+        let moment = Self::from_calendar(civil)?;
         (write(civil) == text).then_some(moment)
     }
 }
@@ -144,8 +146,8 @@ fn days_of_month(year: u64, month: u64) -> u64 {
 }
 
 /// Formats as RFC 3339, which both operators and `jq` can read.
-fn extended(civil: Civil) -> String {
-    let Civil {
+fn extended(civil: CalendarDateTime) -> String {
+    let CalendarDateTime {
         year,
         month,
         day,
@@ -158,7 +160,7 @@ fn extended(civil: Civil) -> String {
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&extended(self.civil()))
+        f.write_str(&extended(self.to_calendar()))
     }
 }
 

@@ -10,34 +10,35 @@
 
 use planner::decision::{DiscardReason, QuarantineReason};
 use planner::destruction::{
-    may_discard, may_drop_own_replica, may_quarantine, may_reinit, may_rejoin, may_resume,
+    may_clear_recovery_claim, may_delete_local_data, may_drop_own_replica, may_quarantine,
+    may_reinit_as_sole_voter, may_rejoin,
 };
 use planner::ids::{GenerationId, PeerId};
 use planner::observation::{Disk, Generation, Store};
 use planner::observed::Observed;
 use planner::records::{
     Claim, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, OwnRecoveryClaim,
-    PendingRejoin, Stage, StoreIdentity,
+    RejoinAfterQuorumRecovery, Stage, StoreIdentity,
 };
 
 fn id(number: u64, token: &str) -> GenerationId {
     GenerationId {
         number,
-        token: token.into(),
+        claim_token: token.into(),
     }
 }
 
-fn disk(stage: Stage, collections: bool) -> Disk {
+fn disk(membership_stage: Stage, has_collections: bool) -> Disk {
     let label = DataLabel {
         bootstrapper: Some(PeerId(1)),
-        stage,
+        membership_stage,
         ..DataLabel::bootstrapping("s".into(), id(1, "ours"), None, false)
     };
     Disk {
         label: Some(label),
-        joined: true,
-        collections,
-        quarantined: false,
+        has_joined_raft: true,
+        has_collections,
+        has_quarantined_data: false,
         peer_id: Some(PeerId(1)),
         ..Disk::EMPTY
     }
@@ -49,18 +50,18 @@ fn store(token: &str, outcome: Option<ClaimOutcome>) -> Observed<Store> {
         token: token.into(),
         mode: ClaimMode::Bootstrap,
         task: "t".into(),
-        uri: "http://10.0.0.1:6335".to_owned(),
-        previous: None,
-        stack: None,
+        claimant_peer_uri: "http://10.0.0.1:6335".to_owned(),
+        previous_generation: None,
+        deployment_stack: None,
         survivors: Default::default(),
-        missing: Default::default(),
-        stale_peers: Default::default(),
+        unreachable_peers: Default::default(),
+        outdated_survivors: Default::default(),
     };
     let generations = [(
         1,
         Generation {
             claim,
-            lease: None,
+            lease_heartbeat: None,
             outcome,
         },
     )]
@@ -80,17 +81,17 @@ fn abandoned() -> Option<ClaimOutcome> {
 }
 
 fn formed() -> Option<ClaimOutcome> {
-    Some(ClaimOutcome::Formed(ClusterIdentity {
+    Some(ClaimOutcome::GenerationFormed(ClusterIdentity {
         format: FORMAT,
         service: "vectors".to_owned(),
         store_id: "s".into(),
         generation: id(1, "ours"),
-        previous: None,
+        previous_generation: None,
         bootstrapper: PeerId(1),
         reached_initial_size: false,
-        survivors: Default::default(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: Default::default(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     }))
 }
 
@@ -101,7 +102,7 @@ fn claim_abandoned() -> DiscardReason {
 }
 
 fn claim_lost() -> DiscardReason {
-    DiscardReason::ClaimLost {
+    DiscardReason::LostClaimRace {
         generation: id(1, "ours"),
     }
 }
@@ -111,12 +112,12 @@ fn claimant() -> (Disk, Observed<Store>) {
     let mut disk = disk(Stage::Member, true);
     let label = disk.label.as_mut().unwrap();
     label.recovery_claim = Some(OwnRecoveryClaim {
-        claim: id(2, "two"),
-        previous: id(1, "ours"),
+        claimed_generation: id(2, "two"),
+        previous_generation: id(1, "ours"),
         survivors: [(PeerId(1), "t".into())].into(),
-        missing: [PeerId(2)].into(),
-        stale_peers: Default::default(),
-        commit_index: 9,
+        unreachable_peers: [PeerId(2)].into(),
+        outdated_survivors: Default::default(),
+        commit_index_before_reset: 9,
         raft_was_reset: false,
     });
     let Observed::Known(mut there) = store("ours", formed()) else {
@@ -130,7 +131,7 @@ fn claimant() -> (Disk, Observed<Store>) {
         format: FORMAT,
         store_id: "s".into(),
         service: "vectors".to_owned(),
-        stack: None,
+        deployment_stack: None,
     });
     (disk, Observed::Known(there))
 }
@@ -145,9 +146,9 @@ fn change(store: &mut Observed<Store>) -> &mut Store {
 #[test]
 fn raft_is_reset_only_for_our_own_open_claim_on_the_highest_generation() {
     let (disk, store) = claimant();
-    assert_eq!(may_reinit(&disk, false, &store), Ok(()));
+    assert_eq!(may_reinit_as_sole_voter(&disk, false, &store), Ok(()));
     assert!(
-        may_reinit(&disk, true, &store).is_err(),
+        may_reinit_as_sole_voter(&disk, true, &store).is_err(),
         "Qdrant is running"
     );
     let of_disk: [(&str, &dyn Fn(&mut Disk)); 6] = [
@@ -156,19 +157,27 @@ fn raft_is_reset_only_for_our_own_open_claim_on_the_highest_generation() {
             d.label.as_mut().unwrap().recovery_claim = None
         }),
         ("not a member", &|d| {
-            d.label.as_mut().unwrap().stage = Stage::Joining
+            d.label.as_mut().unwrap().membership_stage = Stage::Joining
         }),
-        ("no data", &|d| d.collections = false),
+        ("no data", &|d| d.has_collections = false),
         ("another peer", &|d| d.peer_id = Some(PeerId(7))),
         ("another claim", &|d| {
             let label = d.label.as_mut().unwrap();
-            label.recovery_claim.as_mut().unwrap().claim.token = "zwei".into();
+            label
+                .recovery_claim
+                .as_mut()
+                .unwrap()
+                .claimed_generation
+                .claim_token = "zwei".into();
         }),
     ];
     for (what, spoil) in of_disk {
         let mut disk = disk.clone();
         spoil(&mut disk);
-        assert!(may_reinit(&disk, false, &store).is_err(), "{what}");
+        assert!(
+            may_reinit_as_sole_voter(&disk, false, &store).is_err(),
+            "{what}"
+        );
     }
     let of_store: [(&str, &dyn Fn(&mut Observed<Store>)); 6] = [
         ("unknown", &|s| {
@@ -192,19 +201,25 @@ fn raft_is_reset_only_for_our_own_open_claim_on_the_highest_generation() {
     for (what, spoil) in of_store {
         let mut store = store.clone();
         spoil(&mut store);
-        assert!(may_reinit(&disk, false, &store).is_err(), "{what}");
+        assert!(
+            may_reinit_as_sole_voter(&disk, false, &store).is_err(),
+            "{what}"
+        );
     }
 }
 
 #[test]
 fn a_peer_resumes_its_old_generation_only_if_its_claim_failed_before_raft_was_reset() {
     let (mut disk, mut store) = claimant();
-    assert!(may_resume(&disk, &store).is_err(), "the claim is open");
-    assert!(may_resume(&disk, &Observed::Unknown("it hangs".to_owned())).is_err());
+    assert!(
+        may_clear_recovery_claim(&disk, &store).is_err(),
+        "the claim is open"
+    );
+    assert!(may_clear_recovery_claim(&disk, &Observed::Unknown("it hangs".to_owned())).is_err());
     let mut gone = store.clone();
     change(&mut gone).generations.remove(&2);
     assert!(
-        may_resume(&disk, &gone).is_err(),
+        may_clear_recovery_claim(&disk, &gone).is_err(),
         "the claim may still arrive late"
     );
     let mut lost = store.clone();
@@ -214,13 +229,16 @@ fn a_peer_resumes_its_old_generation_only_if_its_claim_failed_before_raft_was_re
         .unwrap()
         .claim
         .token = "zwei".into();
-    assert_eq!(may_resume(&disk, &lost), Ok(()));
+    assert_eq!(may_clear_recovery_claim(&disk, &lost), Ok(()));
     change(&mut store).generations.get_mut(&2).unwrap().outcome = abandoned();
-    assert_eq!(may_resume(&disk, &store), Ok(()));
+    assert_eq!(may_clear_recovery_claim(&disk, &store), Ok(()));
     let label = disk.label.as_mut().unwrap();
     label.recovery_claim.as_mut().unwrap().raft_was_reset = true;
-    assert!(may_resume(&disk, &store).is_err(), "Raft was reset");
-    assert!(may_resume(&self::disk(Stage::Member, true), &store).is_err());
+    assert!(
+        may_clear_recovery_claim(&disk, &store).is_err(),
+        "Raft was reset"
+    );
+    assert!(may_clear_recovery_claim(&self::disk(Stage::Member, true), &store).is_err());
 }
 
 #[test]
@@ -230,18 +248,18 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
         service: "vectors".to_owned(),
         store_id: "s".into(),
         generation: id(2, "two"),
-        previous: Some(id(1, "ours")),
+        previous_generation: Some(id(1, "ours")),
         bootstrapper: PeerId(3),
         reached_initial_size: false,
-        survivors: [PeerId(1), PeerId(3)].into(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: [PeerId(1), PeerId(3)].into(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     };
     let proven = id(2, "two");
     let member = disk(Stage::Member, true);
     assert_eq!(may_rejoin(&second, &member, false, Some(&proven)), Ok(()));
     let mut again = member.clone();
-    let mut label = DataLabel::of(&second, Stage::Joining);
+    let mut label = DataLabel::for_generation(&second, Stage::Joining);
     assert!(
         may_rejoin(
             &second,
@@ -254,9 +272,9 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
         )
         .is_err()
     );
-    label.rejoin = Some(PendingRejoin {
+    label.pending_rejoin = Some(RejoinAfterQuorumRecovery {
         departed_voters: [PeerId(2)].into(),
-        commit_index: None,
+        old_generation_commit_index: None,
     });
     again.label = Some(label);
     assert_eq!(may_rejoin(&second, &again, false, Some(&proven)), Ok(()));
@@ -268,7 +286,7 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
         assert!(may_rejoin(&second, &member, false, proven.as_ref()).is_err());
     }
     let others = ClusterIdentity {
-        survivors: [PeerId(3)].into(),
+        quorum_loss_survivors: [PeerId(3)].into(),
         ..second.clone()
     };
     assert!(may_rejoin(&others, &member, false, Some(&proven)).is_err());
@@ -280,7 +298,7 @@ fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
     let founding = disk(Stage::Founding, true);
     assert!(may_rejoin(&second, &founding, false, Some(&proven)).is_err());
     let settled = Disk {
-        label: Some(DataLabel::of(&second, Stage::Member)),
+        label: Some(DataLabel::for_generation(&second, Stage::Member)),
         ..member
     };
     assert!(may_rejoin(&second, &settled, false, Some(&proven)).is_err());
@@ -302,8 +320,8 @@ fn a_replica_is_dropped_after_a_rejoin_only_if_a_settled_member_has_one() {
 fn a_claimants_disk_is_wiped_only_if_its_own_claim_was_abandoned() {
     let founding = disk(Stage::Founding, false);
     let there = store("ours", abandoned());
-    assert!(may_discard(&claim_abandoned(), &founding, false, &there).is_ok());
-    assert!(may_discard(&claim_abandoned(), &founding, true, &there).is_err());
+    assert!(may_delete_local_data(&claim_abandoned(), &founding, false, &there).is_ok());
+    assert!(may_delete_local_data(&claim_abandoned(), &founding, true, &there).is_err());
     for (what, there) in [
         ("unknown store", Observed::Unknown("it hangs".to_owned())),
         ("undecided", store("ours", None)),
@@ -312,7 +330,7 @@ fn a_claimants_disk_is_wiped_only_if_its_own_claim_was_abandoned() {
         ("no claim", Observed::Known(Store::default())),
     ] {
         assert!(
-            may_discard(&claim_abandoned(), &founding, false, &there).is_err(),
+            may_delete_local_data(&claim_abandoned(), &founding, false, &there).is_err(),
             "{what}"
         );
     }
@@ -321,13 +339,13 @@ fn a_claimants_disk_is_wiped_only_if_its_own_claim_was_abandoned() {
 #[test]
 fn a_claim_is_lost_only_when_another_has_its_number() {
     let founding = disk(Stage::Founding, false);
-    assert!(may_discard(&claim_lost(), &founding, false, &store("theirs", None)).is_ok());
+    assert!(may_delete_local_data(&claim_lost(), &founding, false, &store("theirs", None)).is_ok());
     for there in [
         store("ours", None),
         store("ours", abandoned()),
         Observed::Known(Store::default()),
     ] {
-        assert!(may_discard(&claim_lost(), &founding, false, &there).is_err());
+        assert!(may_delete_local_data(&claim_lost(), &founding, false, &there).is_err());
     }
 }
 
@@ -336,7 +354,7 @@ fn a_member_is_never_wiped_because_of_a_claim() {
     for stage in [Stage::Member, Stage::Joining] {
         for ground in [claim_abandoned(), claim_lost()] {
             for there in [store("ours", abandoned()), store("theirs", None)] {
-                assert!(may_discard(&ground, &disk(stage, true), false, &there).is_err());
+                assert!(may_delete_local_data(&ground, &disk(stage, true), false, &there).is_err());
             }
         }
     }
@@ -345,18 +363,18 @@ fn a_member_is_never_wiped_because_of_a_claim() {
 #[test]
 fn a_collection_protects_a_disk() {
     let there = store("ours", formed());
-    let dataless = &DiscardReason::Dataless;
-    assert!(may_discard(dataless, &disk(Stage::Member, false), false, &there).is_ok());
-    assert!(may_discard(dataless, &disk(Stage::Member, true), false, &there).is_err());
-    assert!(may_discard(dataless, &disk(Stage::Member, false), true, &there).is_err());
-    assert!(may_discard(dataless, &disk(Stage::Founding, false), false, &there).is_err());
-    assert!(may_discard(dataless, &Disk::EMPTY, false, &there).is_err());
+    let dataless = &DiscardReason::NoCollections;
+    assert!(may_delete_local_data(dataless, &disk(Stage::Member, false), false, &there).is_ok());
+    assert!(may_delete_local_data(dataless, &disk(Stage::Member, true), false, &there).is_err());
+    assert!(may_delete_local_data(dataless, &disk(Stage::Member, false), true, &there).is_err());
+    assert!(may_delete_local_data(dataless, &disk(Stage::Founding, false), false, &there).is_err());
+    assert!(may_delete_local_data(dataless, &Disk::EMPTY, false, &there).is_err());
 }
 
 #[test]
 fn data_is_quarantined_only_for_a_proven_higher_generation() {
     let member = disk(Stage::Member, true);
-    let newer = QuarantineReason::Superseded {
+    let newer = QuarantineReason::GenerationSuperseded {
         newer: id(2, "newer"),
     };
     let cluster_identity = id(2, "newer");
@@ -381,7 +399,7 @@ fn data_is_quarantined_only_for_a_proven_higher_generation() {
 #[test]
 fn a_removed_peer_quarantines_its_data_only_when_the_cluster_is_complete_without_it() {
     let leader = "10.0.0.2".parse().unwrap();
-    let ground = QuarantineReason::Removed { leader };
+    let ground = QuarantineReason::PeerRemoved { leader };
     let member = disk(Stage::Member, true);
     assert!(may_quarantine(&ground, &member, false, None, Some(leader)).is_ok());
     for (disk, runs, complete) in [

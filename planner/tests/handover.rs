@@ -10,13 +10,14 @@ use planner::observation::{Disk, Dns, Observation, Probe, Qdrant, QdrantProcess}
 use planner::observed::Observed;
 use planner::records::{DataLabel, FORMAT, NodeDetails, NodeReport, NodeState, Stage};
 use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
-use planner::settings::{ELECTION_TIME, Settings};
+use planner::settings::{LEADER_WAIT_BEFORE_JOIN, Settings};
 use planner::shutdown::final_backup::of_several::{
-    ClosedNode, Participants, SharedBackupDecision as Last, SharedBackupWaits, SharedShutdown,
+    NodeClosedToClients, Participants, SharedBackupDecision as Last, SharedBackupWaitReason,
+    SharedShutdownTracker,
 };
 use planner::shutdown::hand_over::{
-    Collections, HandOver, HandOverDecision, HandOverFailure, HandOverInput, may_still_be_in_raft,
-    under_replicated_shards,
+    Collections, HandOverDecision, HandOverFailure, HandOverInput, HandOverTracker,
+    may_still_be_in_raft, under_replicated_shards,
 };
 
 const STEP: Duration = Duration::from_secs(1);
@@ -28,16 +29,16 @@ fn settings() -> Settings {
         address: address(1),
         service: "vectors".to_owned(),
         stack: None,
-        adopt_fresh: false,
-        ready_peers: 3,
-        heartbeat: HEARTBEAT,
+        take_over_foreign_store: false,
+        initial_cluster_size: 3,
+        heartbeat_interval: HEARTBEAT,
         max_iteration_gap: STEP * 10,
-        freeze_threshold: STEP * 10,
+        suspect_removal_after_freeze: STEP * 10,
         claim_timeout: STEP * 60,
-        loss_timeout: STEP * 240,
-        dns_settle: STEP * 20,
-        quorum_recovery: true,
-        restore: true,
+        generation_loss_timeout: STEP * 240,
+        dns_settle_time: STEP * 20,
+        auto_quorum_recovery: true,
+        auto_restore: true,
     }
 }
 
@@ -48,7 +49,7 @@ fn address(n: u8) -> IpAddr {
 fn generation() -> GenerationId {
     GenerationId {
         number: 1,
-        token: "t".into(),
+        claim_token: "t".into(),
     }
 }
 
@@ -64,11 +65,11 @@ fn report(n: u8) -> NodeReport {
         task: format!("task-{n}").as_str().into(),
         state: NodeState::Member,
         generation: Some(generation()),
-        quarantined: false,
-        uri: String::new(),
+        has_quarantined_data: false,
+        peer_uri: String::new(),
         is_leader: n == 2,
-        verified: true,
-        peers: peers(1..=3),
+        is_membership_verified: true,
+        raft_peers: peers(1..=3),
         peer_id: Some(PeerId(n.into())),
         is_serving: true,
         zone: None,
@@ -86,7 +87,7 @@ struct Scene {
     held: bool,
     lingers: bool,
     backup_is_due: bool,
-    handover: HandOver,
+    handover: HandOverTracker,
 }
 
 impl Scene {
@@ -98,26 +99,26 @@ impl Scene {
                         format: FORMAT,
                         store_id: "s".into(),
                         generation: generation(),
-                        previous: None,
+                        previous_generation: None,
                         bootstrapper: Some(PeerId(1)),
-                        stage: Stage::Member,
+                        membership_stage: Stage::Member,
                         recovery_claim: Default::default(),
-                        rejoin: Default::default(),
-                        survivors: Default::default(),
-                        stopped_for_claim: None,
-                        stale_peers: Default::default(),
-                        restore: false,
+                        pending_rejoin: Default::default(),
+                        quorum_loss_survivors: Default::default(),
+                        stopped_for_recovery_claim: None,
+                        outdated_survivors: Default::default(),
+                        has_unfinished_restore: false,
                         final_backup: None,
                     }),
-                    joined: true,
-                    collections: true,
+                    has_joined_raft: true,
+                    has_collections: true,
                     peer_id: Some(PeerId(1)),
                     ..Disk::EMPTY
                 },
                 store: Observed::Unknown("not read".to_owned()),
                 dns: Dns::NotConfigured,
-                peers: BTreeMap::new(),
-                crash_loop: None,
+                probes: BTreeMap::new(),
+                crash_loop_last_exit: None,
                 qdrant_process: QdrantProcess::Running(Observed::Known(Qdrant {
                     peer_id: PeerId(1),
                     is_leader: false,
@@ -129,7 +130,7 @@ impl Scene {
                     cluster_identity: Observed::Known(None),
                     can_commit: None,
                     commit_index: 9,
-                    orders: Observed::Known(Default::default()),
+                    admission_and_drain: Observed::Known(Default::default()),
                     is_restore_finished: Observed::Unknown("not asked for".to_owned()),
                 })),
             },
@@ -137,7 +138,7 @@ impl Scene {
             held: false,
             lingers: false,
             backup_is_due: false,
-            handover: HandOver::default(),
+            handover: HandOverTracker::default(),
         };
         for n in [2, 3] {
             scene.report_from(n, |_| ());
@@ -149,12 +150,12 @@ impl Scene {
     fn report_from(&mut self, n: u8, change: impl FnOnce(&mut NodeReport)) {
         let mut report = report(n);
         change(&mut report);
-        let probe = Probe::Task {
+        let probe = Probe::Reported {
             report: Box::new(report),
             cluster_identity: None,
             orders: None,
         };
-        self.seen.peers.insert(address(n), probe);
+        self.seen.probes.insert(address(n), probe);
     }
 
     fn qdrant(&mut self, change: impl FnOnce(&mut Qdrant)) {
@@ -170,8 +171,8 @@ impl Scene {
                 true => ReplicaState::Active,
                 false => ReplicaState::Other("Dead".to_owned()),
             },
-            bytes: None,
-            memory: None,
+            disk_bytes: None,
+            estimated_memory_bytes: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
@@ -184,7 +185,7 @@ impl Scene {
         };
         let collection = Collection {
             replication_factor,
-            busy_with: None,
+            running_operation: None,
             shards: [(ShardId(0), shard)].into(),
             transfers: Vec::new(),
         };
@@ -214,9 +215,9 @@ impl Scene {
             observation: &self.seen,
             collections: &self.collections,
             is_controller_paused: self.held,
-            is_lingering: self.lingers,
-            backup_is_due: self.backup_is_due,
-            elapsed: STEP,
+            is_still_serving_clients: self.lingers,
+            final_backup_is_due: self.backup_is_due,
+            since_last_iteration: STEP,
         };
         self.handover.decide(&settings(), decide)
     }
@@ -244,13 +245,13 @@ fn waits_while_another_node_can_take_over() {
 #[test]
 fn is_done_once_the_cluster_no_longer_lists_the_peer() {
     let mut scene = Scene::new();
-    scene.report_from(3, |report| report.peers = peers([2, 3]));
+    scene.report_from(3, |report| report.raft_peers = peers([2, 3]));
     assert_eq!(
         scene.decide(),
         HandOverDecision::Wait,
         "only the leader's report counts"
     );
-    scene.report_from(2, |report| report.peers = peers([2, 3]));
+    scene.report_from(2, |report| report.raft_peers = peers([2, 3]));
     assert_eq!(scene.decide(), HandOverDecision::Done { quiet: false });
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
     assert_eq!(scene.decide(), HandOverDecision::Done { quiet: true });
@@ -266,12 +267,12 @@ fn is_done_once_the_cluster_no_longer_lists_the_peer() {
     // A leader of another generation or service is irrelevant.
     let mut scene = Scene::new();
     scene.report_from(2, |report| {
-        report.peers = peers([2, 3]);
+        report.raft_peers = peers([2, 3]);
         report.generation = None;
     });
     assert_eq!(scene.decide(), HandOverDecision::Wait);
     // A leader with an empty peer list has not queried its Qdrant yet.
-    scene.report_from(2, |report| report.peers.clear());
+    scene.report_from(2, |report| report.raft_peers.clear());
     assert_eq!(scene.decide(), HandOverDecision::Wait);
 }
 
@@ -283,7 +284,7 @@ fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
             QdrantProcess::Running(Observed::Unknown("it is suspended".to_owned()));
         for n in [2, 3] {
             scene.report_from(n, |report| {
-                (report.is_leader, report.peers) = (false, peers([2, 3]))
+                (report.is_leader, report.raft_peers) = (false, peers([2, 3]))
             });
         }
         scene
@@ -309,22 +310,22 @@ fn a_non_member_does_not_wait() {
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(
         scene.decide(),
-        HandOverDecision::Abandon(HandOverFailure::NoPeer)
+        HandOverDecision::Abandon(HandOverFailure::NotARunningMember)
     );
     let mut scene = Scene::new();
     if let Some(label) = &mut scene.seen.disk.label {
-        label.stage = Stage::Joining;
+        label.membership_stage = Stage::Joining;
     }
     assert_eq!(
         scene.decide(),
-        HandOverDecision::Abandon(HandOverFailure::NoPeer)
+        HandOverDecision::Abandon(HandOverFailure::NotARunningMember)
     );
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.peers = peers([1]));
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     assert_eq!(
         scene.decide(),
-        HandOverDecision::Abandon(HandOverFailure::Alone)
+        HandOverDecision::Abandon(HandOverFailure::NoOtherPeer)
     );
     // The other nodes can still take over from an unresponsive Qdrant.
     let mut scene = Scene::new();
@@ -344,7 +345,7 @@ fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
     );
     assert_eq!(scene.short(), ["c/0 has 0 of 3 replicas elsewhere"]);
     let mut scene = Scene::new();
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     assert_eq!(
         scene.decide(),
         HandOverDecision::Wait,
@@ -361,7 +362,7 @@ fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
 fn waits_for_an_election_but_not_for_a_lost_quorum() {
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.has_leader = false);
-    let rounds = ELECTION_TIME.as_secs();
+    let rounds = LEADER_WAIT_BEFORE_JOIN.as_secs();
     for _ in 0..rounds {
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
@@ -395,7 +396,7 @@ fn does_not_wait_for_a_paused_controller() {
 fn the_last_remaining_peer_does_not_count_as_removed() {
     let mut scene = Scene::new();
     scene.report_from(2, |report| report.details.is_stopping = true);
-    scene.seen.peers.remove(&address(3));
+    scene.seen.probes.remove(&address(3));
     // The other peers were removed, but one of them is still reachable.
     scene.qdrant(|qdrant| {
         qdrant.peers = peers([1]);
@@ -403,7 +404,7 @@ fn the_last_remaining_peer_does_not_count_as_removed() {
     });
     assert_eq!(
         scene.decide(),
-        HandOverDecision::Abandon(HandOverFailure::Alone)
+        HandOverDecision::Abandon(HandOverFailure::NoOtherPeer)
     );
     // Finally this peer has removed itself from Raft too.
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
@@ -423,7 +424,7 @@ fn a_full_shutdown_is_accepted_immediately_only_if_every_listed_peer_reports_it(
     // The third peer may still be serving; its response may just have been lost.
     let mut scene = Scene::new();
     scene.report_from(2, ends);
-    scene.seen.peers.remove(&address(3));
+    scene.seen.probes.remove(&address(3));
     for _ in 0..2 {
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
@@ -462,7 +463,8 @@ fn waits_for_an_only_replica_if_the_replication_factor_is_higher() {
     for _ in 0..12 {
         assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
-    let HandOverDecision::Abandon(HandOverFailure::OnlyReplicas(shards)) = scene.decide() else {
+    let HandOverDecision::Abandon(HandOverFailure::SoleReplicasNotMoving(shards)) = scene.decide()
+    else {
         panic!("{:?}", scene.decide());
     };
     assert_eq!(shards.len(), 1);
@@ -496,7 +498,7 @@ fn a_move_of_the_only_replica_yields_to_a_final_backup() {
     scene.moves(true);
     assert_eq!(
         scene.decide(),
-        HandOverDecision::Abandon(HandOverFailure::TooSlow)
+        HandOverDecision::Abandon(HandOverFailure::CollectionsNotMovedInTime)
     );
     scene.backup_is_due = false;
     assert_eq!(scene.decide(), HandOverDecision::Wait);
@@ -515,7 +517,7 @@ fn the_heartbeat_record_is_kept_while_other_peers_still_list_the_peer() {
     let out = HandOverDecision::Done { quiet: true };
     assert!(!may_still_be_in_raft(Some(&out), &scene.seen));
     assert!(!may_still_be_in_raft(
-        Some(&HandOverDecision::Abandon(HandOverFailure::Alone)),
+        Some(&HandOverDecision::Abandon(HandOverFailure::NoOtherPeer)),
         &scene.seen
     ));
     for short in [
@@ -532,16 +534,16 @@ fn the_heartbeat_record_is_kept_while_other_peers_still_list_the_peer() {
         );
     }
     // A Qdrant that is waiting to be restarted is still a Raft peer, unless it never joined.
-    let resting = HandOverDecision::Abandon(HandOverFailure::NoPeer);
+    let resting = HandOverDecision::Abandon(HandOverFailure::NotARunningMember);
     assert!(may_still_be_in_raft(Some(&resting), &scene.seen));
-    scene.seen.disk.joined = false;
+    scene.seen.disk.has_joined_raft = false;
     assert!(!may_still_be_in_raft(Some(&resting), &scene.seen));
 }
 
 fn is_shut(report: &mut NodeReport) {
     report.is_leader = false;
     report.details.is_stopping = true;
-    report.details.closed_for = Some(700);
+    report.details.closed_to_clients_for_ms = Some(700);
 }
 
 /// All tasks are stopping and no longer serve clients, and the local Qdrant is the leader.
@@ -554,26 +556,30 @@ fn shut() -> Scene {
     scene
 }
 
-fn us() -> ClosedNode {
-    ClosedNode {
+fn us() -> NodeClosedToClients {
+    NodeClosedToClients {
         task: "us".into(),
         uri: "http://us".to_owned(),
-        since: Duration::from_millis(650),
-        repository: false,
-        write_fence: false,
+        closed_for: Duration::from_millis(650),
+        supports_restic_repository: false,
+        acks_after_all_replicas: false,
     }
 }
 
 impl Scene {
-    fn together(&self, together: &mut SharedShutdown) -> Last {
+    fn together(&self, together: &mut SharedShutdownTracker) -> Last {
         together.decide(&settings(), &self.seen, us(), STEP)
     }
 }
 
 #[test]
 fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
-    let made = shut().together(&mut SharedShutdown::default());
-    let Last::MakeBackup(Participants { peers, absent }) = made else {
+    let made = shut().together(&mut SharedShutdownTracker::default());
+    let Last::MakeBackup(Participants {
+        peers,
+        excluded_peers,
+    }) = made
+    else {
         panic!("{made:?}")
     };
     assert_eq!(
@@ -581,33 +587,33 @@ fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
         self::peers(1..=3)
     );
     assert_eq!(peers[&PeerId(1)], us());
-    assert_eq!(peers[&PeerId(3)].since, Duration::from_millis(700));
-    assert!(absent.is_empty());
+    assert_eq!(peers[&PeerId(3)].closed_for, Duration::from_millis(700));
+    assert!(excluded_peers.is_empty());
     type Change = fn(&mut Scene);
-    let cases: [(Change, SharedBackupWaits); 6] = [
+    let cases: [(Change, SharedBackupWaitReason); 6] = [
         (
             |s| {
                 s.seen.qdrant_process =
                     QdrantProcess::Running(Observed::Unknown("it starts".to_owned()))
             },
-            SharedBackupWaits::QdrantStarting,
+            SharedBackupWaitReason::QdrantStarting,
         ),
         (
             |s| s.seen.qdrant_process = QdrantProcess::Stopped,
-            SharedBackupWaits::QdrantStarting,
+            SharedBackupWaitReason::QdrantStarting,
         ),
         (
             |s| s.qdrant(|q| q.is_leader = false),
-            SharedBackupWaits::NotOurs,
+            SharedBackupWaitReason::NotLeader,
         ),
         (
             |s| s.qdrant(|q| q.can_commit = Some(false)),
-            SharedBackupWaits::NotOurs,
+            SharedBackupWaitReason::NotLeader,
         ),
         // The peer is still serving clients, whether or not it is stopping.
         (
             |s| s.report_from(3, |h| h.details.is_stopping = true),
-            SharedBackupWaits::PeerOpenToClients(PeerId(3)),
+            SharedBackupWaitReason::PeerOpenToClients(PeerId(3)),
         ),
         (
             |s| {
@@ -616,13 +622,13 @@ fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
                     report.is_serving = false;
                 });
             },
-            SharedBackupWaits::Unreachable(PeerId(3)),
+            SharedBackupWaitReason::PeerUnreachable(PeerId(3)),
         ),
     ];
     for (change, why) in cases {
         let mut scene = shut();
         change(&mut scene);
-        let mut together = SharedShutdown::default();
+        let mut together = SharedShutdownTracker::default();
         for _ in 0..100 {
             assert_eq!(scene.together(&mut together), Last::Wait(why.clone()));
         }
@@ -636,10 +642,10 @@ fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
     scene.report_from(2, |report| {
         is_shut(report);
         report.is_leader = true;
-        report.peers = peers([2, 3]);
+        report.raft_peers = peers([2, 3]);
     });
     assert_eq!(
-        scene.together(&mut SharedShutdown::default()),
+        scene.together(&mut SharedShutdownTracker::default()),
         Last::RemovedFromCluster
     );
     let mut knows = shut();
@@ -648,13 +654,13 @@ fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
         qdrant.consensus_stopped = true;
     });
     assert_eq!(
-        knows.together(&mut SharedShutdown::default()),
+        knows.together(&mut SharedShutdownTracker::default()),
         Last::RemovedFromCluster
     );
     // Even when no other task is reachable, the task still knows that it was removed from Raft.
-    knows.seen.peers.clear();
+    knows.seen.probes.clear();
     assert_eq!(
-        knows.together(&mut SharedShutdown::default()),
+        knows.together(&mut SharedShutdownTracker::default()),
         Last::RemovedFromCluster
     );
 }
@@ -664,33 +670,37 @@ fn waits_for_a_serving_member_even_if_raft_does_not_list_it() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.peers = peers([1, 2]));
     scene.report_from(3, |report| report.details.is_stopping = true);
-    let waits = scene.together(&mut SharedShutdown::default());
+    let waits = scene.together(&mut SharedShutdownTracker::default());
     assert_eq!(
         waits,
-        Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)))
+        Last::Wait(SharedBackupWaitReason::PeerOpenToClients(PeerId(3)))
     );
 }
 
 #[test]
 fn does_not_wait_for_a_new_member_that_serves_no_clients() {
     let mut scene = shut();
-    scene.report_from(4, |report| report.details.ready = false);
-    let made = scene.together(&mut SharedShutdown::default());
-    let Last::MakeBackup(Participants { peers, absent }) = made else {
+    scene.report_from(4, |report| report.details.is_admitted_to_serve = false);
+    let made = scene.together(&mut SharedShutdownTracker::default());
+    let Last::MakeBackup(Participants {
+        peers,
+        excluded_peers,
+    }) = made
+    else {
         panic!("{made:?}")
     };
     assert_eq!(peers.len(), 3);
-    assert_eq!(absent, self::peers([4]));
+    assert_eq!(excluded_peers, self::peers([4]));
 }
 
 #[test]
 fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.is_leader = false);
-    scene.report_from(3, |report| report.details.ready = true);
-    let mut together = SharedShutdown::default();
+    scene.report_from(3, |report| report.details.is_admitted_to_serve = true);
+    let mut together = SharedShutdownTracker::default();
     for _ in 0..4 {
-        let open = Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)));
+        let open = Last::Wait(SharedBackupWaitReason::PeerOpenToClients(PeerId(3)));
         assert_eq!(scene.together(&mut together), open);
     }
     assert_eq!(
@@ -699,11 +709,11 @@ fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     );
     scene.qdrant(|qdrant| qdrant.is_leader = true);
     // If the ready member just receives its stop signal late, the final backup is still made.
-    let mut together = SharedShutdown::default();
+    let mut together = SharedShutdownTracker::default();
     for _ in 0..4 {
         assert_eq!(
             scene.together(&mut together),
-            Last::Wait(SharedBackupWaits::PeerOpenToClients(PeerId(3)))
+            Last::Wait(SharedBackupWaitReason::PeerOpenToClients(PeerId(3)))
         );
     }
     scene.report_from(3, is_shut);
@@ -718,17 +728,17 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
             qdrant.is_leader = false;
             qdrant.peers = peers(of);
         });
-        scene.seen.peers.remove(&address(3));
+        scene.seen.probes.remove(&address(3));
         scene
     };
     let mut scene = left(1..=2);
-    let mut together = SharedShutdown::default();
-    let waits = Last::Wait(SharedBackupWaits::NotOurs);
+    let mut together = SharedShutdownTracker::default();
+    let waits = Last::Wait(SharedBackupWaitReason::NotLeader);
     for _ in 0..9 {
         // A reachable peer may still become the leader.
         assert_eq!(scene.together(&mut together), waits);
     }
-    scene.seen.peers.remove(&address(2));
+    scene.seen.probes.remove(&address(2));
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
@@ -738,8 +748,8 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
     );
     // In a cluster of three, the two other peers may have committed changes without this peer.
     let mut three = left(1..=3);
-    three.seen.peers.remove(&address(2));
-    let mut together = SharedShutdown::default();
+    three.seen.probes.remove(&address(2));
+    let mut together = SharedShutdownTracker::default();
     for _ in 0..20 {
         assert_eq!(three.together(&mut together), waits);
     }
@@ -749,12 +759,12 @@ fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
 fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
     for probe in [
         Probe::Inconclusive("an open port".to_owned()),
-        Probe::NotProbed("no socket".to_owned()),
+        Probe::FailedLocally("no socket".to_owned()),
     ] {
         let mut scene = shut();
-        scene.seen.peers.insert(address(3), probe);
-        let mut together = SharedShutdown::default();
-        let waits = Last::Wait(SharedBackupWaits::Unreachable(PeerId(3)));
+        scene.seen.probes.insert(address(3), probe);
+        let mut together = SharedShutdownTracker::default();
+        let waits = Last::Wait(SharedBackupWaitReason::PeerUnreachable(PeerId(3)));
         for _ in 0..8 {
             assert_eq!(scene.together(&mut together), waits);
         }
@@ -765,9 +775,9 @@ fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
 #[test]
 fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
     let mut scene = shut();
-    scene.seen.peers.remove(&address(3));
-    let mut together = SharedShutdown::default();
-    let waits = Last::Wait(SharedBackupWaits::Unreachable(PeerId(3)));
+    scene.seen.probes.remove(&address(3));
+    let mut together = SharedShutdownTracker::default();
+    let waits = Last::Wait(SharedBackupWaitReason::PeerUnreachable(PeerId(3)));
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
@@ -777,9 +787,13 @@ fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
         assert_eq!(scene.together(&mut together), waits);
     }
     let made = scene.together(&mut together);
-    let Last::MakeBackup(Participants { peers, absent }) = made else {
+    let Last::MakeBackup(Participants {
+        peers,
+        excluded_peers,
+    }) = made
+    else {
         panic!("{made:?}")
     };
     assert_eq!(peers.len(), 2);
-    assert_eq!(absent, self::peers([3]));
+    assert_eq!(excluded_peers, self::peers([3]));
 }

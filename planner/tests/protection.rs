@@ -7,39 +7,39 @@ use planner::ids::{GenerationId, PeerId};
 use planner::observation::{Disk, Dns, Observation, Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    ControllerOrders, DataLabel, DesiredService, DrainOrder, DrainReason, FORMAT, NodeDetails,
-    NodeReport, NodeState, PendingRejoin, Stage,
+    AdmissionAndDrain, DataLabel, DesiredServiceState, DrainOrder, DrainReason, FORMAT,
+    NodeDetails, NodeReport, NodeState, RejoinAfterQuorumRecovery, Stage,
 };
 use planner::shutdown::protection::{
     DesiredProtection, NoProtectionReason, ProtectionReason, desired_protection,
 };
 
-const EMPTY: DesiredProtection = DesiredProtection::Unprotect(NoProtectionReason::Empty);
-const PEER: DesiredProtection = DesiredProtection::Protect(ProtectionReason::Peer);
+const EMPTY: DesiredProtection = DesiredProtection::Unprotect(NoProtectionReason::EmptyDisk);
+const PEER: DesiredProtection = DesiredProtection::Protect(ProtectionReason::HoldsPeerData);
 const NONE_WANTED: DesiredProtection =
     DesiredProtection::Unprotect(NoProtectionReason::DesiredCountIsZero);
 
-fn seen(stage: Option<Stage>, joined: bool) -> Observation {
+fn seen(membership_stage: Option<Stage>, has_joined_raft: bool) -> Observation {
     let generation = GenerationId {
         number: 1,
-        token: "t".into(),
+        claim_token: "t".into(),
     };
-    let label = stage.map(|stage| DataLabel {
-        stage,
+    let label = membership_stage.map(|membership_stage| DataLabel {
+        membership_stage,
         ..DataLabel::bootstrapping("s".into(), generation, None, false)
     });
     Observation {
         disk: Disk {
             peer_id: label.as_ref().map(|_| PeerId(7)),
             label,
-            joined,
+            has_joined_raft,
             ..Disk::EMPTY
         },
         store: Observed::Unknown("not read".to_owned()),
         dns: Dns::NotConfigured,
-        peers: BTreeMap::new(),
+        probes: BTreeMap::new(),
         qdrant_process: QdrantProcess::Running(Observed::Unknown("loading".to_owned())),
-        crash_loop: None,
+        crash_loop_last_exit: None,
     }
 }
 
@@ -49,9 +49,9 @@ fn a_rejoining_survivor_is_protected_before_raft_admits_it() {
     let asks = |seen: &Observation| desired_protection(&"task-1".into(), "vectors", seen, None);
     assert_eq!(asks(&going_over), EMPTY);
     if let Some(label) = &mut going_over.disk.label {
-        label.rejoin = Some(PendingRejoin {
+        label.pending_rejoin = Some(RejoinAfterQuorumRecovery {
             departed_voters: [PeerId(8)].into(),
-            commit_index: None,
+            old_generation_commit_index: None,
         });
     }
     assert_eq!(asks(&going_over), PEER);
@@ -65,11 +65,11 @@ fn ask(seen: &Observation) -> DesiredProtection {
     desired_protection(&"us".into(), "vectors", seen, None)
 }
 
-fn wants(tasks: u32) -> DesiredService {
-    DesiredService {
+fn wants(task_count: u32) -> DesiredServiceState {
+    DesiredServiceState {
         revision: "qdrant:1".to_owned(),
-        tasks,
-        is_at_capacity: false,
+        task_count,
+        is_blocked_by_maximum_percent: false,
         keeps_unready_tasks: false,
         deployments: None,
     }
@@ -79,8 +79,8 @@ fn wants(tasks: u32) -> DesiredService {
 fn report_from(
     seen: &mut Observation,
     at: u8,
-    desired_service: Option<DesiredService>,
-    orders: Option<ControllerOrders>,
+    desired_service: Option<DesiredServiceState>,
+    orders: Option<AdmissionAndDrain>,
 ) {
     let report = NodeReport {
         format: FORMAT,
@@ -89,11 +89,11 @@ fn report_from(
         task: "other".into(),
         state: NodeState::Member,
         generation: None,
-        quarantined: false,
-        uri: String::new(),
+        has_quarantined_data: false,
+        peer_uri: String::new(),
         is_leader: true,
-        verified: true,
-        peers: Default::default(),
+        is_membership_verified: true,
+        raft_peers: Default::default(),
         peer_id: None,
         is_serving: true,
         zone: None,
@@ -105,23 +105,23 @@ fn report_from(
             ..NodeDetails::default()
         },
     };
-    let probe = Probe::Task {
+    let probe = Probe::Reported {
         report: Box::new(report),
         cluster_identity: None,
         orders,
     };
-    seen.peers.insert(IpAddr::from([10, 0, 0, at]), probe);
+    seen.probes.insert(IpAddr::from([10, 0, 0, at]), probe);
 }
 
-fn leaving(task: &str, peer: u64, released: bool) -> Option<ControllerOrders> {
-    Some(ControllerOrders {
+fn leaving(task: &str, peer: u64, is_drained: bool) -> Option<AdmissionAndDrain> {
+    Some(AdmissionAndDrain {
         format: FORMAT,
         admission: None,
         drain: Some(DrainOrder {
             task: task.into(),
             peer: PeerId(peer),
-            why: DrainReason::Surplus,
-            released,
+            why: DrainReason::SurplusTask,
+            is_drained,
         }),
     })
 }
@@ -135,7 +135,7 @@ fn a_peer_is_protected_and_an_empty_task_is_not() {
     assert_eq!(ask(&seen(Some(Stage::Joining), true)), PEER);
     assert_eq!(ask(&member()), PEER);
     let mut quarantined = seen(None, false);
-    quarantined.disk.quarantined = true;
+    quarantined.disk.has_quarantined_data = true;
     assert_eq!(
         ask(&quarantined),
         DesiredProtection::Protect(ProtectionReason::QuarantinedData)
@@ -175,7 +175,8 @@ fn a_desired_count_of_zero_ends_protection_unless_a_task_disagrees() {
     assert_eq!(told(&seen, 3), PEER, "they contradict each other");
     report_from(&mut seen, 3, Some(wants(3)), None);
     assert_eq!(told(&seen, 0), PEER, "they contradict each other");
-    let Some(Probe::Task { report, .. }) = seen.peers.get_mut(&IpAddr::from([10, 0, 0, 3])) else {
+    let Some(Probe::Reported { report, .. }) = seen.probes.get_mut(&IpAddr::from([10, 0, 0, 3]))
+    else {
         panic!("the task is reachable");
     };
     report.service = "another".to_owned();

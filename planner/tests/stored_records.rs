@@ -3,13 +3,13 @@
 #![recursion_limit = "256"]
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests may panic")]
 
-use planner::backup::restore::decision::RestoreDecision;
+use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::records::backup::{
-    BackupManifest, BackupPlan, PartRecord, Pin, Tombstone, VerificationRecord,
+    BackupManifest, BackupPlan, Pin, Tombstone, UploadResultRecord, VerificationRecord,
 };
 use planner::records::{
-    Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, ControllerOrders, DataLabel, Lease,
-    MemberRecord, NodeReport, RestoreJob, RestoreProgress, StoreIdentity,
+    AdmissionAndDrain, Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
+    HeartbeatRecord, NodeReport, RestoreJob, RestoreProgress, StoreIdentity,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +48,7 @@ fn records_of_the_store() {
             "survivors": {"1": "a"}, "missing": [2, 3], "behind": [1],
         }));
     }
-    keeps::<Lease>(&json!({"format": 1, "token": "word", "beat": 7}));
+    keeps::<ClaimLease>(&json!({"format": 1, "token": "word", "beat": 7}));
     keeps::<ClaimOutcome>(&json!({"formed": formed()}));
     keeps::<ClaimOutcome>(&json!({"abandoned": {"format": 1, "by": "a", "why": "it is late"}}));
     keeps::<CleanShutdown>(
@@ -62,7 +62,7 @@ fn records_of_the_store() {
         "stuck",
         "holds_data",
     ] {
-        keeps::<MemberRecord>(&json!({
+        keeps::<HeartbeatRecord>(&json!({
             "format": 1, "beat": 7, "state": state, "address": "10.0.0.1",
             "generation": generation(2), "aside": true, "peer_id": 1, "zone": "a", "revision": "app:7",
         }));
@@ -126,7 +126,7 @@ fn records_of_the_cluster_metadata() {
         ("serve", "revision"),
         ("set_aside", "blocked"),
     ] {
-        keeps::<ControllerOrders>(&json!({
+        keeps::<AdmissionAndDrain>(&json!({
             "format": 1, "grant": {"kind": kind, "task": "a"},
             "leaving": {"task": "b", "peer": 2, "why": why, "released": true},
         }));
@@ -153,7 +153,7 @@ fn records_of_the_cluster_metadata() {
         }));
     }
     for what in [json!({"use": SET}), json!("accept_loss")] {
-        keeps::<RestoreDecision>(&json!({
+        keeps::<OperatorRestoreDecision>(&json!({
             "format": 1, "generation": generation(2), "by": "ops", "at": AT, "what": what, "lost": ["a"],
         }));
     }
@@ -193,7 +193,7 @@ fn records_of_a_backup() {
         "started": AT, "ended": AT, "before": count, "after": count, "samples": samples,
     }});
     for outcome in [taken, json!({"failed": "it broke off"})] {
-        keeps::<PartRecord>(&json!({
+        keeps::<UploadResultRecord>(&json!({
             "format": 1, "set": SET, "generation": generation(2), "index": 0, "collection": "books",
             "shard": 0, "holder": {"peer": 1, "task": "a"}, "outcome": outcome,
         }));

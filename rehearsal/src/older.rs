@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use entrypoint::qdrant::Build;
-use planner::release::is_older;
+use planner::release::is_older_version;
 use standin::{STANDIN_NAME, version_of};
 
 use crate::ecs::Change;
@@ -85,7 +85,7 @@ pub(crate) fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
         false => named(folder)?,
     };
     let (old, new) = (release(&older)?, release(qdrant)?);
-    match is_older(Some(&old), Some(&new)) {
+    match is_older_version(Some(&old), Some(&new)) {
         Some(true) => Ok(older),
         _ => bail!("{VARIABLE} is Qdrant {old}, which is not older than {new}"),
     }

@@ -160,7 +160,7 @@ async fn own_and_foreign_addresses_are_given_and_impossible_ones_left_out() {
             resolver.lookup().await,
             DnsAnswer::Addresses(vec![ip(1), foreign])
         );
-        assert_eq!(resolver.ignored(), broken);
+        assert_eq!(resolver.ignored_non_unicast(), broken);
     }
     lab.registry.deregister("t1");
     lab.registry.change(|b| b.foreign.truncate(1));

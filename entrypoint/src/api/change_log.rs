@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::events;
 use crate::store::records::ensure_not_foreign;
-use crate::store::{Key, Prefix, Store, StoreHandle, Write};
+use crate::store::{Key, Prefix, Store, StoreHandle, WriteState};
 
 const DIRECTORY: &str = "changes";
 /// How many changes the store keeps. The task's log has the older ones.
@@ -24,21 +24,27 @@ const KEPT: usize = 100;
 
 /// A change that an operator made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub(crate) struct Change {
+#[schema(as = Change)]
+pub(crate) struct OperatorChange {
     /// When it was made, by the clock of the task that accepted it.
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The name that the client gave. It is not authenticated.
-    pub owner: String,
+    #[serde(rename = "owner")]
+    pub operator_name: String,
     /// The kind of credential that authenticated the request.
-    pub credential: String,
+    #[serde(rename = "credential")]
+    pub credential_kind: String,
     /// The client's address.
-    pub from: String,
+    #[serde(rename = "from")]
+    pub client_address: String,
     /// The proxy that reported the client's address, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub via: Option<String>,
+    #[serde(rename = "via")]
+    pub proxy_address: Option<String>,
     /// What was changed.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub description: String,
 }
 
 /// Reads and writes the changes in the store.
@@ -46,7 +52,7 @@ pub(crate) struct Change {
 pub(crate) struct ChangeLog {
     store: StoreHandle,
     /// The files that were already read; they never change. `None` marks an invalid file.
-    cache: Arc<Mutex<BTreeMap<Key, Option<Change>>>>,
+    cache: Arc<Mutex<BTreeMap<Key, Option<OperatorChange>>>>,
 }
 
 impl ChangeLog {
@@ -61,7 +67,7 @@ impl ChangeLog {
     /// Adds a change, unless the store belongs to another cluster than `ours`.
     pub(crate) async fn append(
         &self,
-        change: &Change,
+        change: &OperatorChange,
         task: TaskId,
         ours: Option<StoreId>,
     ) -> Result<()> {
@@ -69,15 +75,15 @@ impl ChangeLog {
         let (time, unique) = (change.at.as_nanosecond(), Uuid::new_v4().simple());
         let key = Key::new(format!("{DIRECTORY}/{time:020}-{unique}.json"))?;
         match self.store.put(&key, serde_json::to_vec(change)?).await? {
-            Write::Written(()) => Ok(()),
-            Write::Pending(_) => bail!("writing {key} timed out"),
+            WriteState::Written(()) => Ok(()),
+            WriteState::Pending(_) => bail!("writing {key} timed out"),
         }
     }
 
     /// Deletes all but the latest changes.
     pub(crate) async fn prune(&self) -> Result<()> {
         for key in self.keys().await?.iter().rev().skip(KEPT) {
-            if let Write::Pending(_) = self.store.remove(key).await? {
+            if let WriteState::Pending(_) = self.store.remove(key).await? {
                 bail!("deleting {key} timed out");
             }
         }
@@ -85,7 +91,7 @@ impl ChangeLog {
     }
 
     /// The latest changes, newest first.
-    pub(crate) async fn latest(&self) -> Result<Vec<Change>> {
+    pub(crate) async fn latest(&self) -> Result<Vec<OperatorChange>> {
         let keys = self.keys().await?;
         let mut cache = self.cache.lock().await;
         cache.retain(|key, _| keys.binary_search(key).is_ok());
@@ -95,7 +101,7 @@ impl ChangeLog {
             if !cache.contains_key(key)
                 && let Some(bytes) = self.store.read(key).await?
             {
-                let change = serde_json::from_slice::<Change>(&bytes).inspect_err(|why| {
+                let change = serde_json::from_slice::<OperatorChange>(&bytes).inspect_err(|why| {
                     tracing::warn!(
                         event = events::CHANGE_LOG_FAILED,
                         "Skipping invalid file {key} in the store: {why}"
@@ -125,14 +131,14 @@ mod tests {
         ChangeLog::new(Arc::new(DirectoryStore::new(root)), Duration::from_secs(60))
     }
 
-    fn change(second: i64) -> Change {
-        Change {
+    fn change(second: i64) -> OperatorChange {
+        OperatorChange {
             at: Timestamp::from_second(second).unwrap(),
-            owner: "on call".to_owned(),
-            credential: "API key".to_owned(),
-            from: "127.0.0.1".to_owned(),
-            via: None,
-            what: "resumed the controller".to_owned(),
+            operator_name: "on call".to_owned(),
+            credential_kind: "API key".to_owned(),
+            client_address: "127.0.0.1".to_owned(),
+            proxy_address: None,
+            description: "resumed the controller".to_owned(),
         }
     }
 

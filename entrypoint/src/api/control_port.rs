@@ -30,15 +30,15 @@ use qdrant_api::wire::{Connections, Wire};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use self::changes::{Caller, OwnerQuery};
-use self::limits::Rates;
-pub(crate) use self::overview_routes::Monitoring;
+use self::changes::{Caller, OperatorNameQuery};
+use self::limits::RateLimiters;
+pub(crate) use self::overview_routes::MonitoringState;
 pub(crate) use self::rescue_routes::{RescueOutcome, RescueRequest};
 use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::config::Secret;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
-use crate::platform::tls::{Port, Tls};
+use crate::platform::tls::{Tls, TlsDetectingListener};
 use crate::restore::loader::ReplicaLoader;
 use crate::restore::request::RestoreRequests;
 use crate::restore::serve_file::FileServer;
@@ -55,29 +55,27 @@ struct Handles {
     /// The client for the local Qdrant.
     qdrant: Client,
     waiting_tasks: WaitingTasks,
-    backups: BackupHandles,
+    backups: SubsystemHandles,
     /// Forwards requests to the leader's control port.
     wire: Wire,
-    rates: Rates,
+    rates: RateLimiters,
 }
 
 /// Handles to the subsystems behind the backup, restore and monitoring routes.
 #[derive(Clone)]
-pub(crate) struct BackupHandles {
+pub(crate) struct SubsystemHandles {
     /// Serves backup files.
     pub file_server: FileServer,
     /// Loads this task's replicas during a restore.
-    pub loader: ReplicaLoader,
+    pub replica_loader: ReplicaLoader,
     /// Accepts requests for manual backups.
     pub backup_requests: BackupRequests,
     /// Lists, pins and verifies backups.
     pub inventory: Inventory,
-    /// Accepts restore requests.
     pub restore_requests: RestoreRequests,
     /// Opens another cluster's store for a restore.
-    pub sources: RestoreSources,
-    /// State for the monitoring routes.
-    pub monitoring: Monitoring,
+    pub restore_sources: RestoreSources,
+    pub monitoring: MonitoringState,
 }
 
 /// Serves the control port until the process exits. `keys` are Qdrant's API keys; if there are none, `/v1` requires
@@ -89,7 +87,7 @@ pub(crate) async fn serve(
     liveness_timeout: Duration,
     qdrant: Client,
     waiting_tasks: WaitingTasks,
-    backups: BackupHandles,
+    backups: SubsystemHandles,
 ) -> std::io::Result<()> {
     let tls = backups.monitoring.tls.clone();
     let connections = Connections {
@@ -98,7 +96,10 @@ pub(crate) async fn serve(
         spare: 1,
         http2: false,
     };
-    let wire = Wire::new(connections, tls.as_ref().and_then(Tls::between_tasks));
+    let wire = Wire::new(
+        connections,
+        tls.as_ref().and_then(Tls::control_port_client_config),
+    );
     let shared = Handles {
         shared_state,
         keys,
@@ -107,12 +108,18 @@ pub(crate) async fn serve(
         waiting_tasks,
         backups,
         wire: wire.map_err(std::io::Error::other)?,
-        rates: Rates::default(),
+        rates: RateLimiters::default(),
     };
     let service = routes::router(shared.into()).into_make_service_with_connect_info::<SocketAddr>();
-    match tls.as_ref().and_then(Tls::server) {
+    match tls.as_ref().and_then(Tls::control_port_server_config) {
         // axum provides the peer address of a custom listener only through `tap_io`.
-        Some(tls) => axum::serve(Port::new(listener, tls)?.tap_io(|_| ()), service).await,
+        Some(tls) => {
+            axum::serve(
+                TlsDetectingListener::new(listener, tls)?.tap_io(|_| ()),
+                service,
+            )
+            .await
+        }
         None => axum::serve(listener, service).await,
     }
 }

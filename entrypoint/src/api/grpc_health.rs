@@ -22,7 +22,7 @@ const SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 ///
 /// Load balancers check only the gRPC status code and ignore the message. An unready task therefore fails the call
 /// with `UNAVAILABLE` (14) instead of returning `NOT_SERVING`.
-pub(crate) fn answer(ready: bool) -> Response {
+pub(crate) fn health_check_response(ready: bool) -> Response {
     let kind = [(CONTENT_TYPE, "application/grpc")];
     if !ready {
         return (kind, [("grpc-status", "14")]).into_response();
@@ -60,7 +60,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_ready_task_returns_serving_and_status_ok() {
-        let answer = answer(true);
+        let answer = health_check_response(true);
         assert_eq!(answer.headers()[CONTENT_TYPE], "application/grpc");
         let mut body = answer.into_body();
         let mut frames = Vec::new();
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn an_unready_task_fails_the_call_without_a_message() {
-        let answer = answer(false);
+        let answer = health_check_response(false);
         assert_eq!(answer.headers()["grpc-status"], "14");
         assert!(answer.body().is_end_stream());
     }

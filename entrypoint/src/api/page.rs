@@ -66,7 +66,7 @@ pub fn html(runbook: &str) -> String {
 }
 
 /// The Content-Security-Policy: only the page's own script and styles, and requests to its own origin.
-pub static POLICY: LazyLock<String> = LazyLock::new(|| {
+pub static CSP_HEADER_VALUE: LazyLock<String> = LazyLock::new(|| {
     let hash = |source: &str| STANDARD.encode(Sha256::digest(source));
     format!(
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src data:; \

@@ -13,7 +13,7 @@ use planner::backup::verify::plan::VerifiableBackup;
 use planner::ids::{StoreId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, BackupPlan};
+use planner::records::backup::{BackupPlan, BackupTrigger};
 
 use super::BackupStore;
 use super::store::MAX_CONCURRENT_READS;
@@ -29,19 +29,17 @@ const RETRY_UNREADABLE: Duration = Duration::from_secs(15);
 /// The coarse state of a backup. The catalog tracks how long a backup has been in this state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackupStage {
-    /// The backup has a tombstone.
     Tombstoned,
     /// The backup has a manifest.
     Finished,
     /// The backup has neither a manifest nor a tombstone.
     Unfinished,
     /// The backup's directory is empty or unreadable, or belongs to another cluster.
-    Other,
+    EmptyUnreadableOrForeign,
 }
 
-/// The context needed to read backups into the catalog.
 #[derive(Clone, Copy)]
-pub(crate) struct CatalogSource<'a> {
+pub(crate) struct CatalogReadContext<'a> {
     pub backup_store: &'a BackupStore,
     /// The ID of this cluster's store. Backups with another ID are foreign.
     pub store_id: &'a StoreId,
@@ -69,7 +67,7 @@ struct Details {
     /// When this catalog first saw the backup with its current `kind`.
     since: Instant,
     /// What triggered the backup. `None` unless the backup has a plan that this cluster wrote.
-    origin: Option<BackupOrigin>,
+    origin: Option<BackupTrigger>,
     /// The token of the manual backup request that triggered this backup, whether or not the backup has finished.
     requested: Option<Token>,
     unfinished: Option<BackupPlan>,
@@ -81,15 +79,15 @@ fn kind(seen: &CatalogedBackup) -> BackupStage {
         _ if seen.tombstoned => BackupStage::Tombstoned,
         BackupState::Finished(_) => BackupStage::Finished,
         BackupState::Unfinished { .. } => BackupStage::Unfinished,
-        BackupState::EmptyDirectory | BackupState::Foreign(_) | BackupState::Unreadable(_) => {
-            BackupStage::Other
-        }
+        BackupState::EmptyDirectory
+        | BackupState::ForeignOrInvalid(_)
+        | BackupState::Unreadable(_) => BackupStage::EmptyUnreadableOrForeign,
     }
 }
 
 impl BackupCatalog {
     /// Creates an empty catalog that keeps file lists for [`BackupCatalog::verifiable`].
-    pub(crate) fn with_files() -> Self {
+    pub(crate) fn keeping_file_lists() -> Self {
         Self {
             keeps_files: true,
             ..Self::default()
@@ -104,7 +102,7 @@ impl BackupCatalog {
     ) -> Result<Self> {
         let mut catalog = Self::default();
         catalog
-            .reload(CatalogSource {
+            .reload(CatalogReadContext {
                 backup_store,
                 store_id,
                 qdrant_version,
@@ -115,8 +113,8 @@ impl BackupCatalog {
 
     /// Reloads all backups. Fails only if they cannot be listed; a read error in one backup is recorded in its
     /// [`CatalogedBackup`].
-    pub(crate) async fn reload(&mut self, reader: CatalogSource<'_>) -> Result<()> {
-        let backups = reader.backup_store.backups().await?;
+    pub(crate) async fn reload(&mut self, reader: CatalogReadContext<'_>) -> Result<()> {
+        let backups = reader.backup_store.list_backup_ids().await?;
         self.retain(&backups);
         self.load(reader, backups.into_iter().collect()).await;
         self.unreadable_since = self
@@ -133,9 +131,9 @@ impl BackupCatalog {
 
     /// Given the complete listing `backups`, reads only the backups that are new or may still get a manifest. A
     /// manifest never changes once it is written.
-    pub(crate) async fn read_new(
+    pub(crate) async fn read_new_and_unfinished(
         &mut self,
-        reader: CatalogSource<'_>,
+        reader: CatalogReadContext<'_>,
         backups: BTreeSet<BackupId>,
     ) {
         self.retain(&backups);
@@ -145,7 +143,7 @@ impl BackupCatalog {
                 seen.tombstoned
                     || matches!(
                         seen.state,
-                        BackupState::Finished(_) | BackupState::Foreign(_)
+                        BackupState::Finished(_) | BackupState::ForeignOrInvalid(_)
                     )
             })
         };
@@ -153,24 +151,27 @@ impl BackupCatalog {
         self.load(reader, new).await;
     }
 
-    async fn load(&mut self, reader: CatalogSource<'_>, backups: Vec<BackupId>) {
+    async fn load(&mut self, reader: CatalogReadContext<'_>, backups: Vec<BackupId>) {
         let (store, at_once) = match backups.len() > PARALLEL_READ_THRESHOLD {
-            true => (reader.backup_store.unordered(), MAX_CONCURRENT_READS),
+            true => (
+                reader.backup_store.with_concurrent_reads(),
+                MAX_CONCURRENT_READS,
+            ),
             false => (reader.backup_store.clone(), 1),
         };
         let mut folders = stream::iter(backups)
-            .map(|backup| store.folder(backup))
+            .map(|backup| store.read_all_records(backup))
             .buffered(at_once);
         while let Some(folder) = folders.next().await {
             self.insert(reader, folder);
         }
     }
 
-    pub(crate) async fn reload_one(&mut self, reader: CatalogSource<'_>, backup: BackupId) {
-        self.insert(reader, reader.backup_store.folder(backup).await);
+    pub(crate) async fn reload_one(&mut self, reader: CatalogReadContext<'_>, backup: BackupId) {
+        self.insert(reader, reader.backup_store.read_all_records(backup).await);
     }
 
-    fn insert(&mut self, reader: CatalogSource<'_>, folder: BackupFolder) {
+    fn insert(&mut self, reader: CatalogReadContext<'_>, folder: BackupFolder) {
         let backup = folder.id;
         let mut seen = catalog_entry(&folder, reader.store_id, reader.qdrant_version);
         let kind = kind(&seen);
@@ -190,21 +191,21 @@ impl BackupCatalog {
         };
         let ours = plan
             .as_ref()
-            .filter(|plan| plan.source.cluster == *reader.store_id);
+            .filter(|plan| plan.provenance.store_id == *reader.store_id);
         let details = Details {
             kind,
             since,
-            requested: ours.and_then(|plan| Some(plan.requester.as_ref()?.token.clone())),
+            requested: ours.and_then(|plan| Some(plan.requester.as_ref()?.request_token.clone())),
             origin: plan
                 .as_ref()
-                .filter(|_| kind != BackupStage::Other)
-                .map(|plan| plan.origin),
+                .filter(|_| kind != BackupStage::EmptyUnreadableOrForeign)
+                .map(|plan| plan.trigger),
             unfinished: plan.filter(|_| kind == BackupStage::Unfinished),
             verifiable: match (folder.manifest, folder.verifications) {
                 (RecordRead::Valid(manifest), Observed::Known(verifications))
                     if self.keeps_files && seen.contents().is_some() =>
                 {
-                    Some(VerifiableBackup::of(&manifest, verifications))
+                    Some(VerifiableBackup::from_manifest(&manifest, verifications))
                 }
                 _ => None,
             },
@@ -248,7 +249,7 @@ impl BackupCatalog {
     }
 
     #[cfg(test)]
-    pub(super) fn backdate(&mut self, by: Duration) {
+    pub(super) fn backdate_first_seen(&mut self, by: Duration) {
         for details in self.details.values_mut() {
             details.since = Instant::now().checked_sub(by).unwrap();
         }
@@ -268,14 +269,14 @@ impl BackupCatalog {
     }
 
     /// Marks a backup as in use by a restore, which protects it from deletion.
-    pub(crate) fn mark_in_use(&mut self, backup: BackupId) {
+    pub(crate) fn mark_used_by_restore(&mut self, backup: BackupId) {
         for seen in self.backups.iter_mut().filter(|seen| seen.id == backup) {
-            seen.restoring = true;
+            seen.is_being_restored = true;
         }
     }
 
     /// Treats backups from a newer Qdrant version like any other, because an operator has asked to restore them.
-    pub(crate) fn take_newer(&mut self) {
+    pub(crate) fn allow_newer_qdrant_versions(&mut self) {
         for seen in &mut self.backups {
             if let BackupState::Finished(contents) = &mut seen.state {
                 contents.newer_qdrant_version = None;
@@ -285,16 +286,16 @@ impl BackupCatalog {
 
     /// Whether the newest automatic backup is unfinished, aborted, incomplete or corrupt. If so, retention keeps more
     /// backups.
-    pub(crate) fn is_failing(&self) -> bool {
+    pub(crate) fn is_newest_automatic_unusable(&self) -> bool {
         let is_manual = |id| {
             self.details
                 .get(&id)
-                .is_some_and(|it| it.origin == Some(BackupOrigin::Manual))
+                .is_some_and(|it| it.origin == Some(BackupTrigger::Manual))
         };
         let ours = self
             .backups
             .iter()
-            .filter(|seen| kind(seen) != BackupStage::Other);
+            .filter(|seen| kind(seen) != BackupStage::EmptyUnreadableOrForeign);
         let mut ours = ours.filter(|seen| !is_manual(seen.id));
         ours.next_back().is_some_and(|newest| {
             !newest
@@ -304,25 +305,25 @@ impl BackupCatalog {
     }
 
     /// The input for scheduling backups. Unknown while any backup is unreadable, because that backup may be the newest.
-    pub(crate) fn scheduled_backups(&self) -> Observed<ScheduledBackups> {
+    pub(crate) fn scheduling_input(&self) -> Observed<ScheduledBackups> {
         if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
         let tombstoned = self.backups.iter().filter(|seen| seen.tombstoned);
         Observed::Known(ScheduledBackups {
-            newest: self.newest(),
-            abandoned: tombstoned.map(|seen| seen.id).collect(),
+            newest: self.newest_automatic_backup(),
+            tombstoned: tombstoned.map(|seen| seen.id).collect(),
         })
     }
 
     /// The input for deciding how to handle a backup request. Unknown while any backup is unreadable, because that
     /// backup may belong to the request.
-    pub(crate) fn requested_backups(&self) -> Observed<request::StoredBackups> {
+    pub(crate) fn request_decision_input(&self) -> Observed<request::StoredBackups> {
         if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
         Observed::Known(request::StoredBackups {
-            latest: self.backups.iter().map(|seen| seen.id).max(),
+            latest_used_id: self.backups.iter().map(|seen| seen.id).max(),
             by_request_token: self
                 .details
                 .iter()
@@ -340,12 +341,12 @@ impl BackupCatalog {
     }
 
     /// The newest scheduled or final backup without a tombstone.
-    pub(crate) fn newest(&self) -> Option<BackupId> {
+    pub(crate) fn newest_automatic_backup(&self) -> Option<BackupId> {
         let counts = |it: &Details| {
             it.kind != BackupStage::Tombstoned
                 && it
                     .origin
-                    .is_some_and(|origin| origin != BackupOrigin::Manual)
+                    .is_some_and(|origin| origin != BackupTrigger::Manual)
         };
         self.details
             .iter()
@@ -355,7 +356,7 @@ impl BackupCatalog {
     }
 
     /// The plan of the oldest backup that is neither finished nor aborted.
-    pub(crate) fn unfinished(&self) -> Option<&BackupPlan> {
+    pub(crate) fn oldest_unfinished_plan(&self) -> Option<&BackupPlan> {
         self.details.values().find_map(|it| it.unfinished.as_ref())
     }
 }

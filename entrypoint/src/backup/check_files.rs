@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry, VerificationLevel};
+use planner::records::backup::{
+    BackupManifest, ManifestCollection, ManifestSnapshotEntry, VerificationLevel,
+};
 
 use super::archive::Verifier;
 use super::throttle::ReadThrottle;
@@ -17,11 +19,11 @@ const MISSING: &str = "the file is missing";
 
 /// The result of checking all files of a backup.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Checked {
+pub(crate) struct FileCheckSummary {
     #[serde(rename = "good")]
-    pub intact: usize,
-    /// The total size of the intact files.
-    pub bytes: u64,
+    pub intact_count: usize,
+    #[serde(rename = "bytes")]
+    pub intact_bytes: u64,
     /// One message for each corrupt or missing file.
     #[serde(rename = "wrong")]
     pub corrupt: Vec<String>,
@@ -31,39 +33,42 @@ pub(crate) struct Checked {
 }
 
 /// The verification level that a file check reached, and the defect found at that level, if any.
-pub(crate) type Finding = (VerificationLevel, Option<String>);
+pub(crate) type FileCheckOutcome = (VerificationLevel, Option<String>);
 
 /// One shard file that a backup's manifest lists.
 #[derive(Clone, Copy)]
-pub(crate) struct ListedFile<'a> {
+pub(crate) struct ManifestShardFile<'a> {
     pub(crate) backup: BackupId,
-    pub(crate) collection: &'a CollectionEntry,
-    pub(crate) file: &'a FileEntry,
+    pub(crate) collection: &'a ManifestCollection,
+    pub(crate) file: &'a ManifestSnapshotEntry,
 }
 
 /// Checks all files that the manifest lists.
-pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest) -> Checked {
-    check_through(backup_store, manifest, &mut ReadThrottle::unlimited()).await
+pub(crate) async fn check(
+    backup_store: &BackupStore,
+    manifest: &BackupManifest,
+) -> FileCheckSummary {
+    check_throttled(backup_store, manifest, &mut ReadThrottle::unlimited()).await
 }
 
 /// Like [`check`], but passes every read through `throttle`.
-pub(crate) async fn check_through(
+pub(crate) async fn check_throttled(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     throttle: &mut ReadThrottle,
-) -> Checked {
-    let mut checked = Checked::default();
+) -> FileCheckSummary {
+    let mut checked = FileCheckSummary::default();
     for collection in &manifest.collections {
         for file in &collection.files {
-            let listed = ListedFile {
+            let listed = ManifestShardFile {
                 backup: manifest.backup,
                 collection,
                 file,
             };
             match listed.check(backup_store, throttle).await {
                 Ok((_, None)) => {
-                    checked.intact += 1;
-                    checked.bytes = checked.bytes.saturating_add(file.bytes);
+                    checked.intact_count += 1;
+                    checked.intact_bytes = checked.intact_bytes.saturating_add(file.bytes);
                 }
                 Ok((_, Some(why))) => checked.corrupt.push(listed.prefix_message(&why)),
                 Err(error) => checked
@@ -75,7 +80,7 @@ pub(crate) async fn check_through(
     checked
 }
 
-impl ListedFile<'_> {
+impl ManifestShardFile<'_> {
     /// Prefixes a message with the file's path, collection and shard.
     pub(crate) fn prefix_message(&self, what: &str) -> String {
         let Self {
@@ -92,19 +97,19 @@ impl ListedFile<'_> {
         &self,
         backup_store: &BackupStore,
         throttle: &mut ReadThrottle,
-    ) -> Result<Finding, FileError> {
+    ) -> Result<FileCheckOutcome, FileError> {
         damage_is_a_finding(self.read(backup_store, throttle).await)
     }
 
     /// Like [`Self::check`], but skips repository chunks that this task verified no more than `within` ago, unless
     /// their pack has since been reported as missing or corrupt.
-    pub(crate) async fn check_new_chunks(
+    pub(crate) async fn check_unverified_chunks(
         &self,
         backup_store: &BackupStore,
         within: Duration,
         throttle: &mut ReadThrottle,
-    ) -> Result<Finding, FileError> {
-        match self.file.tree {
+    ) -> Result<FileCheckOutcome, FileError> {
+        match self.file.restic_tree_id {
             None => self.check(backup_store, throttle).await,
             Some(_) => damage_is_a_finding(self.read_chunks(backup_store, within, throttle).await),
         }
@@ -114,10 +119,11 @@ impl ListedFile<'_> {
         &self,
         backup_store: &BackupStore,
         throttle: &mut ReadThrottle,
-    ) -> Result<Finding, FileError> {
+    ) -> Result<FileCheckOutcome, FileError> {
         let file = self.file;
         let wrong = |why: String| Ok((VerificationLevel::L0, Some(why)));
-        let opened = backup_store.open(self.backup, self.collection.index, file, WAIT);
+        let opened =
+            backup_store.open_shard_file(self.backup, self.collection.directory_index, file, WAIT);
         let Some(mut reader) = opened.await? else {
             return wrong(MISSING.to_owned());
         };
@@ -136,7 +142,7 @@ impl ListedFile<'_> {
                 actual.size, file.bytes
             ));
         }
-        if !file.matches(actual.size, actual.sha256) {
+        if !file.matches_size_and_hash(actual.size, actual.sha256) {
             let listed = file.sha256.unwrap_or(actual.sha256);
             return wrong(format!(
                 "SHA-256 mismatch: the file has {}, but the manifest lists {listed}",
@@ -155,10 +161,10 @@ impl ListedFile<'_> {
         backup_store: &BackupStore,
         within: Duration,
         throttle: &mut ReadThrottle,
-    ) -> Result<Finding, FileError> {
-        let opened = backup_store.open_unverified(
+    ) -> Result<FileCheckOutcome, FileError> {
+        let opened = backup_store.open_skipping_verified_chunks(
             self.backup,
-            self.collection.index,
+            self.collection.directory_index,
             self.file,
             WAIT,
             Some(within),
@@ -173,10 +179,12 @@ impl ListedFile<'_> {
     }
 }
 
-fn damage_is_a_finding(read: Result<Finding, FileError>) -> Result<Finding, FileError> {
+fn damage_is_a_finding(
+    read: Result<FileCheckOutcome, FileError>,
+) -> Result<FileCheckOutcome, FileError> {
     match read {
         // The file is shorter than the store reports, or part of its data is missing or corrupt.
-        Err(FileError::Store(error)) if error.is_damage() => {
+        Err(FileError::Store(error)) if error.is_corruption() => {
             Ok((VerificationLevel::L0, Some(error_chain(&error))))
         }
         read => read,

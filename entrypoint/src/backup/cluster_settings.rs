@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::events;
 
 /// The name of the settings file in a restic snapshot.
-pub(crate) const FILE: &str = "cluster.json";
+pub(crate) const FILE_NAME: &str = "cluster.json";
 
 /// The settings that are not part of any collection's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,17 +24,17 @@ pub(crate) struct ClusterSettings {
     /// The replica count of each shard that has more replicas than its collection's replication factor. This is needed
     /// because Qdrant does not store the replication factor of a shard key.
     #[serde(rename = "copies")]
-    pub(crate) replicas: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
+    pub(crate) replica_counts_above_factor: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
 }
 
 impl ClusterSettings {
     /// Collects the current settings. Quotas are read from Qdrant's file in `storage`, because `GET /quotas` waits for
     /// every dead peer.
-    pub(crate) fn of(storage: &Path, view: &ClusterView) -> Self {
+    pub(crate) fn collect_current(storage: &Path, view: &ClusterView) -> Self {
         let mut settings = Self::default();
         let file = storage.join("quota.json");
         match std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-            Ok(quotas) => settings.quotas = Some(quotas).filter(are_set),
+            Ok(quotas) => settings.quotas = Some(quotas).filter(has_custom_quotas),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(
                 event = events::BACKUP_INCOMPLETE,
@@ -51,7 +51,7 @@ impl ClusterSettings {
                     .count();
                 if live_replicas > collection.replication_factor as usize {
                     settings
-                        .replicas
+                        .replica_counts_above_factor
                         .entry(name.clone())
                         .or_default()
                         .insert(*id, live_replicas);
@@ -63,6 +63,6 @@ impl ClusterSettings {
 }
 
 /// Whether the quotas differ from Qdrant's default.
-pub(crate) fn are_set(quotas: &Value) -> bool {
+pub(crate) fn has_custom_quotas(quotas: &Value) -> bool {
     *quotas != json!({"enabled": false})
 }

@@ -12,23 +12,25 @@ const APPLIED: Duration = Duration::from_secs(3);
 
 /// Remembers the Raft commit index at which the cluster metadata held no pending operator request.
 #[derive(Debug, Default)]
-pub(crate) struct CommitWatch {
+pub(crate) struct RaftCommitWatch {
     asking_at: Option<u64>,
     nothing_at: Option<u64>,
 }
 
-impl CommitWatch {
-    /// Whether Raft has committed nothing since [`CommitWatch::record_no_request`], as last seen by the reconcile loop.
+impl RaftCommitWatch {
+    /// Whether Raft has committed nothing since [`RaftCommitWatch::record_no_operator_request`], as last seen by the reconcile loop.
     pub(crate) fn is_unchanged(&mut self, shared_state: &channel::Sender<SharedState>) -> bool {
         let raft = shared_state.borrow().status.observations.raft.clone();
-        let settled = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
+        let settled = raft.filter(|raft| {
+            raft.unapplied_entries == 0 && raft.commit_index_changed_at.elapsed() > APPLIED
+        });
         self.asking_at = settled.map(|raft| raft.commit_index);
         self.nothing_at.take_if(|at| Some(*at) != self.asking_at);
         self.nothing_at.is_some()
     }
 
-    /// Records that the cluster metadata, read after the last call to [`CommitWatch::lasts`], held no operator request.
-    pub(crate) fn record_no_request(&mut self) {
+    /// Records that the cluster metadata, read after the last call to [`RaftCommitWatch::is_unchanged`], held no operator request.
+    pub(crate) fn record_no_operator_request(&mut self) {
         self.nothing_at = self.asking_at;
     }
 }
@@ -44,7 +46,7 @@ mod tests {
     fn polls_again_after_every_commit() {
         let (shared_state, _reader) =
             channel::channel(crate::api::control_port::tests::shared_status());
-        let mut idle = CommitWatch::default();
+        let mut idle = RaftCommitWatch::default();
         for (commit_index, age, skips_poll) in [
             (7, 0, false),
             (7, 4, false),
@@ -53,16 +55,16 @@ mod tests {
             (8, 9, true),
             (9, 0, false),
         ] {
-            let committed = Instant::now()
+            let commit_index_changed_at = Instant::now()
                 .checked_sub(Duration::from_secs(age))
                 .unwrap();
             let raft = Raft {
                 term: 1,
                 commit_index,
-                committed,
-                pending: 0,
+                commit_index_changed_at,
+                unapplied_entries: 0,
                 leader: None,
-                failing_peers: 0,
+                peers_with_send_failures: 0,
             };
             shared_state
                 .send_modify(|shared_state| shared_state.status.observations.raft = Some(raft));
@@ -71,7 +73,7 @@ mod tests {
                 skips_poll,
                 "{commit_index} {age}"
             );
-            idle.record_no_request();
+            idle.record_no_operator_request();
         }
     }
 }

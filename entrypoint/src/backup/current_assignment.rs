@@ -64,7 +64,7 @@ mod tests {
             backup,
             generation: GenerationId {
                 number: 1,
-                token: "t".into(),
+                claim_token: "t".into(),
             },
             peer: PeerId(1),
         })

@@ -12,7 +12,7 @@ use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Alias, Client};
 use serde_json::Value;
 
-use crate::log::to_observed;
+use crate::log::unknown_on_error;
 
 /// The number of collections queried concurrently.
 const CONCURRENCY: usize = 8;
@@ -22,7 +22,7 @@ pub(crate) async fn describe(client: &Client, view: &ClusterView) -> CollectionD
     let Observed::Known(all) = &view.collections else {
         return CollectionDescriptions::new();
     };
-    let aliases = to_observed(client.aliases().await);
+    let aliases = unknown_on_error(client.aliases().await);
     let names: Vec<CollectionName> = all.keys().cloned().collect();
     let requests = futures::stream::iter(names).map(|name| named(client, name, &aliases));
     requests.buffer_unordered(CONCURRENCY).collect().await
@@ -34,7 +34,7 @@ async fn named(
     aliases: &Observed<Vec<Alias>>,
 ) -> (CollectionName, Observed<CollectionDescription>) {
     let seen = match aliases {
-        Observed::Known(aliases) => to_observed(one(client, &name, aliases).await),
+        Observed::Known(aliases) => unknown_on_error(one(client, &name, aliases).await),
         Observed::Unknown(why) => Observed::Unknown(why.clone()),
     };
     (name, seen)
@@ -68,29 +68,29 @@ async fn one(
             shard_keys.insert(ShardId(shard), key);
         }
     }
-    let mut indexes = BTreeMap::new();
+    let mut payload_indexes = BTreeMap::new();
     for (field, index) in described.indexes {
         let index = serde_json::to_value(index).map_err(|why| anyhow!("index {field}: {why:#}"))?;
-        indexes.insert(field, index);
+        payload_indexes.insert(field, index);
     }
     let own = aliases
         .iter()
         .filter(|alias| alias.collection_name == name.0);
-    let shards = match sharding {
+    let shard_count = match sharding {
         // With custom sharding, `shard_number` is the number of shards for a new key, not the total.
         Sharding::Custom => u32::try_from(shard_keys.len()).unwrap_or(u32::MAX),
         Sharding::Auto => described.params.shard_number,
     };
     Ok(CollectionDescription {
         config: described.config,
-        indexes,
+        payload_indexes,
         aliases: own
             .map(|alias| alias.alias_name.clone())
             .collect::<BTreeSet<_>>(),
         sharding,
         shard_keys,
-        shards,
-        replicas: described.params.replication_factor,
+        shard_count,
+        replication_factor: described.params.replication_factor,
     })
 }
 

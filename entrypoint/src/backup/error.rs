@@ -5,12 +5,12 @@ use std::time::Duration;
 use planner::records::backup::refusal;
 
 use crate::backup::archive;
-use crate::store::blocking::NotBegun;
+use crate::store::blocking::NotStartedReason;
 use crate::store::{HungCall, Op, StoreError, StoredBlob};
 
 /// Why an operator's request about a backup is rejected. Any other error means that the store is unavailable.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Rejected {
+pub(crate) enum RequestRejection {
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]
@@ -36,12 +36,12 @@ pub enum BackupStoreError {
     },
     /// A record would fail validation when read back, which is a bug. Nothing was written.
     #[error("refusing to write an invalid backup record; please report this bug")]
-    InvalidRecord(#[source] refusal::RecordRefusal),
+    InvalidRecord(#[source] refusal::RejectedRecord),
     /// A backup directory has too many files to list.
     #[error(
         "more than {limit} files in {path}; move out the files that are not part of the backup"
     )]
-    TooMany {
+    TooManyFilesToList {
         /// The directory's path in the store.
         path: String,
         /// The maximum number of files.
@@ -55,7 +55,7 @@ impl BackupStoreError {
     pub const fn may_have_succeeded(&self) -> bool {
         match self {
             Self::Store(error) => error.may_have_succeeded(),
-            Self::Encode { .. } | Self::InvalidRecord(_) | Self::TooMany { .. } => false,
+            Self::Encode { .. } | Self::InvalidRecord(_) | Self::TooManyFilesToList { .. } => false,
         }
     }
 }
@@ -79,19 +79,19 @@ pub enum FileError {
     },
     /// The data received is not a complete shard snapshot. Nothing was published.
     #[error("the data received for {path} is not a complete shard snapshot and was discarded")]
-    Refused {
+    InvalidSnapshot {
         /// The file's path in the store.
         path: String,
         /// The defect and its position in the archive.
         #[source]
-        refusal: archive::Refusal,
+        refusal: archive::ArchiveDefect,
     },
     /// The data read back from the store differs from the data written. The file exists.
     #[error(
         "backup file {path} was written with {} bytes ({}) but reads back with {} ({}), so it is not used; check the store's volume",
         written.size, written.sha256, read.size, read.sha256
     )]
-    Differs {
+    ReadBackMismatch {
         /// The file's path in the store.
         path: String,
         /// The size and hash of the data written.
@@ -142,25 +142,33 @@ pub enum FileError {
 }
 
 impl FileError {
-    pub(super) fn not_begun(path: String, why: NotBegun) -> Self {
+    pub(super) fn from_start_failure(path: String, why: NotStartedReason) -> Self {
         match why {
-            NotBegun::Hung(other) => Self::EarlierFileHangs {
+            NotStartedReason::OtherJobHung(other) => Self::EarlierFileHangs {
                 path,
                 hung: other.op,
                 by: other.path,
-                since: other.since,
+                since: other.running_for,
             },
-            NotBegun::NoFreeThread(other) => Self::TooManyOpenFiles {
+            NotStartedReason::NoFreeThread(other) => Self::TooManyOpenFiles {
                 path,
                 by: other.map_or_else(|| "another file".to_owned(), |other| other.path),
             },
-            NotBegun::Thread(source) => Self::Store(StoreError::Thread { source }),
+            NotStartedReason::ThreadSpawnFailed(source) => {
+                Self::Store(StoreError::ThreadSpawnFailed { source })
+            }
         }
     }
 }
 
 impl From<HungCall> for FileError {
-    fn from(HungCall { op, path, since }: HungCall) -> Self {
+    fn from(
+        HungCall {
+            op,
+            path,
+            running_for: since,
+        }: HungCall,
+    ) -> Self {
         Self::TimedOut { op, path, since }
     }
 }

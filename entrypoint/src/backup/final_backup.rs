@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use planner::backup::create::manifest::shards_without_result;
+use planner::backup::create::manifest::shards_without_upload_result;
 use planner::backup::create::plan::CollectionDescriptions;
 use planner::backup::folder::RecordRead;
 use planner::backup::request;
@@ -18,9 +18,11 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
-use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
+use planner::shutdown::final_backup::of_several::{
+    NodeClosedToClients, closed_to_clients_durations,
+};
 use planner::shutdown::final_backup::{self, FinalBackupMode, NoFinalBackup};
-use planner::shutdown::hand_over::is_only_on;
+use planner::shutdown::hand_over::is_collection_only_on_peer;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
@@ -32,7 +34,7 @@ use super::{BackupStore, now};
 use crate::events;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::status::SharedState;
-use crate::store::Created;
+use crate::store::CreateOutcome;
 
 /// The delay before a failed request to Qdrant is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -40,7 +42,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The nodes that take part in the final backup, including this one.
-pub(crate) type ParticipatingNodes = BTreeMap<PeerId, ClosedNode>;
+pub(crate) type ParticipatingNodes = BTreeMap<PeerId, NodeClosedToClients>;
 
 /// The inputs for a final backup.
 pub(crate) struct FinalBackup {
@@ -58,13 +60,11 @@ pub(crate) struct FinalBackup {
     /// and this task uploads its replicas inline.
     pub mode: FinalBackupMode,
     /// The on-disk record of which store and generation this task's data belongs to.
-    pub label: DataLabel,
-    /// Whether to store shards in the restic repository.
-    pub repository: bool,
+    pub data_label: DataLabel,
+    pub use_restic_repository: bool,
     /// Qdrant's storage directory.
-    pub storage: std::path::PathBuf,
-    /// The interval between scheduled backups.
-    pub interval: Interval,
+    pub storage_dir: std::path::PathBuf,
+    pub scheduled_backup_interval: Interval,
     /// The time left for the whole final backup.
     pub time_left: Duration,
 }
@@ -73,35 +73,40 @@ impl FinalBackup {
     /// Takes the final backup. Dropping the future aborts it and leaves it without a manifest. Replicas that could not
     /// be read are added to `failed`, so that the next attempt chooses others.
     pub(crate) async fn make(&self, failed: &mut FailedReplicas) -> Result<BackupManifest> {
-        let (label, version) = (&self.label, self.client.version().await?);
+        let (label, version) = (&self.data_label, self.client.version().await?);
         let run = BackupRun {
             client: &self.client,
             backup_store: &self.backup_store,
-            source: run::source(&label.store_id, &label.generation, &version, &self.task),
-            storage: &self.storage,
-            repository: self.repository,
+            provenance: run::backup_provenance(
+                &label.store_id,
+                &label.generation,
+                &version,
+                &self.task,
+            ),
+            storage_dir: &self.storage_dir,
+            use_restic_repository: self.use_restic_repository,
             // Reject an incomplete backup only if several tasks take part: a retry can then use other replicas, and
             // older complete backups exist as a fallback.
-            must_be_complete: self.mode == FinalBackupMode::Together,
+            must_be_complete: self.mode == FinalBackupMode::WithAllStoppingTasks,
         };
         let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
         self.warn_if_short_of_time(&catalog).await;
         let started = now().context("system time is out of range")?;
         let latest = catalog.backups().iter().map(|seen| seen.id).max();
-        let backup = request::requested_backup_id(started, latest, self.interval);
+        let backup = request::requested_backup_id(started, latest, self.scheduled_backup_interval);
         let seen = Observation {
             now: started,
             ..self.observe().await?
         };
-        let trigger = Trigger::Shutdown(closed_for(&self.participants));
+        let trigger = Trigger::Shutdown(closed_to_clients_durations(&self.participants));
         let plan = run.plan(backup, &trigger, &catalog, failed, seen).await?;
-        run.prepare(&plan, self.time_left / 4).await?;
+        run.prepare_repository(&plan, self.time_left / 4).await?;
         let begun = run
-            .begin(&plan)
+            .store_plan(&plan)
             .await
             .with_context(|| format!("backup {backup}"))?;
         ensure!(
-            begun == Created::Ours,
+            begun == CreateOutcome::OursStored,
             "backup {backup} was already started by another task"
         );
         self.shared_state.send_modify(|shared_state| {
@@ -122,32 +127,37 @@ impl FinalBackup {
             self.backup_store.clone(),
             self.client.clone(),
             self.task.clone(),
-            self.storage.clone(),
+            self.storage_dir.clone(),
         );
         let call = BackupAssignment {
             backup: plan.backup,
-            generation: self.label.generation.clone(),
+            generation: self.data_label.generation.clone(),
             peer: self.peer,
         };
-        if self.mode != FinalBackupMode::Together {
+        if self.mode != FinalBackupMode::WithAllStoppingTasks {
             worker.upload_all(&call).await;
         }
         let mut parts = Vec::new();
         loop {
-            let unreadable = self.backup_store.parts(plan, &mut parts).await;
+            let unreadable = self
+                .backup_store
+                .read_new_upload_results(plan, &mut parts)
+                .await;
             if let Some(why) = unreadable.into_iter().next() {
                 bail!(why);
             }
             // The caller cancels this loop at its deadline, or when a participating task is gone.
-            match shards_without_result(plan, &parts).is_empty() {
+            match shards_without_upload_result(plan, &parts).is_empty() {
                 true => break,
                 false => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
         failed.extend(run::failed_replicas(plan, &parts));
-        let (manifest, created) = run.finish(plan, &parts, &self.observe().await?).await?;
+        let (manifest, created) = run
+            .store_manifest(plan, &parts, &self.observe().await?)
+            .await?;
         ensure!(
-            created == Created::Ours,
+            created == CreateOutcome::OursStored,
             "another task has already written a different manifest"
         );
         Ok(manifest)
@@ -155,11 +165,11 @@ impl FinalBackup {
 
     async fn observe(&self) -> Result<Observation> {
         let view = self.view().await?;
-        let descriptions = self.described(&view).await;
+        let collection_descriptions = self.described(&view).await;
         let now = now().context("system time is out of range")?;
         Ok(Observation {
             view,
-            descriptions,
+            collection_descriptions,
             now,
         })
     }
@@ -172,14 +182,14 @@ impl FinalBackup {
                 FinalBackupMode::Alone => {
                     final_backup::ensure_all_replicas_local(&collections, self.peer)
                 }
-                FinalBackupMode::Together | FinalBackupMode::AloneBesideRunningPeer => {
-                    final_backup::all_known(&collections).map(drop)
+                FinalBackupMode::WithAllStoppingTasks | FinalBackupMode::AloneBesideRunningPeer => {
+                    final_backup::require_all_collections(&collections).map(drop)
                 }
             };
             match all {
                 Ok(()) => break collections,
                 // The caller cancels this loop at its deadline.
-                Err(NoFinalBackup::Unreadable(why)) => tracing::debug!(
+                Err(NoFinalBackup::CollectionsUnreadable(why)) => tracing::debug!(
                     "Cannot read the replicas for the final backup, retrying: {why}"
                 ),
                 // A replica may have moved to another peer before that peer became unreachable.
@@ -188,9 +198,9 @@ impl FinalBackup {
             tokio::time::sleep(RETRY_DELAY).await;
         };
         // Do not mark the participants as stopping: the planner would then reject them all as sources.
-        let as_peer = |node: &ClosedNode| {
+        let as_peer = |node: &NodeClosedToClients| {
             let details = NodeDetails {
-                supports_repository: node.repository,
+                supports_restic_repository: node.supports_restic_repository,
                 ..NodeDetails::default()
             };
             crate::runtime::cluster::local_peer(&node.task, None, &node.uri, details)
@@ -203,7 +213,7 @@ impl FinalBackup {
             paused: None,
             desired_tasks: None,
             peers: peers.collect(),
-            age: Duration::ZERO,
+            peer_status_age: Duration::ZERO,
             collections,
             lost_shards: BTreeSet::new(),
             service: ServiceView::default(),
@@ -218,7 +228,7 @@ impl FinalBackup {
             let needed = |name| {
                 let ours = view
                     .collection(name)
-                    .is_some_and(|collection| is_only_on(collection, self.peer));
+                    .is_some_and(|collection| is_collection_only_on_peer(collection, self.peer));
                 ours || self.mode != FinalBackupMode::AloneBesideRunningPeer
             };
             let mut all = described.iter();
@@ -233,7 +243,7 @@ impl FinalBackup {
 
     /// Logs a warning if the newest backup's duration suggests that the remaining time is too short.
     async fn warn_if_short_of_time(&self, catalog: &BackupCatalog) {
-        let Some(took) = self.newest_took(catalog.newest()).await else {
+        let Some(took) = self.newest_took(catalog.newest_automatic_backup()).await else {
             return;
         };
         if final_backup::is_likely_to_time_out(took, self.time_left) {
@@ -246,7 +256,7 @@ impl FinalBackup {
     }
 
     async fn newest_took(&self, newest: Option<BackupId>) -> Option<Duration> {
-        match self.backup_store.manifest(newest?).await {
+        match self.backup_store.read_manifest(newest?).await {
             RecordRead::Valid(manifest) => Some(manifest.ended.since(manifest.started)),
             RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => None,
         }

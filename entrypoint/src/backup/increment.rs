@@ -38,7 +38,7 @@ pub struct LocalShard {
     /// The shard's directory in Qdrant's storage.
     pub folder: PathBuf,
     /// The upload belongs to a final backup, which has no time to read unchanged files.
-    pub is_final: bool,
+    pub is_final_backup: bool,
 }
 
 /// The state that a task keeps from its last backup of a shard.
@@ -60,7 +60,7 @@ impl PreviousShardBackup {
 
     /// Returns the state for a regular backup to build on, or `None` if that backup must read the whole shard: once a
     /// day, and after a failed upload. The state stays available to a final backup that interrupts the regular one.
-    pub(super) fn for_regular_backup(&mut self) -> Option<Self> {
+    pub(super) fn base_for_regular_backup(&mut self) -> Option<Self> {
         let has_failed = std::mem::replace(&mut self.is_superseded, true);
         (!has_failed && self.last_full_read.elapsed() < TRUSTED_FOR).then(|| self.clone())
     }
@@ -92,7 +92,7 @@ fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
 }
 
 /// An incremental upload of one shard to the restic repository.
-pub(super) struct Increment {
+pub(super) struct IncrementalUpload {
     splitter: Splitter,
     composer: Composer,
     before: Option<PreviousShardBackup>,
@@ -120,7 +120,7 @@ enum Entry {
     Log,
 }
 
-impl Increment {
+impl IncrementalUpload {
     /// `folder` is the shard's directory in Qdrant's storage.
     pub(super) fn new(
         writer: Writer,
@@ -153,12 +153,12 @@ impl Increment {
         }
     }
 
-    pub(super) fn folder(&self) -> &Path {
+    pub(super) fn shard_dir(&self) -> &Path {
         &self.composer.folder
     }
 
     /// The files and versions that Qdrant may omit if they are unchanged.
-    pub(super) fn unchanged_files(&self) -> KnownFiles {
+    pub(super) fn omittable_segment_files(&self) -> KnownFiles {
         let offered = self.composer.offered.iter();
         offered
             .map(|(name, file)| (name.clone(), file.version))
@@ -172,9 +172,8 @@ impl Increment {
             .push(bytes, refused, |piece| self.composer.take(piece))
     }
 
-    /// How many bytes Qdrant has sent.
-    pub(super) fn read(&self) -> u64 {
-        self.splitter.read()
+    pub(super) fn bytes_from_qdrant(&self) -> u64 {
+        self.splitter.bytes_received()
     }
 
     /// Completes the upload durably. Writes nothing if the shard is unchanged.
@@ -216,7 +215,7 @@ impl Increment {
 impl Composer {
     fn take(&mut self, piece: EntryPart<'_>) -> Result<(), Error> {
         match (piece, &mut self.entry) {
-            (EntryPart::Head { path, size, bytes }, _) => {
+            (EntryPart::Headers { path, size, bytes }, _) => {
                 self.entry = self.begin(path, size)?;
                 if !matches!(self.entry, Entry::Manifest(_)) {
                     self.writer.push(bytes)?;

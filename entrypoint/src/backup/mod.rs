@@ -70,7 +70,7 @@ pub(crate) mod tests;
 use planner::backup::prune::retention;
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::layout::{self, BackupEntry};
+use planner::records::backup::layout::{self, BackupFolderEntry};
 use planner::records::backup::{FORMAT, Tombstone};
 use planner::time::Utc;
 
@@ -85,7 +85,7 @@ use crate::config::{BackupInterval, Config};
 use crate::store::{BadKey, Key};
 
 /// The store key of an entry in a backup. The key is always inside that backup's directory.
-fn key(backup: BackupId, entry: BackupEntry) -> Result<Key, BadKey> {
+fn key(backup: BackupId, entry: BackupFolderEntry) -> Result<Key, BadKey> {
     Key::new(format!(
         "{}/{}",
         layout::backup_folder(backup),
@@ -98,7 +98,7 @@ fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &
     Tombstone {
         format: FORMAT,
         backup,
-        cluster: cluster.clone(),
+        store_id: cluster.clone(),
         at,
         task: task.clone(),
         why: why.to_owned(),
@@ -113,11 +113,11 @@ pub(crate) fn now() -> Option<Utc> {
 
 /// The backup interval and retention policy, or `None` if backups are disabled.
 pub(crate) fn retention_settings(config: &Config) -> Option<retention::RetentionSettings> {
-    let BackupInterval::Every(interval) = config.backups else {
+    let BackupInterval::Every(backup_interval) = config.backups else {
         return None;
     };
     Some(retention::RetentionSettings {
-        interval,
+        backup_interval,
         keep_all_for: config.keep_all,
         hourly: config.keep_hourly.into(),
         daily: config.keep_daily.into(),

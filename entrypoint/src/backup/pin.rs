@@ -8,13 +8,13 @@ use planner::backup::catalog::BackupState;
 use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::{FORMAT, Pin};
 
-use super::error::Rejected::{Conflict, Invalid, NotFound};
+use super::error::RequestRejection::{Conflict, Invalid, NotFound};
 use super::{BackupStore, now};
 use crate::log::error_chain;
-use crate::store::Created;
+use crate::store::CreateOutcome;
 
 /// A request to pin a backup.
 #[derive(Debug, Clone)]
@@ -34,8 +34,8 @@ pub(crate) async fn pin_backup(
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         bail!(Invalid("a pin needs an owner and a reason".to_owned()));
     }
-    ensure_ours(backup_store, ours, backup).await?;
-    if backup_store.deletion(backup).await?.is_some() {
+    read_own_cluster_backup(backup_store, ours, backup).await?;
+    if backup_store.deletion_reason(backup).await?.is_some() {
         bail!(Conflict(format!(
             "backup {backup} is being deleted and can no longer be pinned"
         )));
@@ -44,12 +44,12 @@ pub(crate) async fn pin_backup(
         format: FORMAT,
         backup,
         at: now().context("system time is out of range")?,
-        by: request.owner.clone(),
+        pinned_by: request.owner.clone(),
         why: request.reason.clone(),
     };
-    match backup_store.create(&pin).await {
-        Ok(Created::Ours) => {}
-        Ok(Created::Exists(_)) => {
+    match backup_store.create_record(&pin).await {
+        Ok(CreateOutcome::OursStored) => {}
+        Ok(CreateOutcome::OtherExists(_)) => {
             let pin = describe_stored_pin(backup_store, backup).await;
             bail!(Conflict(format!(
                 "backup {backup} is already pinned: {pin}"
@@ -61,7 +61,7 @@ pub(crate) async fn pin_backup(
         }
         Err(error) => return Err(error.into()),
     }
-    match backup_store.deletion(backup).await {
+    match backup_store.deletion_reason(backup).await {
         Ok(None) => Ok(format!("backup {backup} is pinned")),
         Ok(Some(_)) => bail!(Conflict(format!(
             "backup {backup} was marked for deletion while it was being pinned and can no longer be restored; \
@@ -80,7 +80,9 @@ pub(crate) async fn unpin_backup(
     backup: BackupId,
 ) -> Result<String> {
     let pin = removable_pin(backup_store, ours, backup).await?;
-    let removed = backup_store.remove(backup, BackupEntry::Pin).await;
+    let removed = backup_store
+        .remove_entry(backup, BackupFolderEntry::Pin)
+        .await;
     match removed? {
         true => Ok(format!(
             "backup {backup} is no longer pinned; removed pin: {}",
@@ -98,8 +100,8 @@ pub(super) async fn removable_pin(
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<Pin> {
-    ensure_ours(backup_store, ours, backup).await?;
-    match backup_store.pin(backup).await {
+    read_own_cluster_backup(backup_store, ours, backup).await?;
+    match backup_store.read_pin(backup).await {
         RecordRead::Valid(pin) => Ok(pin),
         RecordRead::Absent => bail!(Conflict(format!("backup {backup} is not pinned"))),
         // Keep an invalid pin: a newer version may have written it.
@@ -109,23 +111,23 @@ pub(super) async fn removable_pin(
 }
 
 /// Checks that the backup exists and belongs to this cluster, and returns its records.
-pub(super) async fn ensure_ours(
+pub(super) async fn read_own_cluster_backup(
     backup_store: &BackupStore,
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<BackupFolder> {
-    let backups = backup_store.backups().await?;
+    let backups = backup_store.list_backup_ids().await?;
     if !backups.contains(&backup) {
-        let store = backup_store.describe();
+        let store = backup_store.describe_location();
         bail!(NotFound(format!("there is no backup {backup} in {store}")));
     }
-    let folder = backup_store.folder(backup).await;
+    let folder = backup_store.read_all_records(backup).await;
     match catalog_entry(&folder, ours, "").state {
         BackupState::Finished(_) | BackupState::Unfinished { .. } => Ok(folder),
         BackupState::EmptyDirectory => {
             bail!(Conflict(format!("backup {backup} is an empty directory")))
         }
-        BackupState::Foreign(why) => bail!(Conflict(format!(
+        BackupState::ForeignOrInvalid(why) => bail!(Conflict(format!(
             "backup {backup} is not a valid backup of this cluster: {why:#}"
         ))),
         BackupState::Unreadable(why) => bail!("cannot read backup {backup}: {why:#}"),
@@ -133,7 +135,7 @@ pub(super) async fn ensure_ours(
 }
 
 async fn describe_stored_pin(backup_store: &BackupStore, backup: BackupId) -> String {
-    match backup_store.pin(backup).await {
+    match backup_store.read_pin(backup).await {
         RecordRead::Valid(pin) => describe_pin(&pin),
         RecordRead::Invalid(why) => why.to_string(),
         RecordRead::Absent => "the pin has just been removed".to_owned(),
@@ -142,5 +144,5 @@ async fn describe_stored_pin(backup_store: &BackupStore, backup: BackupId) -> St
 }
 
 fn describe_pin(pin: &Pin) -> String {
-    format!("{} since {}, by {}", pin.why, pin.at, pin.by)
+    format!("{} since {}, by {}", pin.why, pin.at, pin.pinned_by)
 }

@@ -13,11 +13,11 @@ use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::folder::catalog_entry;
 use planner::backup::prune::leftovers::{late_write_window, may_remove_leftovers};
 use planner::backup::prune::retention::{
-    RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
+    RetentionDecision, RetentionSettings, decide_retention, keep_until_bad_packs_checked,
 };
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::time::Utc;
 
 use super::catalog::{BackupCatalog, BackupStage};
@@ -59,7 +59,7 @@ impl Pruner {
     }
 
     /// Whether the last pass ran out of time before it had deleted everything.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(crate) fn has_deletion_backlog(&self) -> bool {
         self.behind
     }
 
@@ -75,15 +75,18 @@ impl Pruner {
         now: Utc,
     ) -> Vec<String> {
         let mut problems = Vec::new();
-        let end = Instant::now() + self.settings.interval.tolerance() / 2;
+        let end = Instant::now() + self.settings.backup_interval.max_start_delay() / 2;
         self.behind = false;
-        let mut decisions =
-            decide_retention(&self.settings, catalog.backups(), catalog.is_failing());
+        let mut decisions = decide_retention(
+            &self.settings,
+            catalog.backups(),
+            catalog.is_newest_automatic_unusable(),
+        );
         let mut contents = catalog
             .backups()
             .iter()
             .filter_map(CatalogedBackup::contents);
-        if contents.any(|contents| contents.is_in_repository) {
+        if contents.any(|contents| contents.is_in_restic_repository) {
             let suspect = match self.backup_store.suspect_packs().await {
                 Ok(suspect) => suspect,
                 Err(error) => {
@@ -93,8 +96,12 @@ impl Pruner {
                     )];
                 }
             };
-            let postponed =
-                postpone_for_suspects(&self.settings, &mut decisions, &suspect, checked_packs);
+            let postponed = keep_until_bad_packs_checked(
+                &self.settings,
+                &mut decisions,
+                &suspect,
+                checked_packs,
+            );
             if postponed > 0 {
                 problems.push(format!(
                     "Keeping {postponed} expired backups until verification determines which backups depend on the \
@@ -109,13 +116,15 @@ impl Pruner {
                 continue;
             };
             let backup = decided.id;
-            let reread = self.backup_store.folder(backup).await;
+            let reread = self.backup_store.read_all_records(backup).await;
             if let Err(why) = ensure_deletable(decided, &catalog_entry(&reread, ours, running)) {
                 problems.push(format!("Not deleting backup {backup}: {why:#}"));
                 continue;
             }
             // Keep the tombstone of an aborted backup for as long as the scheduler could still retry its time slot.
-            let settled = catalog.newest().is_some_and(|newest| backup < newest)
+            let settled = catalog
+                .newest_automatic_backup()
+                .is_some_and(|newest| backup < newest)
                 && catalog
                     .state_of(backup)
                     .is_some_and(|(kind, since)| self.is_old(kind, since));
@@ -160,7 +169,10 @@ impl Pruner {
     /// Removes the leftovers of interrupted writes from some of the retained backups. Each backup is cleaned only once,
     /// because nothing is uploaded to it after it has ended. Returns a message for each failure.
     async fn sweep(&mut self, kept: &[&CatalogedBackup], catalog: &BackupCatalog) -> Vec<String> {
-        let (interval, newest) = (self.settings.interval, catalog.newest());
+        let (interval, newest) = (
+            self.settings.backup_interval,
+            catalog.newest_automatic_backup(),
+        );
         self.swept
             .retain(|backup| catalog.state_of(*backup).is_some());
         let is_over = |backup: &&&CatalogedBackup| {
@@ -200,7 +212,10 @@ impl Pruner {
         backup: &CatalogedBackup,
         older: Duration,
     ) -> Result<bool, StoreError> {
-        let left = self.backup_store.clear(backup.id, older).await?;
+        let left = self
+            .backup_store
+            .remove_stale_temp_files(backup.id, older)
+            .await?;
         // Remove directories only if the backup is empty: a verification may be writing its record to a real backup.
         if left == 0 && backup.state == BackupState::EmptyDirectory {
             self.backup_store.remove_empty_folders(backup.id).await?;
@@ -223,12 +238,12 @@ impl Pruner {
         if !decided.tombstoned {
             let tombstone = tombstone(backup, ours, &self.task, now, why);
             // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
-            let _ = self.backup_store.create(&tombstone).await?;
+            let _ = self.backup_store.create_record(&tombstone).await?;
         }
         if self.backup_store.is_pinned(backup).await {
             bail!(PINNED);
         }
-        self.backup_store.forget(backup).await?;
+        self.backup_store.remove_restic_snapshots(backup).await?;
         loop {
             if self.backup_store.is_pinned(backup).await {
                 bail!(PINNED);
@@ -236,7 +251,7 @@ impl Pruner {
             let (mut entries, complete) = self.inside(backup).await?;
             // The plan and manifest identify the other files, so delete them only once the listing is complete.
             entries.retain(|entry| {
-                *entry != BackupEntry::Tombstone
+                *entry != BackupFolderEntry::Tombstone
                     && (complete || deletion_rank(*entry) < IDENTIFYING_RANK)
             });
             if entries.is_empty() && !complete {
@@ -247,7 +262,7 @@ impl Pruner {
                 if Instant::now() >= end {
                     return Ok(false);
                 }
-                self.backup_store.remove(backup, entry).await?;
+                self.backup_store.remove_entry(backup, entry).await?;
             }
             if complete {
                 break;
@@ -258,16 +273,16 @@ impl Pruner {
         }
         let left = self
             .backup_store
-            .clear(backup, late_write_window(self.settings.interval));
+            .remove_stale_temp_files(backup, late_write_window(self.settings.backup_interval));
         let left = left.await?;
         self.backup_store.remove_empty_folders(backup).await?;
         if left > 0 || !settled {
             return Ok(true);
         }
         let (entries, complete) = self.inside(backup).await?;
-        if complete && entries == [BackupEntry::Tombstone] {
+        if complete && entries == [BackupFolderEntry::Tombstone] {
             self.backup_store
-                .remove(backup, BackupEntry::Tombstone)
+                .remove_entry(backup, BackupFolderEntry::Tombstone)
                 .await?;
         }
         Ok(true)
@@ -277,14 +292,17 @@ impl Pruner {
     /// longer retry the backup's time slot.
     fn is_old(&self, kind: BackupStage, since: Instant) -> bool {
         kind == BackupStage::Tombstoned
-            && since.elapsed() >= late_write_window(self.settings.interval)
+            && since.elapsed() >= late_write_window(self.settings.backup_interval)
     }
 
     /// Lists a batch of the backup's recognized files, and returns whether the listing is complete.
-    async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupEntry>, bool)> {
-        let inside = self.backup_store.entries_up_to(backup, BATCH).await?;
+    async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupFolderEntry>, bool)> {
+        let inside = self
+            .backup_store
+            .list_backup_files_up_to(backup, BATCH)
+            .await?;
         let ours = inside.own_files.into_iter().map(|(entry, _)| entry);
-        Ok((ours.collect(), inside.complete))
+        Ok((ours.collect(), inside.is_listing_complete))
     }
 }
 
@@ -292,13 +310,15 @@ impl Pruner {
 const IDENTIFYING_RANK: u8 = 2;
 
 /// The order in which files are deleted. The records that identify the backup are deleted last.
-fn deletion_rank(entry: BackupEntry) -> u8 {
+fn deletion_rank(entry: BackupFolderEntry) -> u8 {
     match entry {
-        BackupEntry::ShardFile(..) => 0,
-        BackupEntry::UploadResult(..) | BackupEntry::Verification(..) | BackupEntry::Pin => 1,
-        BackupEntry::Manifest => IDENTIFYING_RANK,
-        BackupEntry::Plan => 3,
-        BackupEntry::Tombstone => 4,
+        BackupFolderEntry::ShardFile(..) => 0,
+        BackupFolderEntry::UploadResult(..)
+        | BackupFolderEntry::Verification(..)
+        | BackupFolderEntry::Pin => 1,
+        BackupFolderEntry::Manifest => IDENTIFYING_RANK,
+        BackupFolderEntry::Plan => 3,
+        BackupFolderEntry::Tombstone => 4,
     }
 }
 
@@ -310,7 +330,7 @@ fn ensure_deletable(decided: &CatalogedBackup, now: &CatalogedBackup) -> Result<
         (BackupState::Finished(before), BackupState::Finished(after)) => {
             decided.tombstoned || before == after
         }
-        (_, BackupState::Foreign(why) | BackupState::Unreadable(why)) => bail!("{why}"),
+        (_, BackupState::ForeignOrInvalid(why) | BackupState::Unreadable(why)) => bail!("{why}"),
         _ => false,
     };
     let marks = |backup: &CatalogedBackup| {
@@ -318,10 +338,10 @@ fn ensure_deletable(decided: &CatalogedBackup, now: &CatalogedBackup) -> Result<
             backup.id,
             backup.pinned,
             backup.tombstoned,
-            backup.restoring,
+            backup.is_being_restored,
         )
     };
-    match same && marks(decided) == marks(now) && !now.pinned && !now.restoring {
+    match same && marks(decided) == marks(now) && !now.pinned && !now.is_being_restored {
         true => Ok(()),
         false => Err(anyhow!(
             "the backup has changed since it was selected for deletion"

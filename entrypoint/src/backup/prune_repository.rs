@@ -7,7 +7,9 @@ use ::repository::Pruned;
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
-use planner::backup::prune::repository::{MAX_POSTPONEMENT, RepositoryStep, next_repository_step};
+use planner::backup::prune::repository::{
+    MAX_POSTPONEMENT, RepositoryPruneStep, next_repository_step,
+};
 use planner::records::backup::ids::BackupId;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -15,7 +17,7 @@ use super::BackupStore;
 use super::repository::{BackupRepository, to_store_error};
 use crate::events;
 use crate::log::error_chain;
-use crate::runtime::due::{Due, Progress};
+use crate::runtime::due::{Progress, ProgressDeadline};
 use crate::store::{Op, StoreError};
 
 /// The interval between prunes. A prune also rewrites the restic index, which grows by one file for each shard of each
@@ -57,12 +59,12 @@ impl RepositoryPruning {
     }
 
     /// The prune as due work, if [`Self::poll`] is called every `polled`.
-    pub(super) fn due(&self, polled: Duration) -> Due {
+    pub(super) fn as_due_work(&self, polled: Duration) -> ProgressDeadline {
         // One poll starts a prune and a later one collects its result. A single prune may fail.
         let attempt = PRUNE_INTERVAL + MAX_POSTPONEMENT + polled * 2;
         self.progress
-            .due("pruning the restic repository")
-            .every(attempt * 2)
+            .deadline_for("pruning the restic repository")
+            .extended_by(attempt * 2)
     }
 
     /// Starts a prune if one is due, or collects the result of a running one. The error explains why pruning failed or
@@ -91,9 +93,12 @@ impl RepositoryPruning {
         if due_for.is_none_or(is_put_off) {
             return Ok(());
         }
-        let snapshotted = self.backup_store.repository(Op::List, snapshots).await;
+        let snapshotted = self
+            .backup_store
+            .run_on_repository(Op::List, snapshots)
+            .await;
         let Some(snapshotted) = snapshotted? else {
-            self.progress.advance();
+            self.progress.record_progress();
             return Ok(());
         };
         match next_repository_step(
@@ -101,19 +106,23 @@ impl RepositoryPruning {
             &snapshotted,
             &self.missing_for(backups, &snapshotted),
         ) {
-            RepositoryStep::Wait(why) => bail!("pruning the backup repository is postponed: {why}"),
-            RepositoryStep::Keep(backup) => return self.recreate_snapshot(backup).await,
-            RepositoryStep::Forget(backup) => {
-                return Ok(self.backup_store.forget(backup).await?);
+            RepositoryPruneStep::Wait(why) => {
+                bail!("pruning the backup repository is postponed: {why}")
             }
-            RepositoryStep::Prune => {}
+            RepositoryPruneStep::RecreateResticSnapshot(backup) => {
+                return self.recreate_snapshot(backup).await;
+            }
+            RepositoryPruneStep::ForgetResticSnapshot(backup) => {
+                return Ok(self.backup_store.remove_restic_snapshots(backup).await?);
+            }
+            RepositoryPruneStep::Prune => {}
         }
         (self.last, self.after) = (Instant::now(), PRUNE_INTERVAL);
         let begun = self.backup_store.begin_prune().await;
         self.under_way = Some(
             begun
                 .context("cannot start pruning the backup repository")?
-                .answer,
+                .result_receiver,
         );
         Ok(())
     }
@@ -136,7 +145,7 @@ impl RepositoryPruning {
         let why = |error: &StoreError| {
             format!("cannot prune the backup repository: {}", error_chain(error))
         };
-        let is_persistent = |error: &&StoreError| error.is_damage() || error.is_full();
+        let is_persistent = |error: &&StoreError| error.is_corruption() || error.is_full();
         self.stuck = pruned.as_ref().err().filter(is_persistent).map(why);
         let Pruned {
             marked,
@@ -149,15 +158,18 @@ impl RepositoryPruning {
             removed,
             recovered
         );
-        self.progress.advance();
+        self.progress.record_progress();
         Ok(())
     }
 
     /// Recreates the missing restic snapshot of a backup.
     async fn recreate_snapshot(&self, backup: BackupId) -> Result<()> {
-        match self.backup_store.manifest(backup).await {
+        match self.backup_store.read_manifest(backup).await {
             RecordRead::Valid(manifest) => {
-                let kept = self.backup_store.snapshot(&manifest, None).await;
+                let kept = self
+                    .backup_store
+                    .write_restic_snapshot(&manifest, None)
+                    .await;
                 kept.with_context(|| {
                     format!("cannot recreate the restic snapshot of backup {backup}")
                 })
@@ -171,7 +183,7 @@ impl RepositoryPruning {
 
 /// The backups that have a restic snapshot, or `None` if the repository does not exist.
 fn snapshots(restic: &BackupRepository) -> Result<Option<BTreeSet<BackupId>>, StoreError> {
-    let Some(repository) = restic.existing()? else {
+    let Some(repository) = restic.open_if_exists()? else {
         return Ok(None);
     };
     let all = repository.snapshots().map_err(to_store_error)?;
@@ -203,14 +215,18 @@ mod tests {
                 .begin_prune()
                 .await
                 .unwrap()
-                .answer
+                .result_receiver
                 .await
                 .unwrap()
         };
         assert!(pruning.ended(prune().await).is_err());
         assert!(pruning.alarm().unwrap().contains("snapshots/0000"));
-        let idle =
-            |pruning: &RepositoryPruning| pruning.due(LONG).at("backup", Instant::now()).idle_for;
+        let idle = |pruning: &RepositoryPruning| {
+            pruning
+                .as_due_work(LONG)
+                .to_due_work("backup", Instant::now())
+                .idle_for
+        };
         assert_eq!(idle(&pruning), None);
         std::fs::remove_file(damaged).unwrap();
         pruning.ended(prune().await).unwrap();

@@ -6,53 +6,62 @@ use anyhow::{Context, Result, bail};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::{FORMAT, Pin};
 
 use super::BackupStore;
-use crate::store::Created;
+use crate::store::CreateOutcome;
 
 /// The owner of the pins that disaster recovery sets.
 const PINNED_BY: &str = "the restore";
 
 /// Pins a backup with a description of the loss. A backup has only one pin, so an earlier one becomes part of it.
 /// Retention spares the backups of a running restore, also between the two.
-pub(crate) async fn pin(backup_store: &BackupStore, backup: BackupId, loss: String) -> Result<()> {
-    let earlier = match backup_store.pin(backup).await {
+pub(crate) async fn pin_backup_with_loss(
+    backup_store: &BackupStore,
+    backup: BackupId,
+    loss: String,
+) -> Result<()> {
+    let earlier = match backup_store.read_pin(backup).await {
         RecordRead::Absent => None,
-        RecordRead::Valid(pin) if pin.by == PINNED_BY && pin.why.starts_with(&loss) => {
+        RecordRead::Valid(pin) if pin.pinned_by == PINNED_BY && pin.why.starts_with(&loss) => {
             return Ok(());
         }
-        RecordRead::Valid(pin) => Some(format!("; pinned earlier by {}: {}", pin.by, pin.why)),
+        RecordRead::Valid(pin) => Some(format!(
+            "; pinned earlier by {}: {}",
+            pin.pinned_by, pin.why
+        )),
         RecordRead::Invalid(_) => Some("; it had an invalid pin".to_owned()),
         RecordRead::Unreadable(why) => bail!("cannot read the pin of backup {backup}: {why}"),
     };
     if earlier.is_some() {
-        backup_store.remove(backup, BackupEntry::Pin).await?;
+        backup_store
+            .remove_entry(backup, BackupFolderEntry::Pin)
+            .await?;
     }
     let pin = Pin {
         format: FORMAT,
         backup,
         at: super::now().context("system time is out of range")?,
-        by: PINNED_BY.to_owned(),
+        pinned_by: PINNED_BY.to_owned(),
         why: loss + &earlier.unwrap_or_default(),
     };
-    match backup_store.create(&pin).await? {
-        Created::Ours => Ok(()),
-        Created::Exists(_) => bail!("backup {backup} was pinned at the same time"),
+    match backup_store.create_record(&pin).await? {
+        CreateOutcome::OursStored => Ok(()),
+        CreateOutcome::OtherExists(_) => bail!("backup {backup} was pinned at the same time"),
     }
 }
 
 /// The alarm text for the newest backup that disaster recovery pinned. If a pin is unreadable, returns the previous
 /// alarm text, `before`.
-pub(crate) async fn alarm(
+pub(crate) async fn pinned_loss_alarm_text(
     backup_store: &BackupStore,
     backups: &[CatalogedBackup],
     before: Option<String>,
 ) -> Option<String> {
     for id in backups.iter().rev().filter(|it| it.pinned).map(|it| it.id) {
-        match backup_store.pin(id).await {
-            RecordRead::Valid(pin) if pin.by == PINNED_BY => {
+        match backup_store.read_pin(id).await {
+            RecordRead::Valid(pin) if pin.pinned_by == PINNED_BY => {
                 return Some(format!(
                     "disaster recovery lost data (backup {id}): {}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {id}`",
                     pin.why

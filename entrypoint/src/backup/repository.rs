@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repository, Written};
 use planner::records::backup::ids::Sha256;
 
-use super::increment::{Increment, LocalShard, PreviousShardBackup};
+use super::increment::{IncrementalUpload, LocalShard, PreviousShardBackup};
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::status::BackupBytes;
-use crate::store::{BlobReader, Cipher, Key, Prefix, Store, StoreError, remove_leftovers};
+use crate::store::{BlobReader, Cipher, Key, Prefix, Store, StoreError, remove_unfinished_blobs};
 
 /// The repository's directory in the store.
 pub(super) const FOLDER: &str = "restic";
@@ -40,11 +40,11 @@ pub struct BackupRepository {
 
 impl Cipher for BackupRepository {
     fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, StoreError> {
-        Ok(self.open()?.seal(plain))
+        Ok(self.open_or_create()?.seal(plain))
     }
 
     fn unseal(&self, sealed: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.existing()?.and_then(|it| it.unseal(sealed)))
+        Ok(self.open_if_exists()?.and_then(|it| it.unseal(sealed)))
     }
 }
 
@@ -80,7 +80,7 @@ impl BackupRepository {
     }
 
     /// Opens the repository, creating it if it does not exist.
-    pub(super) fn open(&self) -> Result<Arc<Repository>, StoreError> {
+    pub(super) fn open_or_create(&self) -> Result<Arc<Repository>, StoreError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(repository) = open.as_ref()
             && repository.is_still_there().map_err(to_store_error)?
@@ -100,7 +100,7 @@ impl BackupRepository {
     }
 
     /// Opens the repository only if it exists.
-    pub(crate) fn existing(&self) -> Result<Option<Arc<Repository>>, StoreError> {
+    pub(crate) fn open_if_exists(&self) -> Result<Option<Arc<Repository>>, StoreError> {
         let config = key(Kind::Config, Id([0; 32]))?;
         let index = Prefix::new(format!("{FOLDER}/{}", Kind::Index.folder()))?;
         let mut exists = self.store.is_listed(&config)?;
@@ -112,25 +112,25 @@ impl BackupRepository {
             })?;
         }
         match exists {
-            true => self.open().map(Some),
+            true => self.open_or_create().map(Some),
             false => Ok(None),
         }
     }
 
     /// Finds missing and corrupt files, so that new backups do not depend on them, and returns their names.
     pub(super) fn find_damage(&self) -> Result<Vec<String>, StoreError> {
-        self.open()?.mend().map_err(to_store_error)
+        self.open_or_create()?.mend().map_err(to_store_error)
     }
 
     /// Whether a password change still needs [`Self::add_password`]. It does not block.
-    pub(super) fn is_password_pending(&self) -> bool {
+    pub(super) fn is_password_change_pending(&self) -> bool {
         self.previous_password.is_some() && !self.password_added.load(Ordering::Relaxed)
     }
 
     /// Writes the key file for the new password. If no repository exists, the change stays pending, because a task with
     /// the old password may still create the repository.
     pub(super) fn add_password(&self) -> Result<(), StoreError> {
-        let Some(repository) = self.existing()? else {
+        let Some(repository) = self.open_if_exists()? else {
             return Ok(());
         };
         for file in repository.mend().map_err(to_store_error)? {
@@ -149,13 +149,15 @@ impl BackupRepository {
 
     /// Removes data that no restic snapshot references, and leftovers of killed writers. It may take minutes.
     pub(super) fn prune(&self) -> Result<Pruned, StoreError> {
-        let Some(repository) = self.existing()? else {
+        let Some(repository) = self.open_if_exists()? else {
             return Ok(Pruned::default());
         };
         let (now, grace_period) = (jiff::Timestamp::now(), Patience::default());
         // Remove leftovers first to free space. A file that cannot be removed must not stop the prune.
         let young = grace_period.young.unsigned_abs();
-        if let Err(error) = remove_leftovers(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
+        if let Err(error) =
+            remove_unfinished_blobs(self.store.as_ref(), &Prefix::new(FOLDER)?, young)
+        {
             tracing::warn!(event = events::BACKUP_KEPT, "{}", error_chain(&error));
         }
         match repository.prune(now, grace_period).map_err(to_store_error) {
@@ -167,29 +169,35 @@ impl BackupRepository {
     }
 
     /// Starts storing a shard. If this write does not succeed, the next backup of the same kind reads the whole shard.
-    pub(super) fn begin(&self, shard: &LocalShard) -> Result<Increment, StoreError> {
-        let writer = self.open()?.write().map_err(to_store_error)?;
+    pub(super) fn begin_shard_upload(
+        &self,
+        shard: &LocalShard,
+    ) -> Result<IncrementalUpload, StoreError> {
+        let writer = self.open_or_create()?.write().map_err(to_store_error)?;
         self.remembered().retain(|_, shard| !shard.is_obsolete());
-        let before = match shard.is_final {
+        let before = match shard.is_final_backup {
             true => self.remembered().remove(&shard.folder),
             false => (self.remembered().get_mut(&shard.folder))
-                .and_then(PreviousShardBackup::for_regular_backup),
+                .and_then(PreviousShardBackup::base_for_regular_backup),
         };
-        Ok(Increment::new(writer, shard.folder.clone(), before))
+        Ok(IncrementalUpload::new(writer, shard.folder.clone(), before))
     }
 
     /// Makes the shard durable, and remembers its files for the next incremental backup.
-    pub(super) fn finish(&self, shard: Increment) -> Result<Written, StoreError> {
-        let folder = shard.folder().to_owned();
-        self.bytes().read += shard.read();
+    pub(super) fn finish_shard_upload(
+        &self,
+        shard: IncrementalUpload,
+    ) -> Result<Written, StoreError> {
+        let folder = shard.shard_dir().to_owned();
+        self.byte_counters().read_from_qdrant += shard.bytes_from_qdrant();
         let shard = shard.finish().map_err(to_store_error)?;
         let written = shard.written;
         self.remembered().insert(folder, shard);
-        self.bytes().added += written.added;
+        self.byte_counters().added_to_repository += written.added;
         Ok(written)
     }
 
-    pub(super) fn bytes(&self) -> MutexGuard<'_, BackupBytes> {
+    pub(super) fn byte_counters(&self) -> MutexGuard<'_, BackupBytes> {
         self.bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -203,15 +211,15 @@ impl BackupRepository {
     ///
     /// # Errors
     /// A store error, which includes missing or corrupt data of the shard.
-    pub fn shard(&self, tree: Sha256) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        self.reader(|repository| repository.read(tree))
+    pub fn open_shard(&self, tree: Sha256) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
+        self.open_reader_with(|repository| repository.read(tree))
     }
 
-    pub(super) fn reader(
+    pub(super) fn open_reader_with(
         &self,
         open: impl FnOnce(&Arc<Repository>) -> Result<Reader, Error>,
     ) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        let Some(repository) = self.existing()? else {
+        let Some(repository) = self.open_if_exists()? else {
             return Ok(None);
         };
         Ok(Some(Box::new(RepositoryFile(
@@ -238,9 +246,9 @@ pub(super) fn to_store_error(error: Error) -> StoreError {
     match error {
         Error::Files(fault) => match fault.downcast::<StoreError>() {
             Ok(ours) => *ours,
-            Err(other) => StoreError::Repository(Box::new(Error::Files(other))),
+            Err(other) => StoreError::ResticRepository(Box::new(Error::Files(other))),
         },
-        other => StoreError::Repository(Box::new(other)),
+        other => StoreError::ResticRepository(Box::new(other)),
     }
 }
 
@@ -297,9 +305,9 @@ impl StoreFiles {
         })?;
         let (path, size) = (key.to_string(), bytes.len() as u64);
         match (exists, unreadable) {
-            (false, _) => Err(StoreError::Vanished { path }),
+            (false, _) => Err(StoreError::MissingAfterCreate { path }),
             (true, Some([])) => Ok(()),
-            (true, _) => Err(StoreError::Incomplete { path, size, found }),
+            (true, _) => Err(StoreError::BlobSizeMismatch { path, size, found }),
         }
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use ::repository::{Node, Repository, Snapshot};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry, REPOSITORY_FORMAT};
+use planner::records::backup::{BackupManifest, ManifestCollection, RESTIC_BACKUP_RECORD_FORMAT};
 use qdrant_api::Recreation;
 use serde::Serialize;
 
 use super::BackupStore;
-use super::cluster_settings::{ClusterSettings, FILE};
+use super::cluster_settings::{ClusterSettings, FILE_NAME};
 use super::repository::{BackupRepository, to_store_error};
 use crate::events;
 use crate::log::error_chain;
@@ -27,40 +27,40 @@ impl BackupStore {
         manifest: &BackupManifest,
         settings: &ClusterSettings,
     ) -> Result<(), StoreError> {
-        if manifest.format != REPOSITORY_FORMAT {
+        if manifest.format != RESTIC_BACKUP_RECORD_FORMAT {
             return Ok(());
         }
-        self.snapshot(manifest, Some(settings)).await
+        self.write_restic_snapshot(manifest, Some(settings)).await
     }
 
     /// Reads the cluster settings stored with a backup. If they are lost, returns the defaults so that the points can
     /// still be restored.
-    pub(crate) async fn settings(
+    pub(crate) async fn read_cluster_settings(
         &self,
         manifest: &BackupManifest,
     ) -> Result<ClusterSettings, StoreError> {
-        if manifest.format != REPOSITORY_FORMAT {
+        if manifest.format != RESTIC_BACKUP_RECORD_FORMAT {
             return Ok(ClusterSettings::default());
         }
         let backup = manifest.backup;
         let read = move |restic: &BackupRepository| {
-            let Some(repository) = restic.existing()? else {
+            let Some(repository) = restic.open_if_exists()? else {
                 return Ok(None);
             };
             match of(&repository, backup)?.first() {
                 Some(snapshot) => repository
-                    .small_file(*snapshot, FILE)
+                    .small_file(*snapshot, FILE_NAME)
                     .map_err(to_store_error),
                 None => Ok(None),
             }
         };
-        let why = match self.repository(Op::Read, read).await {
+        let why = match self.run_on_repository(Op::Read, read).await {
             Ok(Some(text)) => match serde_json::from_slice(&text) {
                 Ok(settings) => return Ok(settings),
-                Err(error) => format!("{FILE}: {error}"),
+                Err(error) => format!("{FILE_NAME}: {error}"),
             },
-            Ok(None) => format!("{FILE} is missing"),
-            Err(error) if error.is_damage() => error_chain(&error),
+            Ok(None) => format!("{FILE_NAME} is missing"),
+            Err(error) if error.is_corruption() => error_chain(&error),
             Err(error) => return Err(error),
         };
         tracing::warn!(
@@ -76,7 +76,7 @@ impl BackupStore {
     /// # Errors
     /// Fails only if the repository password is wrong.
     pub(super) async fn find_repository_damage(&self, timeout: Duration) -> Result<(), StoreError> {
-        match self.lost_files(timeout).await {
+        match self.missing_or_corrupt_files(timeout).await {
             Ok(files) => files.iter().for_each(|file| {
                 tracing::warn!(
                     event = events::REPOSITORY_MENDED,
@@ -95,33 +95,33 @@ impl BackupStore {
 
     /// Writes the restic snapshot of a backup. `settings` is `None` when a lost snapshot is being recreated; a restore
     /// then warns that the cluster settings are missing.
-    pub(super) async fn snapshot(
+    pub(super) async fn write_restic_snapshot(
         &self,
         manifest: &BackupManifest,
         settings: Option<&ClusterSettings>,
     ) -> Result<(), StoreError> {
         let (about, mut root) = (about(manifest)?, root(manifest)?);
         let again = settings.is_none();
-        root.extend(settings.map(|it| file(FILE, it)).transpose()?);
+        root.extend(settings.map(|it| file(FILE_NAME, it)).transpose()?);
         // Keep any other restic snapshots of this backup, because the manifest that ends up in the store may belong to
         // one of them. They are deleted with the backup.
         let keep = move |restic: &BackupRepository| {
-            let kept = restic.open()?.keep(about, root, again);
+            let kept = restic.open_or_create()?.keep(about, root, again);
             kept.map(drop).map_err(to_store_error)
         };
-        self.repository(Op::Publish, keep).await
+        self.run_on_repository(Op::PublishBlob, keep).await
     }
 
     /// Removes the restic snapshots of a backup, so that a later prune can free its data.
     ///
     /// # Errors
     /// The snapshots may still exist.
-    pub async fn forget(&self, backup: BackupId) -> Result<(), StoreError> {
-        let gone = move |restic: &BackupRepository| match restic.existing()? {
+    pub async fn remove_restic_snapshots(&self, backup: BackupId) -> Result<(), StoreError> {
+        let gone = move |restic: &BackupRepository| match restic.open_if_exists()? {
             Some(repository) => forget(&repository, of(&repository, backup)?),
             None => Ok(()),
         };
-        self.repository(Op::Remove, gone).await
+        self.run_on_repository(Op::Remove, gone).await
     }
 }
 
@@ -142,17 +142,17 @@ fn forget(repository: &Repository, snapshots: Vec<::repository::Id>) -> Result<(
 }
 
 fn about(manifest: &BackupManifest) -> Result<Snapshot, StoreError> {
-    let seconds = i64::try_from(manifest.backup.time().unix()).unwrap_or(i64::MAX);
+    let seconds = i64::try_from(manifest.backup.time().unix_seconds()).unwrap_or(i64::MAX);
     let time = jiff::Timestamp::from_second(seconds);
     Ok(Snapshot {
         time: time.map_err(unwritable)?,
-        hostname: manifest.source.cluster.to_string(),
+        hostname: manifest.provenance.store_id.to_string(),
         tags: vec![manifest.backup.to_string()],
     })
 }
 
 fn unwritable(why: impl std::error::Error + Send + Sync + 'static) -> StoreError {
-    StoreError::Repository(Box::new(::repository::Error::Files(Box::new(why))))
+    StoreError::ResticRepository(Box::new(::repository::Error::Files(Box::new(why))))
 }
 
 /// The directory tree of a restic snapshot: everything needed to restore a collection with restic alone.
@@ -160,7 +160,7 @@ fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
     for entry in &manifest.collections {
         let folder = Node::Folder(folder(&entry.name), collection(entry)?);
-        match entry.complete {
+        match entry.has_all_shards {
             true => complete.push(folder),
             false => incomplete.push(folder),
         }
@@ -176,7 +176,7 @@ fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
     Ok(root)
 }
 
-fn collection(entry: &CollectionEntry) -> Result<Vec<Node>, StoreError> {
+fn collection(entry: &ManifestCollection) -> Result<Vec<Node>, StoreError> {
     let mut inside = Vec::new();
     if let Some(description) = &entry.description {
         inside.push(file("description.json", description)?);
@@ -186,7 +186,7 @@ fn collection(entry: &CollectionEntry) -> Result<Vec<Node>, StoreError> {
         }
     }
     for shard in &entry.files {
-        if let Some(tree) = shard.tree {
+        if let Some(tree) = shard.restic_tree_id {
             inside.push(Node::Written(format!("shard-{}", shard.shard), tree));
         }
     }
@@ -226,7 +226,7 @@ mod tests {
         manifest
             .collections
             .iter_mut()
-            .for_each(|it| it.complete = true);
+            .for_each(|it| it.has_all_shards = true);
         assert_eq!(filled(&manifest), ["collections"]);
     }
 }

@@ -21,100 +21,97 @@ use crate::qdrant::metadata::{MetadataError, MetadataKey};
 use crate::runtime::pause;
 
 /// The cluster metadata key that holds the pending request.
-const KEY: MetadataKey<Record> = MetadataKey::request("entrypoint.take");
+const KEY: MetadataKey<BackupRequestRecord> = MetadataKey::for_operator_request("entrypoint.take");
 /// The maximum length of the requester's name (`owner`), which is copied into the backup's records.
 const LONGEST_NAME: usize = 200;
 
 /// The body of `POST /v1/backups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RequestedBackup {
+#[schema(as = RequestedBackup)]
+pub(crate) struct BackupRequestBody {
     /// The collection to back up, or `None` for all collections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub collection: Option<CollectionName>,
     /// The name of the requester.
-    pub owner: String,
+    #[serde(rename = "owner")]
+    pub requester: String,
 }
 
 /// A backup request as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupRequestRecord)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Record {
+pub(crate) struct BackupRequestRecord {
     /// The record's format version.
     pub format: u32,
     /// Uniquely identifies the request.
     #[schema(value_type = String)]
     pub token: Token,
     /// The name of the requester.
-    pub by: String,
+    #[serde(rename = "by")]
+    pub requester: String,
     /// Which collections to back up.
     #[schema(value_type = serde_json::Value)]
     pub scope: BackupScope,
     /// When the request was made, by the clock of the task that accepted it.
     #[schema(value_type = String)]
-    pub at: Utc,
+    #[serde(rename = "at")]
+    pub requested_at: Utc,
 }
 
 /// What the cluster metadata holds under the key for backup requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StoredRequest {
-    /// No request is pending.
-    Nothing,
-    /// A request is pending.
-    Request(BackupRequest),
+    Absent,
+    Pending(BackupRequest),
     /// The stored value is invalid. Holds the reason.
-    Refused(String),
+    Invalid(String),
 }
 
 /// Why a backup request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    /// The request is invalid.
     #[error("{0}")]
     Invalid(&'static str),
-    /// Backups are disabled.
     #[error("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")]
-    Off,
-    /// An operator has paused the controller.
+    BackupsDisabled,
     #[error("the controller was paused by {owner}: {reason}; run `entrypoint resume` to resume it")]
-    Paused { owner: String, reason: String },
+    ControllerPaused { owner: String, reason: String },
     #[error("there are no collections to back up")]
-    Empty,
+    NothingToBackUp,
     #[error("collection {0} does not exist")]
-    NoCollection(CollectionName),
-    /// Another request is still pending.
+    CollectionNotFound(CollectionName),
     #[error("{by} already requested {} at {at}, and that backup has not started yet", describe_scope(.scope))]
-    Pending {
+    AnotherRequestPending {
         by: String,
         scope: BackupScope,
         at: Utc,
     },
     /// The request key holds an invalid value, which must not be overwritten.
     #[error("{0}")]
-    Refused(String),
+    StoredRequestInvalid(String),
     #[error("system time is out of range")]
     InvalidSystemTime,
     #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// Reading the controller's pause record, or reading or writing the backup request, failed.
     #[error("cannot access the cluster metadata")]
-    Metadata(#[from] MetadataError),
+    MetadataAccessFailed(#[from] MetadataError),
 }
 
 impl RequestError {
-    /// The HTTP status that the control port returns for this error.
-    pub(crate) fn code(&self) -> StatusCode {
+    pub(crate) fn http_status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
-            Self::NoCollection(_) => StatusCode::NOT_FOUND,
-            Self::Off
-            | Self::Paused { .. }
-            | Self::Empty
-            | Self::Pending { .. }
-            | Self::Refused(_) => StatusCode::CONFLICT,
-            Self::InvalidSystemTime | Self::Qdrant(_) | Self::Metadata(_) => {
+            Self::CollectionNotFound(_) => StatusCode::NOT_FOUND,
+            Self::BackupsDisabled
+            | Self::ControllerPaused { .. }
+            | Self::NothingToBackUp
+            | Self::AnotherRequestPending { .. }
+            | Self::StoredRequestInvalid(_) => StatusCode::CONFLICT,
+            Self::InvalidSystemTime | Self::Qdrant(_) | Self::MetadataAccessFailed(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         }
@@ -124,8 +121,8 @@ impl RequestError {
 /// Describes the scope of a backup request, for messages.
 pub(crate) fn describe_scope(scope: &BackupScope) -> String {
     match scope {
-        BackupScope::All => "a backup of all collections".to_owned(),
-        BackupScope::One(name) => format!("a backup of collection {name}"),
+        BackupScope::AllCollections => "a backup of all collections".to_owned(),
+        BackupScope::OneCollection(name) => format!("a backup of collection {name}"),
     }
 }
 
@@ -147,8 +144,11 @@ impl BackupRequests {
     ///
     /// # Errors
     /// Fails if no backup could result, another request is pending, or the write cannot be confirmed.
-    pub(crate) async fn submit(&self, request: RequestedBackup) -> Result<Record, RequestError> {
-        let by = request.owner.trim();
+    pub(crate) async fn submit(
+        &self,
+        request: BackupRequestBody,
+    ) -> Result<BackupRequestRecord, RequestError> {
+        let by = request.requester.trim();
         if by.is_empty() {
             return Err(RequestError::Invalid("a manual backup needs an owner"));
         }
@@ -158,33 +158,33 @@ impl BackupRequests {
             ));
         }
         if self.off {
-            return Err(RequestError::Off);
+            return Err(RequestError::BackupsDisabled);
         }
-        let at = now().ok_or(RequestError::InvalidSystemTime)?;
+        let requested_at = now().ok_or(RequestError::InvalidSystemTime)?;
         if let Some(pause) = pause::read(&self.qdrant).await? {
-            return Err(RequestError::Paused {
-                owner: pause.owner,
+            return Err(RequestError::ControllerPaused {
+                owner: pause.requested_by,
                 reason: pause.reason,
             });
         }
         let collections = self.qdrant.collections().await.map_err(Box::new)?;
         let scope = match request.collection {
-            None if collections.is_empty() => return Err(RequestError::Empty),
-            None => BackupScope::All,
-            Some(name) if collections.contains(&name.0) => BackupScope::One(name),
-            Some(name) => return Err(RequestError::NoCollection(name)),
+            None if collections.is_empty() => return Err(RequestError::NothingToBackUp),
+            None => BackupScope::AllCollections,
+            Some(name) if collections.contains(&name.0) => BackupScope::OneCollection(name),
+            Some(name) => return Err(RequestError::CollectionNotFound(name)),
         };
-        may_replace(read(&self.qdrant).await?, at)?;
-        let record = Record {
+        may_replace(read(&self.qdrant).await?, requested_at)?;
+        let record = BackupRequestRecord {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
-            by: by.to_owned(),
+            requester: by.to_owned(),
             scope,
-            at,
+            requested_at,
         };
         KEY.write(&self.qdrant, &record).await?;
         match read(&self.qdrant).await? {
-            StoredRequest::Request(other) if other.requester.token != record.token => {
+            StoredRequest::Pending(other) if other.requester.request_token != record.token => {
                 Err(pending(other))
             }
             // The backup scheduler may already have picked up and removed the request.
@@ -192,42 +192,43 @@ impl BackupRequests {
         }
     }
 
-    /// Reads the pending request, if any.
-    pub(crate) async fn waiting(&self) -> Result<Option<Record>, RequestError> {
+    pub(crate) async fn read_pending(&self) -> Result<Option<BackupRequestRecord>, RequestError> {
         match read(&self.qdrant).await? {
-            StoredRequest::Nothing => Ok(None),
-            StoredRequest::Request(request) => Ok(Some(request.into())),
-            StoredRequest::Refused(why) => Err(RequestError::Refused(why)),
+            StoredRequest::Absent => Ok(None),
+            StoredRequest::Pending(request) => Ok(Some(request.into())),
+            StoredRequest::Invalid(why) => Err(RequestError::StoredRequestInvalid(why)),
         }
     }
 }
 
 fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
     match stored {
-        StoredRequest::Request(request) if age(request.at, now) < BLOCKS_OTHER_REQUESTS_FOR => {
+        StoredRequest::Pending(request)
+            if age(request.requested_at, now) < BLOCKS_OTHER_REQUESTS_FOR =>
+        {
             Err(pending(request))
         }
-        StoredRequest::Refused(why) => Err(RequestError::Refused(why)),
-        StoredRequest::Nothing | StoredRequest::Request(_) => Ok(()),
+        StoredRequest::Invalid(why) => Err(RequestError::StoredRequestInvalid(why)),
+        StoredRequest::Absent | StoredRequest::Pending(_) => Ok(()),
     }
 }
 
 fn pending(request: BackupRequest) -> RequestError {
-    RequestError::Pending {
-        by: request.requester.by,
+    RequestError::AnotherRequestPending {
+        by: request.requester.name,
         scope: request.scope,
-        at: request.at,
+        at: request.requested_at,
     }
 }
 
-impl From<BackupRequest> for Record {
+impl From<BackupRequest> for BackupRequestRecord {
     fn from(request: BackupRequest) -> Self {
         Self {
             format: FORMAT,
-            token: request.requester.token,
-            by: request.requester.by,
+            token: request.requester.request_token,
+            requester: request.requester.name,
             scope: request.scope,
-            at: request.at,
+            requested_at: request.requested_at,
         }
     }
 }
@@ -240,28 +241,33 @@ pub(super) async fn read(client: &Client) -> Result<StoredRequest, MetadataError
 /// Deletes the pending request from the cluster metadata, but only if it has this token.
 pub(super) async fn remove(client: &Client, token: &Token) -> Result<(), MetadataError> {
     match read(client).await? {
-        StoredRequest::Request(stored) if stored.requester.token == *token => {}
+        StoredRequest::Pending(stored) if stored.requester.request_token == *token => {}
         _ => return Ok(()),
     }
     KEY.delete(client).await
 }
 
-fn on_record(read: Result<Option<Record>, MetadataError>) -> Result<StoredRequest, MetadataError> {
+fn on_record(
+    read: Result<Option<BackupRequestRecord>, MetadataError>,
+) -> Result<StoredRequest, MetadataError> {
     match read {
-        Ok(None) => Ok(StoredRequest::Nothing),
-        Ok(Some(Record {
+        Ok(None) => Ok(StoredRequest::Absent),
+        Ok(Some(BackupRequestRecord {
             token,
-            by,
+            requester,
             scope,
-            at,
+            requested_at,
             ..
-        })) => Ok(StoredRequest::Request(BackupRequest {
-            requester: Requester { token, by },
+        })) => Ok(StoredRequest::Pending(BackupRequest {
+            requester: Requester {
+                request_token: token,
+                name: requester,
+            },
             scope,
-            at,
+            requested_at,
         })),
         Err(invalid @ MetadataError::Invalid { .. }) => {
-            Ok(StoredRequest::Refused(invalid.to_string()))
+            Ok(StoredRequest::Invalid(invalid.to_string()))
         }
         Err(error) => Err(error),
     }
@@ -286,7 +292,7 @@ mod tests {
 
     fn request() -> BackupRequest {
         match parsed(record()) {
-            StoredRequest::Request(request) => request,
+            StoredRequest::Pending(request) => request,
             other => panic!("{other:?}"),
         }
     }
@@ -294,11 +300,11 @@ mod tests {
     #[test]
     fn request_record_round_trips() {
         let request = request();
-        assert_eq!(request.requester.by, "on call");
-        assert_eq!(request.scope, BackupScope::One("notes".into()));
-        let again = serde_json::to_value(Record::from(request)).unwrap();
+        assert_eq!(request.requester.name, "on call");
+        assert_eq!(request.scope, BackupScope::OneCollection("notes".into()));
+        let again = serde_json::to_value(BackupRequestRecord::from(request)).unwrap();
         assert_eq!(again, record());
-        assert_eq!(parsed(json!(null)), StoredRequest::Nothing);
+        assert_eq!(parsed(json!(null)), StoredRequest::Absent);
     }
 
     #[test]
@@ -315,24 +321,24 @@ mod tests {
             (json!("yes"), "no format"),
             (json!({}), "no format"),
         ] {
-            let StoredRequest::Refused(why) = parsed(value.clone()) else {
+            let StoredRequest::Invalid(why) = parsed(value.clone()) else {
                 panic!("{value} was accepted");
             };
             assert!(why.contains(expected) && why.contains(KEY.name), "{why}");
-            let at = request().at;
+            let at = request().requested_at;
             let refused = may_replace(parsed(value), at).unwrap_err();
-            assert_eq!(refused.code(), StatusCode::CONFLICT);
+            assert_eq!(refused.http_status(), StatusCode::CONFLICT);
         }
     }
 
     #[test]
     fn pending_request_blocks_others_for_15_minutes() {
-        let at = request().at;
-        let stored = || StoredRequest::Request(request());
+        let at = request().requested_at;
+        let stored = || StoredRequest::Pending(request());
         let later = |seconds| at.plus(Duration::from_secs(seconds));
         for now in [at, later(899), at.minus(Duration::from_secs(899))] {
             let refused = may_replace(stored(), now).unwrap_err();
-            assert_eq!(refused.code(), StatusCode::CONFLICT);
+            assert_eq!(refused.http_status(), StatusCode::CONFLICT);
             let message = refused.to_string();
             for part in ["on call", "collection notes", "2026-02-28T09:20:07Z"] {
                 assert!(message.contains(part), "{message}");
@@ -341,6 +347,6 @@ mod tests {
         for now in [later(900), at.minus(Duration::from_secs(900))] {
             assert!(may_replace(stored(), now).is_ok());
         }
-        assert!(may_replace(StoredRequest::Nothing, at).is_ok());
+        assert!(may_replace(StoredRequest::Absent, at).is_ok());
     }
 }

@@ -16,14 +16,14 @@ use crate::qdrant::metadata::{self, MetadataError};
 
 /// The collections that a manual restore has only partially restored. If the restore record is unreadable, returns the
 /// collections that have a restore token in their metadata.
-pub(crate) async fn partly_restored(
+pub(crate) async fn partly_restored_collections(
     client: &Client,
     described: &CollectionDescriptions,
 ) -> BTreeSet<CollectionName> {
-    match metadata::RESTORE_JOB.read(client).await {
+    match metadata::MANUAL_RESTORE_JOB.read(client).await {
         Ok(job) => job
             .iter()
-            .flat_map(RestoreJob::unfinished)
+            .flat_map(RestoreJob::unfinished_collections)
             .cloned()
             .collect(),
         Err(_) => {
@@ -39,31 +39,31 @@ pub(crate) async fn partly_restored(
 
 /// The ID of the backup that a manual restore is reading from this cluster's store, if any.
 pub(crate) async fn backup_in_use(client: &Client) -> Result<Option<BackupId>, MetadataError> {
-    let job = metadata::RESTORE_JOB.read(client).await?;
+    let job = metadata::MANUAL_RESTORE_JOB.read(client).await?;
     Ok(job.as_ref().and_then(other_store::own_backup_in_use))
 }
 
 /// Whether a manual restore is running, from any store.
-pub(crate) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
-    let job = metadata::RESTORE_JOB.read(client).await?;
+pub(crate) async fn is_manual_restore_running(client: &Client) -> Result<bool, MetadataError> {
+    let job = metadata::MANUAL_RESTORE_JOB.read(client).await?;
     Ok(job.is_some_and(|job| !job.has_ended()))
 }
 
 /// The collections that count as deleted in this generation although none of its backups lists them; see
 /// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
 /// safe because a later backup records them.
-pub(crate) async fn accepted_as_deleted(
+pub(crate) async fn collections_counted_as_deleted(
     client: &Client,
     generation: &GenerationId,
 ) -> BTreeSet<CollectionName> {
     let read = async {
         Ok((
-            metadata::RESTORE.read(client).await?,
-            metadata::RESTORE_DECISION.read(client).await?,
+            metadata::DISASTER_RECOVERY_PROGRESS.read(client).await?,
+            metadata::OPERATOR_RESTORE_DECISION.read(client).await?,
         ))
     };
     match read.await {
-        Ok((restore, decision)) => deleted_collections::accepted_as_deleted(
+        Ok((restore, decision)) => deleted_collections::counted_as_deleted_if_missing(
             generation,
             restore.as_ref(),
             decision.as_ref(),

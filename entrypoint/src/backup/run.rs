@@ -6,9 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, create_manifest};
+use planner::backup::create::manifest::{ClusterAtBackupEnd, NoManifestReason, create_manifest};
 use planner::backup::create::plan::{
-    BackupPlanInput, CollectionDescriptions, NoPlan, PreviousSources, plan_backup, sources_of,
+    BackupPlanInput, CollectionDescriptions, NoPlanReason, PreviousShardUploaders, plan_backup,
+    shard_uploaders,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
@@ -18,11 +19,11 @@ use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionEntry,
-    PartOutcome, PartRecord, REPOSITORY_FORMAT,
+    BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
+    RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, UploadResultRecord,
 };
 use planner::repair::cluster_view::ClusterView;
-use planner::shutdown::final_backup::could_retry_include;
+use planner::shutdown::final_backup::could_retry_include_missing;
 use planner::time::Utc;
 use qdrant_api::Client;
 
@@ -33,7 +34,7 @@ use super::{BackupStore, BackupStoreError, restore_records};
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
-use crate::store::{Created, StoreError};
+use crate::store::{CreateOutcome, StoreError};
 
 /// Replicas that could not be read for a backup. The next attempt chooses other replicas of those shards.
 pub(crate) type FailedReplicas = BTreeSet<(ShardRef, PeerId)>;
@@ -49,51 +50,47 @@ pub(super) enum Trigger {
 /// A fresh view of the cluster and its collections, used to plan or finish a backup.
 pub(super) struct Observation {
     pub(super) view: ClusterView,
-    pub(super) descriptions: CollectionDescriptions,
+    pub(super) collection_descriptions: CollectionDescriptions,
     pub(super) now: Utc,
 }
 
-/// Why a backup's manifest could not be written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotFinished {
-    /// The failure is permanent.
+pub(super) enum ManifestWriteError {
     #[error("{0}")]
-    Never(String),
-    /// A retry may succeed.
+    Permanent(String),
     #[error("cannot be finished: {0}")]
-    NotNow(String),
+    Transient(String),
 }
 
 pub(super) struct BackupRun<'a> {
     /// The client for the local Qdrant.
     pub(super) client: &'a Client,
     pub(super) backup_store: &'a BackupStore,
-    pub(super) source: BackupSource,
+    pub(super) provenance: BackupProvenance,
     /// Qdrant's storage directory.
-    pub(super) storage: &'a Path,
-    /// Whether to store shards in the restic repository.
-    pub(super) repository: bool,
+    pub(super) storage_dir: &'a Path,
+    pub(super) use_restic_repository: bool,
     /// Whether to fail instead of omitting a shard that another attempt could include.
     pub(super) must_be_complete: bool,
 }
 
-pub(super) fn source(
+pub(super) fn backup_provenance(
     cluster: &StoreId,
     generation: &GenerationId,
     qdrant: &str,
     task: &TaskId,
-) -> BackupSource {
-    BackupSource {
-        cluster: cluster.clone(),
+) -> BackupProvenance {
+    BackupProvenance {
+        store_id: cluster.clone(),
         generation: generation.clone(),
-        qdrant: qdrant.to_owned(),
-        image: env!("CARGO_PKG_VERSION").to_owned(),
+        qdrant_version: qdrant.to_owned(),
+        image_version: env!("CARGO_PKG_VERSION").to_owned(),
         controller: task.clone(),
     }
 }
 
 impl BackupRun<'_> {
-    /// Chooses a source replica for each shard. If the planner finds no plan, the error can be downcast to [`NoPlan`].
+    /// Chooses a source replica for each shard. If the planner finds no plan, the error can be downcast to [`NoPlanReason`].
     pub(super) async fn plan(
         &self,
         backup: BackupId,
@@ -103,35 +100,36 @@ impl BackupRun<'_> {
         mut seen: Observation,
     ) -> Result<BackupPlan> {
         let mut order = self.order(backup, catalog, &mut seen).await;
-        order.failed_replicas.clone_from(failed);
+        order.previously_failed_replicas.clone_from(failed);
         match trigger {
             Trigger::Schedule => {}
             Trigger::Request(request) => {
-                order.origin = BackupOrigin::Manual;
+                order.trigger = BackupTrigger::Manual;
                 order.requester = Some(request.requester.clone());
                 order.scope.clone_from(&request.scope);
             }
             Trigger::Shutdown(closed) => {
-                order.origin = BackupOrigin::Final;
-                order.closed_for.clone_from(closed);
+                order.trigger = BackupTrigger::Final;
+                order.closed_to_clients_for.clone_from(closed);
                 // Time is short during a shutdown, so avoid source replicas that timed out in the previous backup.
                 let timed_out = order
-                    .previous_sources
+                    .previous_uploaders
                     .iter()
                     .filter(|(_, (_, bytes))| *bytes == 0);
                 order
-                    .failed_replicas
+                    .previously_failed_replicas
                     .extend(timed_out.map(|(of, (peer, _))| (of.clone(), *peer)));
             }
         }
-        let plan = plan_backup(&order, &seen.view, &seen.descriptions)
-            .map_err(|why: NoPlan| anyhow::Error::msg(why).context(format!("backup {backup}")))?;
+        let plan = plan_backup(&order, &seen.view, &seen.collection_descriptions).map_err(
+            |why: NoPlanReason| anyhow::Error::msg(why).context(format!("backup {backup}")),
+        )?;
         // Check for missing shards before the uploads start, so that no upload is wasted.
         for collection in plan.collections.iter().filter(|_| self.must_be_complete) {
             if let Some(missing) = collection
-                .missing
+                .missing_data
                 .iter()
-                .find(|missing| could_retry_include(&seen.view, &collection.name, missing))
+                .find(|missing| could_retry_include_missing(&seen.view, &collection.name, missing))
             {
                 bail!(
                     "collection {} cannot be backed up completely: {missing}",
@@ -144,25 +142,28 @@ impl BackupRun<'_> {
 
     /// Checks the repository for lost files for at most `timeout`, so that the backup does not depend on any. Fails
     /// only if the password is wrong.
-    pub(super) async fn prepare(
+    pub(super) async fn prepare_repository(
         &self,
         plan: &BackupPlan,
         timeout: Duration,
     ) -> Result<(), StoreError> {
-        match plan.format == REPOSITORY_FORMAT {
+        match plan.format == RESTIC_BACKUP_RECORD_FORMAT {
             true => self.backup_store.find_repository_damage(timeout).await,
             false => Ok(()),
         }
     }
 
     /// Stores the plan, from which the source tasks learn which shards to upload.
-    pub(super) async fn begin(&self, plan: &BackupPlan) -> Result<Created, BackupStoreError> {
-        let created = self.backup_store.create(plan).await?;
-        if created == Created::Ours {
+    pub(super) async fn store_plan(
+        &self,
+        plan: &BackupPlan,
+    ) -> Result<CreateOutcome, BackupStoreError> {
+        let created = self.backup_store.create_record(plan).await?;
+        if created == CreateOutcome::OursStored {
             let by = plan
                 .requester
                 .as_ref()
-                .map(|requested| requested.by.as_str());
+                .map(|requested| requested.name.as_str());
             tracing::info!(
                 event = events::BACKUP_BEGUN,
                 by,
@@ -175,22 +176,22 @@ impl BackupRun<'_> {
 
     /// Stores the manifest for the uploaded parts. If a manifest already exists, another controller wrote it from the
     /// same plan.
-    pub(super) async fn finish(
+    pub(super) async fn store_manifest(
         &self,
         plan: &BackupPlan,
-        parts: &[PartRecord],
+        parts: &[UploadResultRecord],
         observation: &Observation,
-    ) -> Result<(BackupManifest, Created), NotFinished> {
+    ) -> Result<(BackupManifest, CreateOutcome), ManifestWriteError> {
         let view = &observation.view;
-        let end = ClusterAtEnd {
+        let end = ClusterAtBackupEnd {
             view,
-            descriptions: &observation.descriptions,
-            source: &self.source,
+            descriptions: &observation.collection_descriptions,
+            provenance: &self.provenance,
             now: observation.now,
         };
         let manifest = create_manifest(plan, parts, end).map_err(|why| match why {
-            NoManifest::Unreadable(why) => NotFinished::NotNow(why),
-            why => NotFinished::Never(why.to_string()),
+            NoManifestReason::CollectionsUnreadable(why) => ManifestWriteError::Transient(why),
+            why => ManifestWriteError::Permanent(why.to_string()),
         })?;
         for collection in manifest
             .collections
@@ -198,29 +199,30 @@ impl BackupRun<'_> {
             .filter(|_| self.must_be_complete)
         {
             if let Some(missing) = collection
-                .missing
+                .missing_data
                 .iter()
-                .find(|missing| could_retry_include(view, &collection.name, missing))
+                .find(|missing| could_retry_include_missing(view, &collection.name, missing))
             {
-                return Err(NotFinished::Never(format!(
+                return Err(ManifestWriteError::Permanent(format!(
                     "collection {} is incomplete: {missing}",
                     collection.name
                 )));
             }
         }
-        let settings = ClusterSettings::of(self.storage, view);
+        let settings = ClusterSettings::collect_current(self.storage_dir, view);
         let kept = self
             .backup_store
             .create_restic_snapshot(&manifest, &settings)
             .await;
-        kept.map_err(|error| match error.is_damage() {
+        kept.map_err(|error| match error.is_corruption() {
             // Some data has been lost from the repository since its upload. The next backup uploads it again.
-            true => NotFinished::Never(error_chain(&error)),
-            false => NotFinished::NotNow(error_chain(&error)),
+            true => ManifestWriteError::Permanent(error_chain(&error)),
+            false => ManifestWriteError::Transient(error_chain(&error)),
         })?;
-        let created = self.backup_store.create(&manifest).await;
-        let created = created.map_err(|error| NotFinished::NotNow(error_chain(&error)))?;
-        if created == Created::Ours {
+        let created = self.backup_store.create_record(&manifest).await;
+        let created =
+            created.map_err(|error| ManifestWriteError::Transient(error_chain(&error)))?;
+        if created == CreateOutcome::OursStored {
             log_finished(&manifest);
         }
         Ok((manifest, created))
@@ -234,10 +236,13 @@ impl BackupRun<'_> {
         catalog: &BackupCatalog,
         seen: &mut Observation,
     ) -> BackupPlanInput {
-        let (view, described, source) =
-            (&mut seen.view, &mut seen.descriptions, self.source.clone());
+        let (view, described, provenance) = (
+            &mut seen.view,
+            &mut seen.collection_descriptions,
+            self.provenance.clone(),
+        );
         match IncompleteReplicaRecord::read(self.client).await {
-            Ok(incomplete) => incomplete.mark(view),
+            Ok(incomplete) => incomplete.annotate_view(view),
             // A backup from a possibly stale replica is better than none.
             Err(error) => tracing::info!(
                 event = events::BACKUP_WAITS,
@@ -245,7 +250,8 @@ impl BackupRun<'_> {
                 error_chain(&error)
             ),
         }
-        let partly_restored = restore_records::partly_restored(self.client, described).await;
+        let collections_being_restored =
+            restore_records::partly_restored_collections(self.client, described).await;
         for (name, _) in view
             .readable_collections()
             .filter(|(_, collection)| !collection.transfers.is_empty())
@@ -265,29 +271,31 @@ impl BackupRun<'_> {
             .into_iter()
             .flat_map(BTreeMap::keys);
         let present = all
-            .filter(|name| !partly_restored.contains(*name))
+            .filter(|name| !collections_being_restored.contains(*name))
             .cloned()
             .collect();
-        let accepted = restore_records::accepted_as_deleted(self.client, &source.generation).await;
+        let accepted =
+            restore_records::collections_counted_as_deleted(self.client, &provenance.generation)
+                .await;
         BackupPlanInput {
             backup,
-            origin: BackupOrigin::Scheduled,
+            trigger: BackupTrigger::Scheduled,
             requester: None,
-            scope: BackupScope::All,
-            deleted: deletions_to_record(
+            scope: BackupScope::AllCollections,
+            deleted_collections: deletions_to_record(
                 catalog.backups(),
                 backup,
-                &source.generation,
+                &provenance.generation,
                 &present,
                 &accepted,
             ),
-            source,
-            uses_repository: self.repository,
+            provenance,
+            prefers_restic_repository: self.use_restic_repository,
             now: seen.now,
-            partly_restored,
-            failed_replicas: BTreeSet::new(),
-            closed_for: BTreeMap::new(),
-            previous_sources: self.previous_sources(catalog, &present).await,
+            collections_being_restored,
+            previously_failed_replicas: BTreeSet::new(),
+            closed_to_clients_for: BTreeMap::new(),
+            previous_uploaders: self.previous_sources(catalog, &present).await,
         }
     }
 
@@ -297,29 +305,29 @@ impl BackupRun<'_> {
         &self,
         catalog: &BackupCatalog,
         names: &BTreeSet<CollectionName>,
-    ) -> PreviousSources {
+    ) -> PreviousShardUploaders {
         let mut desired = names.clone();
-        let mut sources = PreviousSources::new();
+        let mut sources = PreviousShardUploaders::new();
         for seen in catalog.backups().iter().rev() {
             // Consider only backups of this generation, because the peers of earlier generations no longer exist.
             let ours = seen
                 .contents()
-                .filter(|it| it.generation == self.source.generation);
+                .filter(|it| it.generation == self.provenance.generation);
             if !ours.is_some_and(|it| it.collections.keys().any(|name| desired.contains(name))) {
                 continue;
             }
-            let RecordRead::Valid(manifest) = self.backup_store.manifest(seen.id).await else {
+            let RecordRead::Valid(manifest) = self.backup_store.read_manifest(seen.id).await else {
                 tracing::debug!("Cannot read the source replicas of backup {}", seen.id);
                 break;
             };
             for entry in &manifest.collections {
                 if desired.contains(&entry.name) {
                     // Sources from newer backups take precedence.
-                    for (shard, source) in sources_of(entry) {
+                    for (shard, source) in shard_uploaders(entry) {
                         sources.entry(shard).or_insert(source);
                     }
                 }
-                if entry.complete {
+                if entry.has_all_shards {
                     desired.remove(&entry.name);
                 }
             }
@@ -348,13 +356,13 @@ impl BackupRun<'_> {
                 .contents()?
                 .collections
                 .get(name)?
-                .complete
+                .has_all_shards
                 .then_some(backup.id)
         });
         let Some(newest) = complete.max().filter(|_| !promoted.is_empty()) else {
             return Ok(());
         };
-        let manifest = self.backup_store.manifest(newest);
+        let manifest = self.backup_store.read_manifest(newest);
         let RecordRead::Valid(manifest) = manifest.await else {
             bail!("points are being copied into a shard key, and backup {newest} cannot be read");
         };
@@ -375,24 +383,24 @@ impl BackupRun<'_> {
 }
 
 /// The replicas whose upload failed in this backup.
-pub(super) fn failed_replicas(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas {
+pub(super) fn failed_replicas(plan: &BackupPlan, parts: &[UploadResultRecord]) -> FailedReplicas {
     let failed = parts
         .iter()
-        .filter(|part| matches!(part.outcome, PartOutcome::Failed(_)));
+        .filter(|part| matches!(part.outcome, ShardUploadOutcome::Failed(_)));
     let ours = failed.filter(|part| part.backup == plan.backup);
     ours.map(|part| {
         let shard = ShardRef {
             collection: part.collection.clone(),
             shard: part.shard,
         };
-        (shard, part.holder.peer)
+        (shard, part.source_node.peer)
     })
     .collect()
 }
 
 /// Adds the replicas that failed in an aborted backup. The other shards keep their entries, because an abort does not
 /// wait for their uploads.
-pub(super) fn add_failed(known: &mut FailedReplicas, new: FailedReplicas) {
+pub(super) fn add_failed_replicas(known: &mut FailedReplicas, new: FailedReplicas) {
     known.retain(|(shard, _)| new.iter().all(|(other, _)| other != shard));
     known.extend(new);
 }
@@ -403,7 +411,7 @@ fn log_finished(manifest: &BackupManifest) {
     let complete = manifest
         .collections
         .iter()
-        .filter(|collection| collection.complete)
+        .filter(|collection| collection.has_all_shards)
         .count();
     let all = manifest.collections.len();
     let files = manifest
@@ -426,21 +434,21 @@ fn log_finished(manifest: &BackupManifest) {
         bytes,
         seconds,
         "Backup {backup} is incomplete: {complete} of {all} collections are complete; {}",
-        describe_incomplete(manifest).join("; ")
+        incomplete_collection_messages(manifest).join("; ")
     );
 }
 
 /// One message for each incomplete collection in a backup, with the reason.
-pub(crate) fn describe_incomplete(manifest: &BackupManifest) -> Vec<String> {
+pub(crate) fn incomplete_collection_messages(manifest: &BackupManifest) -> Vec<String> {
     let lacking = manifest
         .collections
         .iter()
-        .filter(|collection| !collection.complete);
-    lacking.map(describe_missing).collect()
+        .filter(|collection| !collection.has_all_shards);
+    lacking.map(describe_why_incomplete).collect()
 }
 
-pub(super) fn describe_missing(collection: &CollectionEntry) -> String {
-    match collection.missing.first() {
+pub(super) fn describe_why_incomplete(collection: &ManifestCollection) -> String {
+    match collection.missing_data.first() {
         Some(missing) => format!("{}: {missing}", collection.name),
         None => collection.name.to_string(),
     }
@@ -462,7 +470,7 @@ mod tests {
             (of, PeerId(peer))
         };
         let mut known = FailedReplicas::from([replica(0, 1), replica(1, 2)]);
-        add_failed(&mut known, FailedReplicas::from([replica(1, 3)]));
+        add_failed_replicas(&mut known, FailedReplicas::from([replica(1, 3)]));
         assert_eq!(known, FailedReplicas::from([replica(0, 1), replica(1, 3)]));
     }
 }

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use planner::backup::verify::samples::{
-    FoundPoint, POINTS, Point, SEARCHES, Sample, SampleId, SampledPoints, Samples, Score, Search,
-    unchanged,
+    MAX_SAMPLE_POINTS, MAX_SAMPLE_SEARCHES, SampledPointFingerprint, SampledPointId,
+    SampledPointState, SampledPoints, SampledSearch, SearchHit, SimilarityScore,
+    VerificationSamples, unchanged_samples,
 };
 use planner::names::ShardId;
 use planner::records::backup::ids::Sha256;
@@ -57,7 +58,7 @@ impl Sampler {
 
     /// Picks and reads sample points from a shard of about `count` points. A backup is valid without samples, so errors
     /// are only logged.
-    pub(crate) async fn before(&self, count: u64) -> Option<SampleBeforeUpload> {
+    pub(crate) async fn sample_before_upload(&self, count: u64) -> Option<SampleBeforeUpload> {
         let result = async {
             let ids = self.pick(count).await?;
             let sampled = self.read(&ids, None).await?;
@@ -67,13 +68,16 @@ impl Sampler {
     }
 
     /// Reads the sample points again, and returns those that have not changed.
-    pub(crate) async fn after(&self, before: Option<SampleBeforeUpload>) -> Option<Samples> {
+    pub(crate) async fn unchanged_after_upload(
+        &self,
+        before: Option<SampleBeforeUpload>,
+    ) -> Option<VerificationSamples> {
         let before = before?;
         let by: Vec<_> = queries(&before.sampled.searches);
         let after = self.or_none(self.read(&before.ids, Some(&by)).await)?;
-        let (points, searches) = unchanged(&before.sampled, &after);
+        let (points, searches) = unchanged_samples(&before.sampled, &after);
         let sum = sum(&points, &searches)?;
-        (!points.is_empty()).then_some(Samples {
+        (!points.is_empty()).then_some(VerificationSamples {
             points,
             searches,
             checksum: sum,
@@ -81,7 +85,10 @@ impl Sampler {
     }
 
     /// Reads the recorded sample points and repeats their searches.
-    pub(crate) async fn resample(&self, samples: &Samples) -> Result<SampledPoints, Error> {
+    pub(crate) async fn resample(
+        &self,
+        samples: &VerificationSamples,
+    ) -> Result<SampledPoints, Error> {
         let ids: Vec<_> = samples
             .points
             .iter()
@@ -105,7 +112,9 @@ impl Sampler {
         let mut ids = Vec::new();
         let number = || PointId::Num(rand::random_range(0..=count));
         let uuid = PointId::Uuid(uuid::Uuid::new_v4().to_string());
-        let each = u32::try_from(POINTS / 4).ok().and_then(NonZeroU32::new);
+        let each = u32::try_from(MAX_SAMPLE_POINTS / 4)
+            .ok()
+            .and_then(NonZeroU32::new);
         let each = each.unwrap_or(NonZeroU32::MIN);
         for offset in [None, Some(number()), Some(number()), Some(uuid)] {
             let page = self
@@ -123,7 +132,7 @@ impl Sampler {
     async fn read(
         &self,
         ids: &[PointId],
-        searches: Option<&[(String, SampleId)]>,
+        searches: Option<&[(String, SampledPointId)]>,
     ) -> Result<SampledPoints, Error> {
         if ids.is_empty() {
             return Ok(SampledPoints::default());
@@ -132,7 +141,7 @@ impl Sampler {
             .client
             .retrieve_local(&self.collection, self.shard, ids)
             .await?;
-        let complete: BTreeMap<SampleId, WholePoint> = retrieved
+        let complete: BTreeMap<SampledPointId, WholePoint> = retrieved
             .into_iter()
             .map(|point| (id_in(&point.id), point))
             .collect();
@@ -150,15 +159,15 @@ impl Sampler {
                 .collect(),
             searches: Vec::new(),
         };
-        for (name, by) in searches.into_iter().take(SEARCHES) {
-            let vectors = complete.get(&by).map(|point| dense(&point.vector));
+        for (name, query_point) in searches.into_iter().take(MAX_SAMPLE_SEARCHES) {
+            let vectors = complete.get(&query_point).map(|point| dense(&point.vector));
             let vector = vectors.and_then(|mut all| all.remove(&name));
             let Some(vector) = vector else { continue };
-            let found = self.search(&name, vector, ids, &mut sampled.points).await?;
-            sampled.searches.push(Search {
-                vector: name,
-                by,
-                found,
+            let hits = self.search(&name, vector, ids, &mut sampled.points).await?;
+            sampled.searches.push(SampledSearch {
+                vector_name: name,
+                query_point,
+                hits,
             });
         }
         Ok(sampled)
@@ -169,8 +178,8 @@ impl Sampler {
         name: &str,
         vector: &Value,
         ids: &[PointId],
-        points: &mut BTreeMap<SampleId, Point>,
-    ) -> Result<Vec<FoundPoint>, Error> {
+        points: &mut BTreeMap<SampledPointId, SampledPointState>,
+    ) -> Result<Vec<SearchHit>, Error> {
         let what = Nearest {
             vector,
             using: (!name.is_empty()).then_some(name),
@@ -183,35 +192,35 @@ impl Sampler {
             if let Some(point) = points.get_mut(&id) {
                 point.version = Some(scored.version);
             }
-            found.insert(id, Score(scored.score));
+            found.insert(id, SimilarityScore(scored.score));
         }
         let found = found.into_iter();
-        Ok(found.map(|(id, score)| FoundPoint { id, score }).collect())
+        Ok(found.map(|(id, score)| SearchHit { id, score }).collect())
     }
 }
 
 /// Whether the recorded samples still match their checksum.
-pub(crate) fn is_intact(samples: &Samples) -> bool {
+pub(crate) fn samples_match_checksum(samples: &VerificationSamples) -> bool {
     sum(&samples.points, &samples.searches) == Some(samples.checksum)
 }
 
-fn sum(points: &[Sample], searches: &[Search]) -> Option<Sha256> {
+fn sum(points: &[SampledPointFingerprint], searches: &[SampledSearch]) -> Option<Sha256> {
     // Serializing these types cannot fail.
     let text = serde_json::to_value((points, searches)).ok()?;
     Some(hashed(&text))
 }
 
-fn queries(searches: &[Search]) -> Vec<(String, SampleId)> {
+fn queries(searches: &[SampledSearch]) -> Vec<(String, SampledPointId)> {
     let queries = searches.iter();
     queries
-        .map(|search| (search.vector.clone(), search.by.clone()))
+        .map(|search| (search.vector_name.clone(), search.query_point.clone()))
         .collect()
 }
 
-fn hashed_point(point: &WholePoint) -> Point {
-    Point {
-        payload: hashed(&point.payload),
-        vectors: hashed(&point.vector),
+fn hashed_point(point: &WholePoint) -> SampledPointState {
+    SampledPointState {
+        payload_hash: hashed(&point.payload),
+        vectors_hash: hashed(&point.vector),
         version: None,
     }
 }
@@ -262,17 +271,17 @@ fn canonical(value: &Value, into: &mut String) {
     }
 }
 
-fn id_in(id: &PointId) -> SampleId {
+fn id_in(id: &PointId) -> SampledPointId {
     match id {
-        PointId::Num(number) => SampleId::Number(*number),
-        PointId::Uuid(uuid) => SampleId::Uuid(uuid.clone()),
+        PointId::Num(number) => SampledPointId::Number(*number),
+        PointId::Uuid(uuid) => SampledPointId::Uuid(uuid.clone()),
     }
 }
 
-fn id_out(id: &SampleId) -> PointId {
+fn id_out(id: &SampledPointId) -> PointId {
     match id {
-        SampleId::Number(number) => PointId::Num(*number),
-        SampleId::Uuid(uuid) => PointId::Uuid(uuid.clone()),
+        SampledPointId::Number(number) => PointId::Num(*number),
+        SampledPointId::Uuid(uuid) => PointId::Uuid(uuid.clone()),
     }
 }
 
@@ -311,17 +320,17 @@ mod tests {
 
     #[test]
     fn modified_samples_fail_the_checksum() {
-        let point = |byte| Sample {
-            id: SampleId::Number(7),
-            payload: Sha256([byte; 32]),
-            vectors: Sha256([2; 32]),
+        let point = |byte| SampledPointFingerprint {
+            id: SampledPointId::Number(7),
+            payload_hash: Sha256([byte; 32]),
+            vectors_hash: Sha256([2; 32]),
         };
-        let samples = |byte| Samples {
+        let samples = |byte| VerificationSamples {
             points: vec![point(byte)],
             searches: Vec::new(),
             checksum: sum(&[point(1)], &[]).unwrap(),
         };
-        assert!(is_intact(&samples(1)));
-        assert!(!is_intact(&samples(3)));
+        assert!(samples_match_checksum(&samples(1)));
+        assert!(!samples_match_checksum(&samples(3)));
     }
 }

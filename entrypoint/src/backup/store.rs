@@ -12,14 +12,14 @@ use ::repository::Pruned;
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::records::backup::FileEntry;
-use planner::records::backup::ids::{BackupId, CollectionIndex};
-use planner::records::backup::layout::{self, BackupEntry};
+use planner::records::backup::ManifestSnapshotEntry;
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use planner::records::backup::layout::{self, BackupFolderEntry};
 use planner::records::backup::read::{Record, read};
-use planner::records::backup::refusal::{RecordFault, RecordRefusal};
+use planner::records::backup::refusal::{RecordFault, RejectedRecord};
 use serde::Serialize;
 
-use super::file::{FileReader, FileWriter, Opener, Target};
+use super::file::{FileReader, FileWriter, Opener, WriteDestination};
 use super::increment::LocalShard;
 use super::repository::{BackupRepository, FOLDER};
 use super::{BackupStoreError, FileError, key, record_blobs};
@@ -29,10 +29,10 @@ use crate::log::error_chain;
 use crate::platform::priority;
 use crate::store::blocking::{Call, Job, Pool};
 use crate::store::{
-    Cipher, Created, HungCall, Key, Op, Prefix, Store, StoreError, remove_leftovers,
+    Cipher, CreateOutcome, HungCall, Key, Op, Prefix, Store, StoreError, remove_unfinished_blobs,
 };
 
-/// The maximum number of files in one backup that [`BackupStore::entries`] lists in memory.
+/// The maximum number of files in one backup that [`BackupStore::list_backup_files`] lists in memory.
 const MAX_INSIDE: usize = 64 * 1024;
 
 /// The maximum number of concurrent record reads when their order does not matter.
@@ -85,16 +85,16 @@ struct Shared {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupFiles {
     /// The files that belong to the backup, with their sizes in bytes, sorted.
-    pub own_files: Vec<(BackupEntry, u64)>,
+    pub own_files: Vec<(BackupFolderEntry, u64)>,
     /// The paths of unrecognized files. They are never deleted, so they keep the directory from being removed.
-    pub foreign: Vec<String>,
+    pub unrecognized_paths: Vec<String>,
     /// Whether the listing is complete rather than cut off at a limit.
-    pub complete: bool,
+    pub is_listing_complete: bool,
 }
 
 impl BackupStore {
     /// Opens the backups in `store` with the configured passwords and timeout.
-    pub fn of(config: &Config, store: Arc<dyn Store>) -> Self {
+    pub fn from_config(config: &Config, store: Arc<dyn Store>) -> Self {
         let password = config.backup_password.as_ref().map(Secret::expose);
         let previous = config.backup_password_previous.as_ref().map(Secret::expose);
         let restic =
@@ -154,7 +154,7 @@ impl BackupStore {
 
     /// A handle that writes files at normal CPU priority, for a backup taken while Qdrant is closed to clients.
     #[must_use]
-    pub fn at_normal_priority(&self) -> Self {
+    pub fn at_normal_cpu_priority(&self) -> Self {
         Self {
             niceness: priority::NORMAL,
             ..self.clone()
@@ -162,7 +162,7 @@ impl BackupStore {
     }
 
     /// A handle for reading thousands of records, [`MAX_CONCURRENT_READS`] at a time.
-    pub(super) fn unordered(&self) -> Self {
+    pub(super) fn with_concurrent_reads(&self) -> Self {
         Self {
             unordered: true,
             ..self.clone()
@@ -176,7 +176,7 @@ impl BackupStore {
 
     /// The store's location, for messages.
     #[must_use]
-    pub fn describe(&self) -> &str {
+    pub fn describe_location(&self) -> &str {
         &self.shared.place
     }
 
@@ -204,8 +204,8 @@ impl BackupStore {
     /// Lists the directories whose name is a backup id. Only their records show whether they are valid backups.
     ///
     /// # Errors
-    /// A store error: [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
-    pub async fn backups(&self) -> Result<BTreeSet<BackupId>, StoreError> {
+    /// A store error: [`StoreError::Timeout`] on timeout, or [`StoreError::EarlierCallHung`] while an earlier call hangs.
+    pub async fn list_backup_ids(&self) -> Result<BTreeSet<BackupId>, StoreError> {
         let prefix = Prefix::new(layout::BACKUPS_FOLDER)?;
         let names = self.call_store(Op::List, prefix.as_str().to_owned(), move |s| {
             s.folders(&prefix)
@@ -216,7 +216,11 @@ impl BackupStore {
 
     /// Reads one record of a backup. The result distinguishes invalid, absent and unreadable records, because an
     /// unreadable one is no evidence about the backup.
-    pub async fn read<R: Record>(&self, backup: BackupId, entry: BackupEntry) -> RecordRead<R> {
+    pub async fn read_record<R: Record>(
+        &self,
+        backup: BackupId,
+        entry: BackupFolderEntry,
+    ) -> RecordRead<R> {
         let (folder, path) = (backup.to_string(), entry.path());
         match self.load(backup, entry).await {
             Ok(None) => RecordRead::Absent,
@@ -224,7 +228,7 @@ impl BackupStore {
                 Ok(record) => RecordRead::Valid(record),
                 Err(refusal) => RecordRead::Invalid(refusal),
             },
-            Err(StoreError::TooLarge { size, .. }) => RecordRead::Invalid(RecordRefusal {
+            Err(StoreError::TooLarge { size, .. }) => RecordRead::Invalid(RejectedRecord {
                 folder,
                 path,
                 fault: RecordFault::TooLarge(size),
@@ -236,7 +240,7 @@ impl BackupStore {
     async fn load(
         &self,
         backup: BackupId,
-        entry: BackupEntry,
+        entry: BackupFolderEntry,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let key = key(backup, entry)?;
         self.call_store(Op::Read, key.as_str().to_owned(), move |store| {
@@ -245,16 +249,16 @@ impl BackupStore {
         .await
     }
 
-    /// Creates a record unless its key exists. Among writers of different bytes, exactly one gets [`Created::Ours`]. A
+    /// Creates a record unless its key exists. Among writers of different bytes, exactly one gets [`CreateOutcome::OursStored`]. A
     /// writer of identical bytes gets it too, so a retry after a lost response is safe.
     ///
     /// # Errors
     /// If [`BackupStoreError::may_have_succeeded`], the write may have taken effect or still may, and the caller should retry.
     /// Otherwise nothing was written.
-    pub async fn create<R: Record + Serialize>(
+    pub async fn create_record<R: Record + Serialize>(
         &self,
         record: &R,
-    ) -> Result<Created, BackupStoreError> {
+    ) -> Result<CreateOutcome, BackupStoreError> {
         let (backup, path) = (record.backup(), record.place());
         let key = Key::new(format!("{}/{path}", layout::backup_folder(backup)))
             .map_err(StoreError::from)?;
@@ -274,42 +278,45 @@ impl BackupStore {
     pub(super) async fn verifications(
         &self,
         backup: BackupId,
-    ) -> Result<Vec<BackupEntry>, StoreError> {
+    ) -> Result<Vec<BackupFolderEntry>, StoreError> {
         let folder = layout::backup_folder(backup);
-        let prefix = Prefix::new(format!("{folder}/{}", layout::VERIFICATIONS))?;
+        let prefix = Prefix::new(format!("{folder}/{}", layout::VERIFICATIONS_FOLDER))?;
         let keys = self
             .call_store(Op::List, prefix.as_str().to_owned(), move |s| {
                 s.list(&prefix)
             })
             .await?;
         let ours = keys.iter().filter_map(|key| path_in_backup(&folder, key));
-        let ours = ours.filter_map(BackupEntry::of);
+        let ours = ours.filter_map(BackupFolderEntry::from_path);
         Ok(ours
-            .filter(|e| matches!(e, BackupEntry::Verification(..)))
+            .filter(|e| matches!(e, BackupFolderEntry::Verification(..)))
             .collect())
     }
 
     /// Lists a backup's directory recursively, without the temporary files of interrupted writes.
     ///
     /// # Errors
-    /// [`BackupStoreError::TooMany`] instead of a partial listing; otherwise as [`BackupStore::backups`].
-    pub async fn entries(&self, backup: BackupId) -> Result<BackupFiles, BackupStoreError> {
-        let inside = self.entries_up_to(backup, MAX_INSIDE).await?;
-        match inside.complete {
+    /// [`BackupStoreError::TooManyFilesToList`] instead of a partial listing; otherwise as [`BackupStore::list_backup_ids`].
+    pub async fn list_backup_files(
+        &self,
+        backup: BackupId,
+    ) -> Result<BackupFiles, BackupStoreError> {
+        let inside = self.list_backup_files_up_to(backup, MAX_INSIDE).await?;
+        match inside.is_listing_complete {
             true => Ok(inside),
-            false => Err(BackupStoreError::TooMany {
+            false => Err(BackupStoreError::TooManyFilesToList {
                 path: layout::backup_folder(backup),
                 limit: MAX_INSIDE,
             }),
         }
     }
 
-    /// Like [`BackupStore::entries`], but stops after `most` entries. Listing many thousands of files can exceed the
+    /// Like [`BackupStore::list_backup_files`], but stops after `most` entries. Listing many thousands of files can exceed the
     /// timeout of a store call.
     ///
     /// # Errors
-    /// As [`BackupStore::backups`].
-    pub async fn entries_up_to(
+    /// As [`BackupStore::list_backup_ids`].
+    pub async fn list_backup_files_up_to(
         &self,
         backup: BackupId,
         most: usize,
@@ -318,20 +325,20 @@ impl BackupStore {
         let prefix = Prefix::new(&folder)?;
         let inside = self.call_store(Op::List, prefix.as_str().to_owned(), move |store| {
             let mut inside = BackupFiles {
-                complete: true,
+                is_listing_complete: true,
                 ..BackupFiles::default()
             };
             store.blobs(&prefix, &mut |listed| {
                 let Some(path) = path_in_backup(&folder, &listed.key) else {
                     return ControlFlow::Continue(());
                 };
-                if inside.own_files.len() + inside.foreign.len() >= most {
-                    inside.complete = false;
+                if inside.own_files.len() + inside.unrecognized_paths.len() >= most {
+                    inside.is_listing_complete = false;
                     return ControlFlow::Break(());
                 }
-                match BackupEntry::of(path) {
+                match BackupFolderEntry::from_path(path) {
                     Some(entry) => inside.own_files.push((entry, listed.size)),
-                    None => inside.foreign.push(path.to_owned()),
+                    None => inside.unrecognized_paths.push(path.to_owned()),
                 }
                 ControlFlow::Continue(())
             })?;
@@ -339,7 +346,7 @@ impl BackupStore {
         });
         let mut inside = inside.await?;
         inside.own_files.sort();
-        inside.foreign.sort();
+        inside.unrecognized_paths.sort();
         Ok(inside)
     }
 
@@ -347,8 +354,12 @@ impl BackupStore {
     /// exist. The planner decides what may be removed, and in which order.
     ///
     /// # Errors
-    /// As [`BackupStore::create`].
-    pub async fn remove(&self, backup: BackupId, entry: BackupEntry) -> Result<bool, StoreError> {
+    /// As [`BackupStore::create_record`].
+    pub async fn remove_entry(
+        &self,
+        backup: BackupId,
+        entry: BackupFolderEntry,
+    ) -> Result<bool, StoreError> {
         let key = key(backup, entry)?;
         self.call_store(Op::Remove, key.as_str().to_owned(), move |store| {
             store.remove_blob(&key)
@@ -360,11 +371,15 @@ impl BackupStore {
     /// how many remain. The planner decides for which backups this is safe.
     ///
     /// # Errors
-    /// As [`BackupStore::create`].
-    pub async fn clear(&self, backup: BackupId, older: Duration) -> Result<usize, StoreError> {
+    /// As [`BackupStore::create_record`].
+    pub async fn remove_stale_temp_files(
+        &self,
+        backup: BackupId,
+        older: Duration,
+    ) -> Result<usize, StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
         self.call_store(Op::Remove, prefix.as_str().to_owned(), move |store| {
-            remove_leftovers(store, &prefix, older)
+            remove_unfinished_blobs(store, &prefix, older)
         })
         .await
     }
@@ -373,7 +388,7 @@ impl BackupStore {
     /// for backups that are being deleted and for directories that never became a backup.
     ///
     /// # Errors
-    /// As [`BackupStore::create`].
+    /// As [`BackupStore::create_record`].
     pub async fn remove_empty_folders(&self, backup: BackupId) -> Result<(), StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
         let folded = self.call_store(Op::Remove, prefix.as_str().to_owned(), move |store| {
@@ -392,16 +407,16 @@ impl BackupStore {
     /// # Errors
     /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::EarlierFileHangs`] immediately while an earlier
     /// file's thread hangs; [`FileError::TooManyOpenFiles`]; [`FileError::TimedOut`]; or a store error.
-    pub async fn file(
+    pub async fn begin_shard_upload(
         &self,
         backup: BackupId,
-        index: CollectionIndex,
+        index: CollectionDirectoryIndex,
         shard: ShardId,
         peer: PeerId,
         repository: Option<LocalShard>,
     ) -> Result<FileWriter, FileError> {
-        let key =
-            key(backup, BackupEntry::ShardFile(index, shard, peer)).map_err(StoreError::from)?;
+        let key = key(backup, BackupFolderEntry::ShardFile(index, shard, peer))
+            .map_err(StoreError::from)?;
         let Shared {
             store,
             written,
@@ -411,12 +426,12 @@ impl BackupStore {
         } = self.shared.as_ref();
         let (target, files) = match repository {
             Some(shard) => (
-                Target::Repository(Arc::clone(restic), shard),
+                WriteDestination::Repository(Arc::clone(restic), shard),
                 PACK.max(*files),
             ),
-            None => (Target::File(Arc::clone(store)), *files),
+            None => (WriteDestination::PlainFile(Arc::clone(store)), *files),
         };
-        let call = Call::new(Op::Write, key.as_str(), files).queued_for(files);
+        let call = Call::new(Op::WriteBlob, key.as_str(), files).with_queue_timeout(files);
         FileWriter::begin(written, call, target, key, self.niceness).await
     }
 
@@ -427,27 +442,27 @@ impl BackupStore {
     /// # Errors
     /// [`FileError::EarlierFileHangs`] immediately while all reader threads hang; [`FileError::TooManyOpenFiles`]; [`FileError::TimedOut`];
     /// or a store error.
-    pub async fn open(
+    pub async fn open_shard_file(
         &self,
         backup: BackupId,
-        index: CollectionIndex,
-        file: &FileEntry,
+        index: CollectionDirectoryIndex,
+        file: &ManifestSnapshotEntry,
         longest: Duration,
     ) -> Result<Option<FileReader>, FileError> {
-        self.open_unverified(backup, index, file, longest, None)
+        self.open_skipping_verified_chunks(backup, index, file, longest, None)
             .await
     }
 
-    /// Like [`BackupStore::open`], but skips repository data that this task verified no more than `within` ago.
-    pub(super) async fn open_unverified(
+    /// Like [`BackupStore::open_shard_file`], but skips repository data that this task verified no more than `within` ago.
+    pub(super) async fn open_skipping_verified_chunks(
         &self,
         backup: BackupId,
-        index: CollectionIndex,
-        file: &FileEntry,
+        index: CollectionDirectoryIndex,
+        file: &ManifestSnapshotEntry,
         longest: Duration,
         within: Option<Duration>,
     ) -> Result<Option<FileReader>, FileError> {
-        let entry = BackupEntry::ShardFile(index, file.shard, file.peer);
+        let entry = BackupFolderEntry::ShardFile(index, file.shard, file.source_peer);
         let key = key(backup, entry).map_err(StoreError::from)?;
         let Shared {
             store,
@@ -457,21 +472,21 @@ impl BackupStore {
             ..
         } = self.shared.as_ref();
         let (store, restic) = (Arc::clone(store), Arc::clone(restic));
-        let (tree, size) = (file.tree, file.bytes);
+        let (tree, size) = (file.restic_tree_id, file.bytes);
         let source: Opener = Box::new(move |key| match (tree, within) {
             (None, _) => store.blob(key),
-            (Some(tree), None) => restic.shard(tree),
+            (Some(tree), None) => restic.open_shard(tree),
             (Some(tree), Some(within)) => {
-                restic.reader(|repository| repository.read_unverified(tree, size, within))
+                restic.open_reader_with(|repository| repository.read_unverified(tree, size, within))
             }
         });
         let files = tree.map_or(*files, |_| PACK.max(*files));
-        let call = Call::new(Op::Read, key.as_str(), files).queued_for(longest);
+        let call = Call::new(Op::Read, key.as_str(), files).with_queue_timeout(longest);
         FileReader::begin(read, call, source, key).await
     }
 
     /// Runs an operation on the whole repository, with a longer timeout.
-    pub(crate) async fn repository<T: Send + 'static>(
+    pub(crate) async fn run_on_repository<T: Send + 'static>(
         &self,
         op: Op,
         work: impl FnOnce(&BackupRepository) -> Result<T, StoreError> + Send + 'static,
@@ -487,11 +502,11 @@ impl BackupStore {
 
     /// Checks the repository for missing and corrupt files, with `call_timeout` as the timeout, and returns their
     /// names.
-    pub(super) async fn lost_files(
+    pub(super) async fn missing_or_corrupt_files(
         &self,
         call_timeout: Duration,
     ) -> Result<Vec<String>, StoreError> {
-        let call = Call::new(Op::Write, FOLDER, call_timeout);
+        let call = Call::new(Op::WriteBlob, FOLDER, call_timeout);
         let restic = Arc::clone(&self.shared.restic);
         self.shared
             .mending
@@ -502,10 +517,10 @@ impl BackupStore {
     /// During a password change, writes the repository's key file for the new password if it does not exist yet.
     pub(super) async fn add_password(&self) -> Result<(), StoreError> {
         let restic = Arc::clone(&self.shared.restic);
-        if !restic.is_password_pending() {
+        if !restic.is_password_change_pending() {
             return Ok(());
         }
-        let call = Call::new(Op::Write, FOLDER, REPOSITORY_TIMEOUT);
+        let call = Call::new(Op::WriteBlob, FOLDER, REPOSITORY_TIMEOUT);
         self.shared
             .mending
             .write(call, move || restic.add_password())
@@ -517,24 +532,24 @@ impl BackupStore {
         self.served.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn count_served(&self, bytes: usize) {
+    pub(crate) fn add_bytes_served(&self, bytes: usize) {
         self.served.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// How many bytes this task has read from Qdrant and added to the restic repository for backups.
-    pub(crate) fn bytes(&self) -> crate::runtime::status::BackupBytes {
-        *self.shared.restic.bytes()
+    pub(crate) fn upload_byte_counts(&self) -> crate::runtime::status::BackupBytes {
+        *self.shared.restic.byte_counters()
     }
 
     /// Starts pruning the repository in the background, because it may take minutes or hang with the store.
     pub(super) async fn begin_prune(&self) -> Result<Job<Result<Pruned, StoreError>>, StoreError> {
         let restic = Arc::clone(&self.shared.restic);
-        let call = Call::new(Op::Remove, FOLDER, Duration::MAX).queued_for(Duration::ZERO);
+        let call = Call::new(Op::Remove, FOLDER, Duration::MAX).with_queue_timeout(Duration::ZERO);
         let begun = self.shared.pruning.start(&call, move |_| {
-            priority::lower(priority::BACKGROUND);
+            priority::set_thread_niceness(priority::BACKGROUND);
             restic.prune()
         });
-        begun.await.map_err(|why| call.not_begun(why))
+        begun.await.map_err(|why| call.not_started_error(why))
     }
 
     pub(super) async fn call_store<T: Send + 'static>(
@@ -553,7 +568,7 @@ impl BackupStore {
                 self.shared.many_records.read(call, work).await
             }
             Op::Open | Op::Read | Op::List => self.shared.records.read(call, work).await,
-            Op::Create | Op::Put | Op::Remove | Op::Write | Op::Publish => {
+            Op::Create | Op::Put | Op::Remove | Op::WriteBlob | Op::PublishBlob => {
                 self.shared.records.write(call, work).await
             }
         }

@@ -17,7 +17,7 @@ impl BackupStore {
         let listed = self.call_store(Op::List, folder.clone(), move |store| store.list(&prefix));
         match listed.await {
             Ok(keys) => Ok(keys.iter().map(|key| key.name().to_owned()).collect()),
-            Err(StoreError::TooMany { .. }) => Ok(BTreeSet::from([folder])),
+            Err(StoreError::ListingTooLong { .. }) => Ok(BTreeSet::from([folder])),
             Err(error) => Err(error),
         }
     }

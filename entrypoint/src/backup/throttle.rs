@@ -25,7 +25,6 @@ pub(crate) struct ReadThrottle {
 }
 
 impl ReadThrottle {
-    /// A throttle without any limit.
     #[must_use]
     pub(crate) fn unlimited() -> Self {
         Self {
@@ -37,7 +36,7 @@ impl ReadThrottle {
 
     /// A throttle without any limit that adds the bytes read to `counter`.
     #[must_use]
-    pub(crate) fn counting(counter: Arc<AtomicU64>) -> Self {
+    pub(crate) fn unlimited_with_counter(counter: Arc<AtomicU64>) -> Self {
         Self {
             counter: Some(counter),
             ..Self::unlimited()
@@ -96,7 +95,7 @@ mod tests {
             backup: "20260228T091500Z".parse().unwrap(),
             generation: GenerationId {
                 number: 1,
-                token: "t".into(),
+                claim_token: "t".into(),
             },
             peer: PeerId(1),
         };

@@ -7,9 +7,9 @@ const MIN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The latest reason why a job is waiting, and when a reason was last logged.
 #[derive(Debug, Default)]
-pub(crate) struct WaitLog(Option<(String, Instant)>);
+pub(crate) struct WaitReasonLog(Option<(String, Instant)>);
 
-impl WaitLog {
+impl WaitReasonLog {
     /// Records the current wait reason, and returns whether it should be logged.
     pub(crate) fn should_log(&mut self, reason: String) -> bool {
         let is_recent = |(_, at): &(String, Instant)| at.elapsed() < MIN_LOG_INTERVAL;
@@ -27,7 +27,7 @@ impl WaitLog {
     }
 
     /// The latest wait reason, whether or not it was logged.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub(crate) fn latest_reason(&self) -> Option<&str> {
         self.0.as_ref().map(|(last, _)| last.as_str())
     }
 }

@@ -11,11 +11,12 @@ use planner::backup::folder::RecordRead;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::read::Record;
 use planner::records::backup::{
-    BackupOrigin, BackupPlan, EXACT_COUNT_LIMIT, PartOutcome, PartRecord, PlannedCollection,
-    PointCount, REPOSITORY_FORMAT, SourceNode, StoredFile,
+    BackupPlan, BackupTrigger, MAX_POINTS_FOR_EXACT_COUNT, PlannedCollection, PointCount,
+    RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
+    UploadResultRecord,
 };
 use qdrant_api::{Client, ReplicaState};
 use tokio::sync::watch as channel;
@@ -131,11 +132,11 @@ impl BackupWorker {
     }
 
     async fn take(&self, call: &BackupAssignment) -> Result<(), Unreadable> {
-        let plan: BackupPlan = match self.read(call.backup, BackupEntry::Plan).await? {
+        let plan: BackupPlan = match self.read(call.backup, BackupFolderEntry::Plan).await? {
             Some(plan) => plan,
             None => return Ok(()),
         };
-        if plan.source.generation != call.generation {
+        if plan.provenance.generation != call.generation {
             log_not_uploading(call.backup, "the backup was planned in another generation");
             return Ok(());
         }
@@ -144,7 +145,7 @@ impl BackupWorker {
             task: self.task.clone(),
         };
         for collection in &plan.collections {
-            let shards = collection.shards.iter();
+            let shards = collection.shard_sources.iter();
             for (shard, _) in shards.filter(|(_, holder)| **holder == own) {
                 if self.is_aborted(call.backup).await? {
                     log_not_uploading(call.backup, "the backup was aborted");
@@ -158,14 +159,14 @@ impl BackupWorker {
 
     /// Whether the backup is being deleted or no longer exists.
     async fn is_aborted(&self, backup: BackupId) -> Result<bool, Unreadable> {
-        let deletion = self.backup_store.deletion(backup).await;
+        let deletion = self.backup_store.deletion_reason(backup).await;
         if deletion
             .map_err(|error| Unreadable(error.to_string()))?
             .is_some()
         {
             return Ok(true);
         }
-        match self.backup_store.plan(backup).await {
+        match self.backup_store.read_plan(backup).await {
             RecordRead::Unreadable(why) => Err(Unreadable(why)),
             RecordRead::Absent => Ok(true),
             RecordRead::Valid(_) | RecordRead::Invalid(_) => Ok(false),
@@ -176,9 +177,9 @@ impl BackupWorker {
     async fn read<R: Record>(
         &self,
         backup: BackupId,
-        entry: BackupEntry,
+        entry: BackupFolderEntry,
     ) -> Result<Option<R>, Unreadable> {
-        match self.backup_store.read(backup, entry).await {
+        match self.backup_store.read_record(backup, entry).await {
             RecordRead::Valid(record) => return Ok(Some(record)),
             // The controller announces a backup only after writing its plan, so a missing record is either not visible
             // yet or was deleted with the backup.
@@ -199,11 +200,11 @@ impl BackupWorker {
         shard: ShardId,
         own: &SourceNode,
     ) -> Result<(), Unreadable> {
-        let entry = BackupEntry::UploadResult(collection.index, shard, own.peer);
+        let entry = BackupFolderEntry::UploadResult(collection.directory_index, shard, own.peer);
         let what = format!("shard {shard} of {}", collection.name);
         match self
             .backup_store
-            .read::<PartRecord>(plan.backup, entry)
+            .read_record::<UploadResultRecord>(plan.backup, entry)
             .await
         {
             RecordRead::Absent => {}
@@ -223,7 +224,7 @@ impl BackupWorker {
                     "Backup {}: uploaded {what}",
                     plan.backup
                 );
-                PartOutcome::Stored(taken)
+                ShardUploadOutcome::Stored(taken)
             }
             // An earlier upload still occupies the I/O thread, because it has not finished or the store is hung. Retry
             // later.
@@ -239,21 +240,21 @@ impl BackupWorker {
                     event = events::BACKUP_PART_FAILED,
                     "Backup {backup}: cannot upload {what}: {why}"
                 );
-                PartOutcome::Failed(why)
+                ShardUploadOutcome::Failed(why)
             }
         };
-        let record = PartRecord {
+        let record = UploadResultRecord {
             format: plan.format,
             backup: plan.backup,
-            generation: plan.source.generation.clone(),
-            index: collection.index,
+            generation: plan.provenance.generation.clone(),
+            collection_index: collection.directory_index,
             collection: collection.name.clone(),
             shard,
-            holder: own.clone(),
+            source_node: own.clone(),
             outcome,
         };
         // The controller waits for this record, so retry until it is written. The write is idempotent.
-        while let Err(error) = self.backup_store.create(&record).await {
+        while let Err(error) = self.backup_store.create_record(&record).await {
             log_not_uploading(plan.backup, &error_chain(&error));
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -266,12 +267,12 @@ impl BackupWorker {
         collection: &PlannedCollection,
         shard: ShardId,
         peer: PeerId,
-    ) -> Result<StoredFile, UploadError> {
+    ) -> Result<StoredShardSnapshot, UploadError> {
         let name = collection.name.0.as_str();
         let before = self.replica_status(name, shard).await?;
         let sampler = Sampler::new(self.client.clone(), name, shard);
         let sampler = sampler.with_shard_key(collection.description.as_ref());
-        let sampled = sampler.before(before.count.points).await;
+        let sampled = sampler.sample_before_upload(before.count.points).await;
         let started = now().ok_or(UploadError::Clock)?;
         // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
         // open.
@@ -280,14 +281,20 @@ impl BackupWorker {
             .join("collections")
             .join(name)
             .join(shard.0.to_string());
-        let is_final = plan.origin == BackupOrigin::Final;
-        let repository =
-            (plan.format == REPOSITORY_FORMAT).then_some(LocalShard { folder, is_final });
-        let file = self
-            .backup_store
-            .file(plan.backup, collection.index, shard, peer, repository);
+        let is_final_backup = plan.trigger == BackupTrigger::Final;
+        let repository = (plan.format == RESTIC_BACKUP_RECORD_FORMAT).then_some(LocalShard {
+            folder,
+            is_final_backup,
+        });
+        let file = self.backup_store.begin_shard_upload(
+            plan.backup,
+            collection.directory_index,
+            shard,
+            peer,
+            repository,
+        );
         let mut file = file.await?;
-        let mut stream = match file.unchanged_files() {
+        let mut stream = match file.omittable_segment_files() {
             Some(known) => {
                 self.client
                     .stream_shard_changes(name, shard.0, known)
@@ -303,35 +310,35 @@ impl BackupWorker {
             }
         }
         let StoredShard {
-            size,
+            full_snapshot_bytes,
             sha256,
-            tree,
-            read,
-            added,
+            restic_tree,
+            bytes_from_qdrant: read,
+            bytes_added_to_store: added,
         } = file.finish().await?;
-        if tree.is_some() {
+        if restic_tree.is_some() {
             tracing::info!(
                 event = events::BACKUP_ADDED,
                 added,
                 read,
-                of = size,
+                of = full_snapshot_bytes,
                 "Backup {}: stored a shard of {name} in the repository",
                 plan.backup
             );
         }
         let ended = now().ok_or(UploadError::Clock)?;
         let after = self.replica_status(name, shard).await?;
-        let samples = sampler.after(sampled).await;
-        Ok(StoredFile {
-            bytes: size,
+        let samples = sampler.unchanged_after_upload(sampled).await;
+        Ok(StoredShardSnapshot {
+            bytes: full_snapshot_bytes,
             sha256,
-            tree,
-            state_before: before.state,
-            state_after: after.state,
+            restic_tree_id: restic_tree,
+            replica_state_before: before.state,
+            replica_state_after: after.state,
             started,
             ended,
-            points_before: before.count,
-            points_after: after.count,
+            points_before_snapshot: before.count,
+            points_after_snapshot: after.count,
             samples,
         })
     }
@@ -352,7 +359,7 @@ impl BackupWorker {
             ReplicaState::Active => "Active".to_owned(),
             other => return Err(UploadError::NotActive(format!("{other:?}"))),
         };
-        let counted = match own.points_count <= EXACT_COUNT_LIMIT {
+        let counted = match own.points_count <= MAX_POINTS_FOR_EXACT_COUNT {
             true => self.client.count_local(collection, shard.0).await.ok(),
             false => None,
         };

@@ -2,7 +2,7 @@
 //! preconditions of `planner::canary`.
 
 use anyhow::{Result, anyhow};
-use planner::canary::{KeepCollection, Leftover, may_delete};
+use planner::canary::{KeepCollectionReason, SuspectedCanary, may_delete};
 use qdrant_api::Client;
 
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -12,7 +12,7 @@ use crate::qdrant::metadata::COMMIT_TIMEOUT;
 const REMEMBERED: usize = 16;
 
 /// Records in the cluster metadata that this collection is a canary.
-pub(super) async fn record(client: &Client, name: &str) -> Result<()> {
+pub(super) async fn register_canary_collection(client: &Client, name: &str) -> Result<()> {
     let client = client.with_timeout(COMMIT_TIMEOUT);
     let mut recorded = client.recorded_canaries().await?;
     recorded.push(name.to_owned());
@@ -24,10 +24,10 @@ pub(super) async fn record(client: &Client, name: &str) -> Result<()> {
 ///
 /// # Errors
 /// The first deletion that failed.
-pub(super) async fn clean(client: &Client) -> Result<()> {
+pub(super) async fn delete_all_canaries(client: &Client) -> Result<()> {
     let mut left = Ok(());
     for name in client.canaries().await? {
-        left = left.and(delete(client, &name).await);
+        left = left.and(delete_if_canary(client, &name).await);
     }
     left
 }
@@ -37,20 +37,23 @@ pub(super) async fn clean(client: &Client) -> Result<()> {
 ///
 /// # Errors
 /// The reason why the collection was not deleted.
-pub(super) async fn delete(client: &Client, name: &str) -> Result<()> {
+pub(super) async fn delete_if_canary(client: &Client, name: &str) -> Result<()> {
     let client = client.with_timeout(COMMIT_TIMEOUT);
     let mut recorded = client.recorded_canaries().await?;
     let aliases = client.aliases().await?;
-    let leftover = Leftover {
+    let leftover = SuspectedCanary {
         name,
-        recorded: &recorded,
-        points: Some(client.count(name, true, None).await?),
-        aliased: Some(aliases.iter().any(|alias| alias.collection_name == name)),
+        recorded_canaries: &recorded,
+        point_count: Some(client.count(name, true, None).await?),
+        has_alias: Some(aliases.iter().any(|alias| alias.collection_name == name)),
     };
     match may_delete(&leftover) {
         Ok(canary) => Ok(client.delete_collection(canary.as_str()).await.map(drop)?),
         Err(why) => {
-            if matches!(why, KeepCollection::Points | KeepCollection::Alias) {
+            if matches!(
+                why,
+                KeepCollectionReason::MayHaveTooManyPoints | KeepCollectionReason::MayHaveAlias
+            ) {
                 recorded.retain(|canary| canary != name);
                 client.record_canaries(recorded).await?;
             }

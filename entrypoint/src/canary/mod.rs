@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use planner::canary::{CanaryInput, CanaryPause, may_begin};
+use planner::canary::{CanaryInput, CanarySkipReason, may_begin};
 use planner::repair::liveness::Liveness;
 use qdrant_api::Client;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::config::Period as Pause;
+use crate::config::JobInterval as Pause;
 use crate::qdrant::probe_commit;
 use crate::runtime::due::Progress;
-use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
+use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
 use crate::runtime::pause;
 use crate::runtime::status::{Outcome, SharedState, Step, StepName};
 use crate::{events, log};
@@ -46,7 +46,7 @@ pub(crate) struct Canary {
 }
 
 impl LeaderJob for Canary {
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         let mut due = self.due.lock().await;
         if !std::mem::replace(&mut self.started, true) {
             // Discard the outdated canary result from this task's previous term as leader.
@@ -63,27 +63,31 @@ impl LeaderJob for Canary {
                 cleaned => cleaned,
             };
             match ran {
-                Ok(()) => self.progress.advance(),
-                Err(why) => self.progress.held_up(format!("{why:#}")),
+                Ok(()) => self.progress.record_progress(),
+                Err(why) => self.progress.set_stall_reason(format!("{why:#}")),
             }
             // Clean up again: the controller ignores canary collections, so their replicas would block the removal of a
             // dead peer.
             *due = self.next(clean && self.clean().await.is_ok());
         }
         // Limit the sleep, because a manual run may leave a collection behind and bring the next cleanup forward.
-        Next::After(
+        NextStep::AfterDelay(
             due.saturating_duration_since(Instant::now())
                 .min(CLEANUP_RETRY),
         )
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<ProgressDeadline> {
         let (work, interval) = match self.pause {
             Pause::Every(interval) => ("the next run", interval),
             Pause::Off => ("the cleanup of earlier runs", CLEANUP_INTERVAL),
         };
         // A run that is skipped, for example while a task is replaced, is not retried before the next one is due.
-        vec![self.progress.due(work).every(interval.saturating_mul(2))]
+        vec![
+            self.progress
+                .deadline_for(work)
+                .extended_by(interval.saturating_mul(2)),
+        ]
     }
 }
 
@@ -134,12 +138,14 @@ impl Canary {
 
     /// Deletes the collections of interrupted canary runs. Fails if any may remain, which blocks further runs.
     async fn clean(&self) -> Result<()> {
-        pause::ensure_none(&self.client).await?;
-        leftovers::clean(&self.client).await.map_err(|why| {
-            self.skipped(format!(
-                "cannot clean up after an earlier canary run: {why:#}"
-            ))
-        })
+        pause::ensure_not_paused(&self.client).await?;
+        leftovers::delete_all_canaries(&self.client)
+            .await
+            .map_err(|why| {
+                self.skipped(format!(
+                    "cannot clean up after an earlier canary run: {why:#}"
+                ))
+            })
     }
 
     /// Fails if the run is skipped.
@@ -154,7 +160,7 @@ impl Canary {
         self.check_preconditions()
             .await
             .map_err(|why| anyhow!("the canary cannot run now: {why:#}"))?;
-        leftovers::clean(&self.client).await?;
+        leftovers::delete_all_canaries(&self.client).await?;
         Ok(self.run_and_record().await)
     }
 
@@ -189,32 +195,32 @@ impl Canary {
     }
 
     /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
-    async fn check_preconditions(&self) -> Result<(), CanaryPause> {
+    async fn check_preconditions(&self) -> Result<(), CanarySkipReason> {
         let (is_stopping, is_loading) = {
             let SharedState {
                 status, signals, ..
             } = &*self.shared_state.borrow();
-            let is_stopping = status.details.is_stopping || status.closed_at.is_some();
-            (is_stopping, !signals.restore.loading.is_empty())
+            let is_stopping = status.details.is_stopping || status.closed_to_clients_at.is_some();
+            (is_stopping, !signals.restore.loading_collections.is_empty())
         };
         let mut input = match &*self.leadership.borrow() {
             None => CanaryInput::default(),
             Some(context) => CanaryInput {
                 is_leader: true,
-                restoring: context.restoring || is_loading,
+                restoring: context.may_be_restoring || is_loading,
                 is_stopping,
                 unreachable_nodes: Some(unavailable_nodes(context)),
                 // Optimistic placeholders. The real values are fetched below, if the other checks pass.
                 can_commit: Some(true),
                 paused: false,
-                free_collections: None,
+                free_collection_slots: None,
             },
         };
         may_begin(&input)?;
         input.paused = pause::may_be_paused(&self.client).await;
         // If Qdrant's limit on collections cannot be read, run the canary anyway and let it report any failure.
         match self.client.free_collections().await {
-            Ok(free) => input.free_collections = free,
+            Ok(free) => input.free_collection_slots = free,
             Err(error) => {
                 tracing::debug!("Collection limit unavailable: {}", log::error_chain(&error))
             }
@@ -227,7 +233,7 @@ impl Canary {
 
 /// Counts the nodes that are unreachable or shutting down.
 fn unavailable_nodes(context: &LeaderContext) -> usize {
-    let peers = context.peers.values();
+    let peers = context.other_peers.values();
     peers
         .filter(|peer| peer.liveness != Liveness::Alive || peer.details.is_stopping)
         .count()
@@ -239,7 +245,7 @@ mod tests {
 
     use super::*;
     use crate::api::control_port::tests::shared_status;
-    use crate::runtime::leader::tests::alarm_of;
+    use crate::runtime::leader::tests::alarm_after_running;
 
     #[tokio::test(start_paused = true)]
     async fn a_canary_that_is_always_skipped_raises_the_alarm_with_the_reason() {
@@ -251,8 +257,8 @@ mod tests {
             watch::channel(shared_status()).0,
             watch::channel(None).1,
         );
-        assert_eq!(alarm_of(canary.clone(), 39).await, None);
-        let text = alarm_of(canary, 41).await.unwrap();
+        assert_eq!(alarm_after_running(canary.clone(), 39).await, None);
+        let text = alarm_after_running(canary, 41).await.unwrap();
         assert!(
             text.contains("the next run") && text.contains("metadata"),
             "{text}"

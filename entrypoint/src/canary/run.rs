@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use futures::future::join_all;
 use jiff::Timestamp;
-use planner::canary::{CanaryName, POINTS};
+use planner::canary::{CanaryName, POINTS_PER_RUN};
 use planner::ids::PeerId;
 use qdrant_api::{
     Client, Cluster, CreateCollection, Distance, Nearest, Payload, Point, PointId, UpdateStatus,
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{Outcome, Step, StepName, leftovers};
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
-use crate::qdrant::other_qdrant::qdrant_of;
+use crate::qdrant::other_qdrant::rest_client_for_peer;
 
 /// The timeout of a canary request. A client would consider a slower response an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ type Node = (PeerId, Result<Client>);
 
 /// Runs the canary once. `failed` is the number of consecutive failures before this run.
 pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
-    let (at, began) = (Timestamp::now(), Instant::now());
+    let (started_at, began) = (Timestamp::now(), Instant::now());
     let mut steps = Vec::new();
     let nodes = match nodes(client).await {
         Ok(nodes) => {
@@ -41,9 +41,9 @@ pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
         }
     };
     let mut outcome = Outcome {
-        at,
+        started_at,
         seconds: began.elapsed().as_secs_f64(),
-        nodes,
+        checked_nodes: nodes,
         steps,
         failed_in_a_row: 0,
     };
@@ -91,7 +91,7 @@ async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
         .await
         .map(|all| all.iter().any(|one| one == name));
     let deleted = match listed {
-        Ok(true) => leftovers::delete(client, name).await,
+        Ok(true) => leftovers::delete_if_canary(client, name).await,
         Ok(false) => Ok(()),
         Err(error) => Err(error.into()),
     };
@@ -101,7 +101,7 @@ async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
 fn step(name: StepName, began: Instant, problems: impl IntoIterator<Item = anyhow::Error>) -> Step {
     Step {
         name,
-        seconds: began.elapsed().as_secs_f64(),
+        slowest_node_seconds: began.elapsed().as_secs_f64(),
         problems: problems
             .into_iter()
             .map(|error| format!("{error:#}"))
@@ -118,14 +118,14 @@ async fn nodes(client: &Client) -> Result<Vec<Node>> {
     let mut peers: Vec<PeerId> = info.peers.keys().copied().map(PeerId).collect();
     peers.sort_by_key(|peer| peer.0 != info.peer_id);
     let node = |peer| {
-        let node = qdrant_of(client, &info, peer);
+        let node = rest_client_for_peer(client, &info, peer);
         (peer, node.map(|node| node.with_timeout(REQUEST_TIMEOUT)))
     };
     Ok(peers.into_iter().map(node).collect())
 }
 
 async fn create(client: &Client, name: &str, nodes: usize) -> Result<()> {
-    leftovers::record(client, name).await?;
+    leftovers::register_canary_collection(client, name).await?;
     let replicas = u32::try_from(nodes.clamp(1, MAX_REPLICAS)).unwrap_or(1);
     let with = CreateCollection {
         vectors: VectorParams {
@@ -148,11 +148,11 @@ fn points() -> Vec<Point> {
         vector: vec![id as f32, 1.0],
         payload: Payload::new(),
     };
-    (1..=POINTS).map(point).collect()
+    (1..=POINTS_PER_RUN).map(point).collect()
 }
 
 fn ids() -> Vec<PointId> {
-    (1..=POINTS).map(PointId::Num).collect()
+    (1..=POINTS_PER_RUN).map(PointId::Num).collect()
 }
 
 async fn write(node: &Client, name: &str) -> Result<()> {
@@ -176,7 +176,7 @@ async fn read(node: &Client, name: &str) -> Result<()> {
     match found == ids() {
         true => Ok(()),
         false => Err(anyhow!(
-            "the read returned {} of {POINTS} points",
+            "the read returned {} of {POINTS_PER_RUN} points",
             found.len()
         )),
     }
@@ -191,9 +191,9 @@ async fn search(node: &Client, name: &str) -> Result<()> {
     };
     let found = node.nearest(name, &what).await?;
     match found.first().map(|point| &point.id) {
-        Some(PointId::Num(POINTS)) => Ok(()),
+        Some(PointId::Num(POINTS_PER_RUN)) => Ok(()),
         first => Err(anyhow!(
-            "the search returned {} as the nearest point, expected {POINTS}",
+            "the search returned {} as the nearest point, expected {POINTS_PER_RUN}",
             json!(first)
         )),
     }

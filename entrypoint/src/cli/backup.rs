@@ -11,12 +11,14 @@ use planner::records::backup::ids::BackupId;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, parse, with_owner};
+use super::control_port::{
+    CATALOG_TIMEOUT, ControlPort, NO_BODY, parse_json_response, with_operator_name_query,
+};
 use super::output::{errln, out, outln, print_json};
 use super::{backup_table, user};
-use crate::api::change_log::{Change, ChangeLog};
+use crate::api::change_log::{ChangeLog, OperatorChange};
 use crate::backup::BackupStore;
-use crate::backup::inventory::{Catalog, Inventory, ListedBackup};
+use crate::backup::inventory::{CatalogResponse, Inventory, ListedBackup};
 use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
 use crate::config::Config;
 use crate::log::printable::one_line;
@@ -32,9 +34,9 @@ pub(super) async fn list(port: &ControlPort, json: bool) -> Result<()> {
 }
 
 /// Like [`list`], but prints only the backups that retention will delete.
-pub(super) async fn prune(port: &ControlPort, json: bool) -> Result<()> {
+pub(super) async fn list_prunable(port: &ControlPort, json: bool) -> Result<()> {
     let mut backups = catalog(port).await?.backups;
-    backups.retain(|one| !one.kept);
+    backups.retain(|one| !one.kept_by_retention);
     match backups.is_empty() && !json {
         true => outln!("Nothing to delete: all backups are retained"),
         false => print(backups, json),
@@ -47,19 +49,19 @@ fn print(backups: Vec<ListedBackup>, json: bool) {
         return out!("{}", backup_table::render(backups));
     }
     let released = backups.iter().map(|one| {
-        json!({"set": one.backup, "state": one.state, "kept": one.kept, "verdict": one.verdict, "why": one.why})
+        json!({"set": one.backup, "state": one.state, "kept": one.kept_by_retention, "verdict": one.retention_verdict, "why": one.verdict_reasons})
     });
     print_json(&released.collect());
 }
 
-async fn catalog(port: &ControlPort) -> Result<Catalog> {
+async fn catalog(port: &ControlPort) -> Result<CatalogResponse> {
     let ControlPort::Local(config) = port else {
-        return parse(
+        return parse_json_response(
             port.request(Method::GET, "/v1/catalog", NO_BODY, CATALOG_TIMEOUT)
                 .await?,
         );
     };
-    Inventory::ensure_enabled(config)?;
+    Inventory::ensure_backups_enabled(config)?;
     let (store, ours) = open(config).await?;
     Inventory::new(config, store).list(&ours).await
 }
@@ -83,7 +85,7 @@ pub(super) async fn pin(port: &ControlPort, request: &NewPin) -> Result<String> 
     let answer = port
         .request(Method::POST, &path, Some(&body), CATALOG_TIMEOUT)
         .await?;
-    Ok(parse::<Done>(answer)?.done)
+    Ok(parse_json_response::<Done>(answer)?.done)
 }
 
 /// Unpins a backup, and returns the confirmation.
@@ -94,22 +96,22 @@ pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String
         record_change(config, &user(), &format!("unpinned backup {backup}")).await;
         return Ok(done);
     }
-    let path = with_owner(&format!("/v1/catalog/{backup}/pin"));
+    let path = with_operator_name_query(&format!("/v1/catalog/{backup}/pin"));
     let answer = port
         .request(Method::DELETE, &path, NO_BODY, CATALOG_TIMEOUT)
         .await?;
-    Ok(parse::<Done>(answer)?.done)
+    Ok(parse_json_response::<Done>(answer)?.done)
 }
 
 /// Adds a change that bypassed the control port to the change log. The change has taken effect even if this fails.
 async fn record_change(config: &Config, owner: &str, what: &str) {
-    let change = Change {
+    let change = OperatorChange {
         at: Timestamp::now(),
-        owner: one_line(owner),
-        credential: "access to the store".to_owned(),
-        from: COMMAND_LINE.to_owned(),
-        via: None,
-        what: one_line(what),
+        operator_name: one_line(owner),
+        credential_kind: "access to the store".to_owned(),
+        client_address: COMMAND_LINE.to_owned(),
+        proxy_address: None,
+        description: one_line(what),
     };
     let appended = async {
         let log = ChangeLog::new(
@@ -131,5 +133,5 @@ async fn open(config: &Config) -> Result<(BackupStore, StoreId)> {
         .store_id()
         .await?;
     let id = id.context("no cluster has initialized this store yet")?;
-    Ok((BackupStore::of(config, store), id))
+    Ok((BackupStore::from_config(config, store), id))
 }

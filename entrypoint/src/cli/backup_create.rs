@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use axum::http::{Method, StatusCode};
 
-use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, has_status, parse};
+use super::control_port::{
+    ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, has_status, parse_json_response,
+};
 use super::output::{outln, print_json};
 use super::progress::Progress;
 use crate::backup::inventory::{RequestProgress, RequestState};
-use crate::backup::request::{Record, RequestedBackup, describe_scope};
+use crate::backup::request::{BackupRequestBody, BackupRequestRecord, describe_scope};
 
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
@@ -20,7 +22,7 @@ const MISSING_ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Requests a backup and, if `wait` is set, waits for it to finish.
 pub(super) async fn run(
     port: &ControlPort,
-    request: &RequestedBackup,
+    request: &BackupRequestBody,
     wait: bool,
     json: bool,
 ) -> Result<()> {
@@ -30,14 +32,19 @@ pub(super) async fn run(
             Method::POST,
             "/v1/backups",
             Some(request),
-            COMMIT_TIMEOUT * 2,
+            RAFT_COMMIT_TIMEOUT * 2,
         )
         .await?;
-    let record: Record = parse(answer)?;
+    let record: BackupRequestRecord = parse_json_response(answer)?;
     if !json {
-        let Record { by, at, token, .. } = &record;
+        let BackupRequestRecord {
+            requester,
+            requested_at,
+            token,
+            ..
+        } = &record;
         outln!(
-            "Requested {} (by {by} at {at}, request {token})",
+            "Requested {} (by {requester} at {requested_at}, request {token})",
             describe_scope(&record.scope)
         );
     }
@@ -49,24 +56,27 @@ pub(super) async fn run(
         let backup = made.and_then(|made| made.backup);
         print_json(&serde_json::json!({"request": record, "set": backup}));
     } else if let Some(made) = made {
-        outln!("{}", made.line);
+        outln!("{}", made.status_message);
     }
     Ok(())
 }
 
 async fn wait_for_backup(
     port: &ControlPort,
-    record: &Record,
+    record: &BackupRequestRecord,
     missing_route_timeout: Duration,
 ) -> Result<RequestProgress> {
-    let path = format!("/v1/backup-requests/{}?at={}", record.token, record.at);
+    let path = format!(
+        "/v1/backup-requests/{}?at={}",
+        record.token, record.requested_at
+    );
     let (end, progress) = (Instant::now() + WAIT_TIMEOUT, Progress::new());
     let (mut was_dropped, mut last_served) = (false, Instant::now());
     loop {
         let answer = port
-            .request(Method::GET, &path, NO_BODY, COMMIT_TIMEOUT)
+            .request(Method::GET, &path, NO_BODY, RAFT_COMMIT_TIMEOUT)
             .await;
-        let answer = answer.and_then(parse::<RequestProgress>);
+        let answer = answer.and_then(parse_json_response::<RequestProgress>);
         if answer.is_ok() {
             last_served = Instant::now();
         }
@@ -75,14 +85,14 @@ async fn wait_for_backup(
             // A backup's records are final. That there is no backup could be the stale view of one task.
             Ok(now) if now.state == RequestState::Failed => {
                 if now.backup.is_some() || was_dropped || !port.is_remote() {
-                    bail!(now.line);
+                    bail!(now.status_message);
                 }
                 was_dropped = true;
                 "Waiting for the backup to start".to_owned()
             }
             Ok(now) => {
                 was_dropped &= now.backup.is_none();
-                now.line
+                now.status_message
             }
             Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
                 return Err(why.context("stopped waiting, but the backup request remains"));
@@ -97,7 +107,7 @@ async fn wait_for_backup(
             }
             Err(why) => format!("{why:#}"),
         };
-        progress.line(&line);
+        progress.show_activity(&line);
         if Instant::now() > end {
             bail!("the backup did not finish within 40 minutes; last status: {line}");
         }
@@ -108,14 +118,14 @@ async fn wait_for_backup(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::remote::Remote;
+    use crate::cli::remote::RemoteClusterClient;
 
     #[tokio::test]
     async fn waiting_ends_if_no_task_serves_the_progress() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
-        let port = ControlPort::Remote(Box::new(Remote::new(&url).unwrap()));
+        let port = ControlPort::Remote(Box::new(RemoteClusterClient::new(&url).unwrap()));
         let record =
             r#"{"format":1,"token":"a","by":"ann","scope":"all","at":"2026-12-27T05:19:49Z"}"#;
         let record = serde_json::from_str(record).unwrap();

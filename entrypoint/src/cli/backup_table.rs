@@ -16,7 +16,7 @@ pub(super) fn render(backups: Vec<ListedBackup>) -> String {
         "verified",
         "retention",
     ];
-    table::rows(&head, backups.into_iter().map(row), UNWRAPPED)
+    table::render_rows(&head, backups.into_iter().map(row), UNWRAPPED)
 }
 
 fn row(listed: ListedBackup) -> [String; 6] {

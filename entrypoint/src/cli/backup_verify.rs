@@ -11,12 +11,14 @@ use axum::http::Method;
 use planner::records::backup::ids::BackupId;
 use serde_json::json;
 
-use super::control_port::{CATALOG_TIMEOUT, ControlPort, LONGEST_BODY, with_owner};
+use super::control_port::{
+    CATALOG_TIMEOUT, ControlPort, MAX_RESPONSE_BYTES, with_operator_name_query,
+};
 use super::output::{outln, print_json};
 use super::progress::Progress;
 use super::{EX_UNAVAILABLE, FAILURE};
 use crate::backup::BackupStore;
-use crate::backup::inventory::{Inventory, Report, Verdict, Verified};
+use crate::backup::inventory::{Inventory, Verdict, VerificationStreamLine, Verified};
 use crate::store::{self, DirectoryStore, Store};
 
 /// A task reports every second, so a stream that is idle for this long is broken.
@@ -33,13 +35,15 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<u8> {
     let progress = Progress::new();
-    progress.label("Verifying");
+    progress.set_bar_label("Verifying");
     let (all, end) = (RefCell::new(Vec::new()), RefCell::new(None));
-    let show = |report: Report| match report {
-        Report::Progress { bytes, total } => progress.bytes(Some((bytes, total))),
-        Report::Verified(one) if json => all.borrow_mut().push(one),
-        Report::Verified(one) => progress.suspend(|| print_verified(&one)),
-        Report::End { result, line } => *end.borrow_mut() = Some((result, line)),
+    let show = |report: VerificationStreamLine| match report {
+        VerificationStreamLine::Progress { bytes, total } => {
+            progress.set_bytes(Some((bytes, total)))
+        }
+        VerificationStreamLine::Verified(one) if json => all.borrow_mut().push(one),
+        VerificationStreamLine::Verified(one) => progress.with_bar_hidden(|| print_verified(&one)),
+        VerificationStreamLine::End { result, line } => *end.borrow_mut() = Some((result, line)),
     };
     match port {
         ControlPort::Local(config) => {
@@ -47,8 +51,8 @@ pub(super) async fn run(
                 Some(copy) => Arc::new(DirectoryStore::new(copy)),
                 None => store::open(&config.store, &config.aws)?,
             };
-            let inventory = Inventory::new(config, BackupStore::of(config, store));
-            inventory.verification(only).await?.run(show).await;
+            let inventory = Inventory::new(config, BackupStore::from_config(config, store));
+            inventory.prepare_verification(only).await?.run(show).await;
         }
         ControlPort::Remote(_) => follow(port, only, show).await?,
     }
@@ -66,8 +70,15 @@ pub(super) async fn run(
 }
 
 /// Starts a verification on a task, and passes on its reports until the last one or the end of the stream.
-async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report)) -> Result<()> {
-    let (path, body) = (with_owner("/v1/verifications"), json!({"backup": only}));
+async fn follow(
+    port: &ControlPort,
+    only: Option<BackupId>,
+    show: impl Fn(VerificationStreamLine),
+) -> Result<()> {
+    let (path, body) = (
+        with_operator_name_query("/v1/verifications"),
+        json!({"backup": only}),
+    );
     let answer = port
         .stream(Method::POST, &path, Some(&body), CATALOG_TIMEOUT)
         .await?;
@@ -79,13 +90,17 @@ async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report
         };
         for part in piece.split_inclusive(|byte| *byte == b'\n') {
             buffer.extend_from_slice(part);
-            ensure!(buffer.len() <= LONGEST_BODY, "the response is too large");
+            ensure!(
+                buffer.len() <= MAX_RESPONSE_BYTES,
+                "the response is too large"
+            );
             if !part.ends_with(b"\n") {
                 continue;
             }
             let report = serde_json::from_slice(&std::mem::take(&mut buffer));
-            let report: Report = report.context("cannot parse the verification's progress")?;
-            let is_last = matches!(report, Report::End { .. });
+            let report: VerificationStreamLine =
+                report.context("cannot parse the verification's progress")?;
+            let is_last = matches!(report, VerificationStreamLine::End { .. });
             show(report);
             if is_last {
                 return Ok(());
@@ -95,11 +110,11 @@ async fn follow(port: &ControlPort, only: Option<BackupId>, show: impl Fn(Report
 }
 
 fn print_verified(one: &Verified) {
-    let (backup, found) = (one.backup, &one.files);
-    if let Some(why) = &one.skipped {
+    let (backup, found) = (one.backup, &one.file_checks);
+    if let Some(why) = &one.skip_reason {
         return outln!("{backup}  skipped: the backup {why}");
     }
-    for name in &one.incomplete {
+    for name in &one.incomplete_collections {
         outln!("{backup}  collection {name} is incomplete");
     }
     for why in &found.corrupt {
@@ -110,7 +125,7 @@ fn print_verified(one: &Verified) {
     }
     outln!(
         "{backup}  {} files verified, {} bytes",
-        found.intact,
-        found.bytes
+        found.intact_count,
+        found.intact_bytes
     );
 }

@@ -11,25 +11,25 @@ use qdrant_api::wire::{Answer, Connections, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::remote::Remote;
+use super::remote::RemoteClusterClient;
 use crate::config::Config;
 
 /// The timeout for routes that are served from memory. An ECS health check timeout can be as short as two seconds.
-pub(super) const QUICK_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const IN_MEMORY_ROUTE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The timeout for writes through consensus, which may have to wait for an election.
-pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const RAFT_COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for routes that read the records of every backup. The store may be slow.
 pub(super) const CATALOG_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a request waits in total for a rate limit. The limits are per minute.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(60);
-pub(super) const LONGEST_BODY: usize = 64 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The `body` argument for a request without a body.
 pub(super) const NO_BODY: Option<&()> = None;
 
 pub(super) enum ControlPort {
     Local(Box<Config>),
-    Remote(Box<Remote>),
+    Remote(Box<RemoteClusterClient>),
 }
 
 /// A response that is not a success.
@@ -59,7 +59,9 @@ impl ControlPort {
         let body = body.map(serde_json::to_vec).transpose()?.map(Bytes::from);
         let config = match self {
             Self::Local(config) => config,
-            Self::Remote(remote) => return remote.open(&method, path, body, timeout).await,
+            Self::Remote(remote) => {
+                return remote.send_with_retries(&method, path, body, timeout).await;
+            }
         };
         let host = match config.bind {
             IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -109,7 +111,7 @@ impl ControlPort {
         let text = read(answer).await?;
         let text = match self {
             Self::Local(_) => text.trim().to_owned(),
-            Self::Remote(remote) => remote.explain(path, code.as_u16(), &text),
+            Self::Remote(remote) => remote.explain_error_response(path, code.as_u16(), &text),
         };
         bail!(ErrorResponse { code, text })
     }
@@ -126,15 +128,17 @@ impl ControlPort {
     }
 
     /// Returns only the status of the response.
-    pub(super) async fn probe(&self, path: &str) -> Result<StatusCode> {
-        let answer = self.open(Method::GET, path, NO_BODY, QUICK_TIMEOUT).await?;
+    pub(super) async fn probe_http_status(&self, path: &str) -> Result<StatusCode> {
+        let answer = self
+            .open(Method::GET, path, NO_BODY, IN_MEMORY_ROUTE_TIMEOUT)
+            .await?;
         Ok(StatusCode::from_u16(answer.code())?)
     }
 
     /// Returns a JSON response both as raw text and parsed.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
         let text = self
-            .request(Method::GET, path, NO_BODY, QUICK_TIMEOUT)
+            .request(Method::GET, path, NO_BODY, IN_MEMORY_ROUTE_TIMEOUT)
             .await;
         let text = text.map_err(|error| match error.downcast_ref::<ErrorResponse>() {
             Some(ErrorResponse { code, text }) => anyhow!("{path} returned {code}: {text}"),
@@ -151,7 +155,7 @@ impl ControlPort {
 }
 
 /// Adds the user's name for the change log to a route that has no body.
-pub(super) fn with_owner(path: &str) -> String {
+pub(super) fn with_operator_name_query(path: &str) -> String {
     let owner: String = url::form_urlencoded::byte_serialize(super::user().as_bytes()).collect();
     format!("{path}?owner={owner}")
 }
@@ -167,7 +171,7 @@ fn rate_limit_delay(answer: &Answer) -> Option<Duration> {
 
 async fn read(answer: Answer) -> Result<String> {
     let body = answer
-        .whole(LONGEST_BODY)
+        .whole(MAX_RESPONSE_BYTES)
         .await
         .context("cannot read the response")?;
     let body = body.context("the response is too large")?;
@@ -175,6 +179,6 @@ async fn read(answer: Answer) -> Result<String> {
 }
 
 /// Parses a JSON response. The error includes the body.
-pub(super) fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
+pub(super) fn parse_json_response<T: DeserializeOwned>(text: String) -> Result<T> {
     serde_json::from_str(&text).map_err(|error| anyhow!("{text}: {error}"))
 }

@@ -6,12 +6,12 @@ use anyhow::Result;
 use axum::http::{Method, StatusCode};
 use jiff::SignedDuration;
 
-use super::control_port::{ControlPort, NO_BODY, has_status, parse};
+use super::control_port::{ControlPort, NO_BODY, has_status, parse_json_response};
 use super::output::{errln, out, outln};
 use super::table;
-use crate::api::change_log::Change;
+use crate::api::change_log::OperatorChange;
 use crate::events;
-use crate::log::recent_events::Line;
+use crate::log::recent_events::LoggedEvent;
 
 /// The changes are in the store, which may hang. The task's own events are printed regardless.
 const CHANGES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,11 +19,11 @@ const CHANGES_TIMEOUT: Duration = Duration::from_secs(5);
 const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(2);
 
 pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
-    let (mut text, mut lines): (_, Vec<Line>) = port.get("/v1/events").await?;
+    let (mut text, mut lines): (_, Vec<LoggedEvent>) = port.get("/v1/events").await?;
     let changes = port
         .request(Method::GET, "/v1/changes", NO_BODY, CHANGES_TIMEOUT)
         .await;
-    match changes.and_then(parse::<Vec<Change>>) {
+    match changes.and_then(parse_json_response::<Vec<OperatorChange>>) {
         Ok(changes) => {
             merge(&mut lines, changes);
             text = serde_json::to_string(&lines)?;
@@ -41,26 +41,26 @@ pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
         [at, line.level, line.event, line.text]
     });
     let head = ["time (UTC)", "level", "event", "text"];
-    out!("{}", table::rows(&head, rows, table::width()));
+    out!("{}", table::render_rows(&head, rows, table::output_width()));
     Ok(())
 }
 
 /// Adds the changes to `lines`, oldest first. A change replaces the event that this task logged for it.
-fn merge(lines: &mut Vec<Line>, changes: Vec<Change>) {
+fn merge(lines: &mut Vec<LoggedEvent>, changes: Vec<OperatorChange>) {
     lines.retain(|line| {
-        let is_same = |change: &Change| {
+        let is_same = |change: &OperatorChange| {
             line.at.duration_since(change.at).abs() < SAME_CHANGE
-                && line.text.contains(&change.what)
+                && line.text.contains(&change.description)
         };
         line.event != events::CHANGE || !changes.iter().any(is_same)
     });
-    lines.extend(changes.into_iter().map(|change| Line {
+    lines.extend(changes.into_iter().map(|change| LoggedEvent {
         at: change.at,
         level: "INFO".to_owned(),
         event: events::CHANGE.to_owned(),
         text: format!(
             "{} ({}, from {}) {}",
-            change.owner, change.credential, change.from, change.what
+            change.operator_name, change.credential_kind, change.client_address, change.description
         ),
     }));
     lines.sort_by_key(|line| line.at);

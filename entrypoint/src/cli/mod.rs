@@ -27,12 +27,14 @@ use clap::{CommandFactory, Parser};
 use planner::names::CollectionName;
 
 use self::args::{BackupCommand, Cli, Command};
-use self::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, with_owner};
+use self::control_port::{ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, with_operator_name_query};
 use self::output::{errln, out, outln, print_json};
-use self::remote::Remote;
+use self::remote::RemoteClusterClient;
 use crate::backup::pin::NewPin;
-use crate::backup::request::RequestedBackup;
-use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_markdown};
+use crate::backup::request::BackupRequestBody;
+use crate::config::{
+    Config, ProcessEnv, effective_config_json, render_effective_config, render_markdown,
+};
 use crate::qdrant::process::passthrough;
 use crate::runtime::pause;
 
@@ -44,20 +46,20 @@ const EX_USAGE: u8 = 64;
 pub(crate) const EX_UNAVAILABLE: u8 = 69;
 
 /// What the process does after the command line has been handled.
-pub(crate) enum Next {
+pub(crate) enum AfterCommand {
     Exit(u8),
     RunTask(Box<Config>),
 }
 
 /// Parses and executes the command line. `args` excludes the program name.
-pub(crate) async fn execute(args: Vec<OsString>) -> Next {
+pub(crate) async fn execute(args: Vec<OsString>) -> AfterCommand {
     let argv = std::iter::once(OsString::from("entrypoint")).chain(args);
     let Cli { command, json, url } = match Cli::try_parse_from(argv) {
         Ok(cli) => cli,
         Err(error) => {
             // Printing fails only if the output is closed, and then the failure cannot be reported either.
             let _ = error.print();
-            return Next::Exit(if error.use_stderr() { EX_USAGE } else { 0 });
+            return AfterCommand::Exit(if error.use_stderr() { EX_USAGE } else { 0 });
         }
     };
     let command = command.unwrap_or(Command::Run);
@@ -77,10 +79,10 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
         .unwrap_or_else(|error| {
             if let Some(InvalidConfig(lines)) = error.downcast_ref() {
                 lines.iter().for_each(|line| errln!("entrypoint: {line}"));
-                return Next::Exit(EX_USAGE);
+                return AfterCommand::Exit(EX_USAGE);
             }
             errln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
-            Next::Exit(failure)
+            AfterCommand::Exit(failure)
         })
 }
 
@@ -96,7 +98,7 @@ fn config() -> Result<Config, InvalidConfig> {
 
 /// The client for `url`, which needs none of a task's configuration, or else for this task.
 fn control_port(url: Option<&str>) -> Result<ControlPort, InvalidConfig> {
-    match url.map(Remote::new) {
+    match url.map(RemoteClusterClient::new) {
         Some(Ok(remote)) => Ok(ControlPort::Remote(Box::new(remote))),
         Some(Err(why)) => Err(InvalidConfig(vec![format!("{why:#}")])),
         None => Ok(ControlPort::Local(Box::new(config()?))),
@@ -126,7 +128,7 @@ fn conflict_with_url(command: &Command) -> Option<&'static str> {
     })
 }
 
-async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Result<Next> {
+async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Result<AfterCommand> {
     if let Some(why) = url.and(conflict_with_url(&command)) {
         anyhow::bail!(InvalidConfig(vec![why.to_owned()]));
     }
@@ -141,16 +143,16 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
             let config = config()?;
             // `QDRANT_URI` and `QDRANT_BOOTSTRAP` select pass-through mode, so they conflict with an explicit `run`
             // command.
-            if let Some(name) = passthrough::variable_set(variable) {
+            if let Some(name) = passthrough::find_trigger_variable(variable) {
                 anyhow::bail!(InvalidConfig(vec![format!(
                     "{name} conflicts with `run`, which sets Qdrant's URI and bootstrap peer itself: remove {name}, or omit `run` to only supervise Qdrant"
                 )]));
             }
-            return Ok(Next::RunTask(Box::new(config)));
+            return Ok(AfterCommand::RunTask(Box::new(config)));
         }
         // Pass-through mode has no control port, and Qdrant has its own health checks.
         Command::Health
-            if passthrough::is_what_pid_one_does(Path::new("/proc/1/cmdline"), variable) => {}
+            if passthrough::is_pid_one_passthrough(Path::new("/proc/1/cmdline"), variable) => {}
         Command::Health => query::health(&port()?).await?,
         Command::Status => query::status(&port()?, json).await?,
         Command::Peers => query::peers(&port()?, json).await?,
@@ -175,7 +177,12 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
                 seconds: duration.as_secs(),
             };
             let done = port()?
-                .request(Method::POST, "/v1/pause", Some(&request), COMMIT_TIMEOUT)
+                .request(
+                    Method::POST,
+                    "/v1/pause",
+                    Some(&request),
+                    RAFT_COMMIT_TIMEOUT,
+                )
                 .await?;
             print_done(&done, json);
         }
@@ -184,9 +191,9 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
             let done = port
                 .request(
                     Method::DELETE,
-                    &with_owner("/v1/pause"),
+                    &with_operator_name_query("/v1/pause"),
                     NO_BODY,
-                    COMMIT_TIMEOUT,
+                    RAFT_COMMIT_TIMEOUT,
                 )
                 .await?;
             print_done(&done, json);
@@ -196,10 +203,10 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::SavedPoints { command } => saved_points::run(&port()?, command, json).await?,
         Command::Rescue { command } => rescue::run(&port()?, command, json).await?,
         Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
-        Command::CheckConfig { .. } if json => print_json(&check_as_json(&config()?)),
-        Command::CheckConfig { .. } => out!("{}", render_check(&config()?)),
+        Command::CheckConfig { .. } if json => print_json(&effective_config_json(&config()?)),
+        Command::CheckConfig { .. } => out!("{}", render_effective_config(&config()?)),
     }
-    Ok(Next::Exit(code))
+    Ok(AfterCommand::Exit(code))
 }
 
 async fn dispatch_backup(
@@ -217,13 +224,13 @@ async fn dispatch_backup(
             owner,
             wait,
         } => {
-            let request = RequestedBackup {
+            let request = BackupRequestBody {
                 collection: collection.map(CollectionName),
-                owner: owner.unwrap_or_else(user),
+                requester: owner.unwrap_or_else(user),
             };
             backup_create::run(port, &request, wait, json).await?;
         }
-        BackupCommand::Prune { dry_run: true } => backup::prune(port, json).await?,
+        BackupCommand::Prune { dry_run: true } => backup::list_prunable(port, json).await?,
         BackupCommand::Prune { dry_run: false } => {
             let line = "backup: the controller deletes expired backups automatically; \
                         use `backup prune --dry-run` to list them";

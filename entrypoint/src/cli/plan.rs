@@ -136,7 +136,7 @@ impl Plan {
             lines.push(format!("Task {task} has permission to {kind}."));
         }
         if let Some(order) = &self.orders.leaving {
-            let progress = match order.released {
+            let progress = match order.is_drained {
                 true => "is drained and waiting for ECS to stop it",
                 false => "is being drained",
             };

@@ -22,7 +22,7 @@ impl Progress {
         let progress = Self {
             bar: ProgressBar::no_length(),
         };
-        progress.bytes(None);
+        progress.set_bytes(None);
         if !progress.bar.is_hidden() {
             progress.bar.enable_steady_tick(TICK);
         }
@@ -30,7 +30,7 @@ impl Progress {
     }
 
     /// Shows what is happening now.
-    pub(super) fn line(&self, text: &str) {
+    pub(super) fn show_activity(&self, text: &str) {
         let text = one_line(text);
         if self.bar.is_hidden() && self.bar.message() != text {
             errln!("{text}");
@@ -39,12 +39,12 @@ impl Progress {
     }
 
     /// Labels the bar. Prints nothing without a terminal.
-    pub(super) fn label(&self, text: &'static str) {
+    pub(super) fn set_bar_label(&self, text: &'static str) {
         self.bar.set_message(text);
     }
 
     /// Sets the bytes done and the total, if they are known.
-    pub(super) fn bytes(&self, bytes: Option<(u64, u64)>) {
+    pub(super) fn set_bytes(&self, bytes: Option<(u64, u64)>) {
         let bytes = bytes.filter(|(_, total)| *total > 0);
         let template = if bytes.is_some() { BAR } else { SPINNER };
         let style = ProgressStyle::with_template(template);
@@ -57,7 +57,7 @@ impl Progress {
     }
 
     /// Hides the bar while `print` writes to the terminal.
-    pub(super) fn suspend(&self, print: impl FnOnce()) {
+    pub(super) fn with_bar_hidden(&self, print: impl FnOnce()) {
         self.bar.suspend(print);
     }
 }

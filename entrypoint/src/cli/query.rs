@@ -5,12 +5,12 @@ use axum::http::Method;
 use planner::alarms::Severity;
 use serde::de::DeserializeOwned;
 
-use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, with_owner};
+use super::control_port::{ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, with_operator_name_query};
 use super::output::{out, outln, print_coloured};
 use super::plan::{self, Plan};
 use super::table;
 use crate::api::metrics::rules;
-use crate::api::overview::peers::Peers;
+use crate::api::overview::peers::PeerEndpoints;
 use crate::runtime::status::Outcome;
 use crate::runtime::status::Status;
 
@@ -20,7 +20,7 @@ const YELLOW: u8 = 33;
 /// The container health check, which succeeds while the reconcile loop is running. Quorum loss, an unavailable store or
 /// a busy Qdrant never fail the check, because ECS would kill the unhealthy task and delete its disk.
 pub(super) async fn health(port: &ControlPort) -> Result<()> {
-    let code = port.probe("/livez").await?;
+    let code = port.probe_http_status("/livez").await?;
     ensure!(code.is_success(), "/livez returned {code}");
     Ok(())
 }
@@ -29,7 +29,7 @@ pub(super) async fn status(port: &ControlPort, json: bool) -> Result<()> {
     let (text, status) = port.get("/v1/status").await?;
     match json {
         true => outln!("{text}"),
-        false => print_status(&status, table::width()),
+        false => print_status(&status, table::output_width()),
     }
     Ok(())
 }
@@ -61,15 +61,18 @@ fn print_status(status: &Status, width: u16) {
             "revision",
             status.details.revision.clone().unwrap_or_else(dash),
         ),
-        ("phase", format!("{} since {}", status.phase, status.since)),
-        ("reason", status.reason.clone()),
+        (
+            "phase",
+            format!("{} since {}", status.phase, status.phase_since),
+        ),
+        ("reason", status.phase_reason.clone()),
         (
             "ready",
             format!("{} ({})", status.ready, status.ready_reason),
         ),
         ("generation", generation),
         ("peer", peer),
-        ("role", status.role.clone().unwrap_or_else(dash)),
+        ("role", status.raft_role.clone().unwrap_or_else(dash)),
         (
             "voter",
             status.is_voter.map_or_else(dash, |voter| voter.to_string()),
@@ -91,7 +94,7 @@ fn print_status(status: &Status, width: u16) {
     let rows = rows
         .into_iter()
         .map(|(name, value)| [name.to_owned(), value]);
-    out!("{}", table::rows(&[], rows, width));
+    out!("{}", table::render_rows(&[], rows, width));
     for alarm in &status.active_alarms {
         let entry = alarm.name.entry();
         out!("\n");
@@ -101,12 +104,12 @@ fn print_status(status: &Status, width: u16) {
         }
         outln!(" {}", entry.name);
         let more = [
-            ("problem", alarm.text.as_str()),
-            ("meaning", entry.meaning),
-            ("action", entry.action),
+            ("problem", alarm.message.as_str()),
+            ("meaning", entry.impact),
+            ("action", entry.operator_action),
         ];
         let more = more.map(|(name, value)| [format!("  {name}"), value.to_owned()]);
-        out!("{}", table::rows(&[], more, width));
+        out!("{}", table::render_rows(&[], more, width));
     }
 }
 
@@ -120,7 +123,7 @@ async fn print_route<T: DeserializeOwned>(
     let (text, parsed) = port.get(path).await?;
     match json {
         true => outln!("{text}"),
-        false => out!("{}", show(&parsed, table::width())),
+        false => out!("{}", show(&parsed, table::output_width())),
     }
     Ok(())
 }
@@ -128,7 +131,7 @@ async fn print_route<T: DeserializeOwned>(
 /// `entrypoint peers`: the address and readiness of each node.
 pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
     let head = ["zone", "address", "http", "grpc", "ready", "task", "peer"];
-    let show = |all: &Peers, width| {
+    let show = |all: &PeerEndpoints, width| {
         let dash = || "-".to_owned();
         let rows = all.peers.iter().map(|peer| {
             [
@@ -141,7 +144,7 @@ pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
                 peer.peer_id.clone(),
             ]
         });
-        table::rows(&head, rows, width)
+        table::render_rows(&head, rows, width)
     };
     print_route(port, "/v1/peers", json, show).await
 }
@@ -151,15 +154,15 @@ pub(super) async fn canary(port: &ControlPort, json: bool) -> Result<u8> {
     let text = port
         .request(
             Method::POST,
-            &with_owner("/v1/canary"),
+            &with_operator_name_query("/v1/canary"),
             NO_BODY,
-            COMMIT_TIMEOUT * 5,
+            RAFT_COMMIT_TIMEOUT * 5,
         )
         .await?;
     let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {
         true => outln!("{text}"),
-        false => out!("{}", format_canary(&outcome, table::width())),
+        false => out!("{}", format_canary(&outcome, table::output_width())),
     }
     Ok(u8::from(!outcome.succeeded()))
 }
@@ -169,7 +172,7 @@ fn format_canary(outcome: &Outcome, width: u16) -> String {
         let passed = step.problems.is_empty();
         [
             step.name.as_str().to_owned(),
-            format!("{:.0} ms", step.seconds * 1000.0),
+            format!("{:.0} ms", step.slowest_node_seconds * 1000.0),
             if passed {
                 "ok".to_owned()
             } else {
@@ -177,10 +180,10 @@ fn format_canary(outcome: &Outcome, width: u16) -> String {
             },
         ]
     });
-    let table = table::rows(&["step", "time", "result"], rows, width);
+    let table = table::render_rows(&["step", "time", "result"], rows, width);
     format!(
         "{table}\n{} nodes, {:.2} s\n",
-        outcome.nodes, outcome.seconds
+        outcome.checked_nodes, outcome.seconds
     )
 }
 
@@ -188,20 +191,20 @@ fn format_canary(outcome: &Outcome, width: u16) -> String {
 pub(super) fn alarms(json: bool, prometheus: bool) -> Result<()> {
     match (json, prometheus) {
         (true, _) => out!("{}\n", serde_json::to_string_pretty(&rules::all())?),
-        (_, true) => out!("{}", rules::prometheus()),
+        (_, true) => out!("{}", rules::render_prometheus_rules()),
         _ => {
             let all = rules::all();
             let rows = all.iter().map(|alarm| {
-                let entry = alarm.entry;
+                let entry = alarm.definition;
                 [
                     entry.name.to_owned(),
                     entry.severity.to_string(),
                     entry.condition.to_owned(),
-                    entry.action.to_owned(),
+                    entry.operator_action.to_owned(),
                 ]
             });
             let head = ["alarm", "severity", "condition", "action"];
-            out!("{}", table::rows(&head, rows, table::width()));
+            out!("{}", table::render_rows(&head, rows, table::output_width()));
         }
     }
     Ok(())

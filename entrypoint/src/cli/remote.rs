@@ -20,13 +20,13 @@ const LATENCY: Duration = Duration::from_secs(15);
 const ATTEMPTS: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 
-pub(super) struct Remote {
+pub(super) struct RemoteClusterClient {
     url: Url,
     key: Option<HeaderValue>,
     wire: Wire,
 }
 
-impl Remote {
+impl RemoteClusterClient {
     /// Reads the key and the trusted certificates from the environment. Errors never repeat the URL or the key, because
     /// either may hold a credential.
     pub(super) fn new(url: &str) -> Result<Self> {
@@ -45,7 +45,7 @@ impl Remote {
         let wire = match std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {
             Some(path) if url.scheme() == "https" => Wire::new(
                 Connections::single(),
-                Some(&trust::trusting_only(path.as_ref())?),
+                Some(&trust::tls_config_trusting_only(path.as_ref())?),
             )?,
             _ => Wire::public(Connections::single())?,
         };
@@ -57,12 +57,12 @@ impl Remote {
     }
 
     /// The URL without a trailing slash.
-    pub(super) fn origin(&self) -> String {
+    pub(super) fn base_url(&self) -> String {
         self.url.origin().ascii_serialization()
     }
 
     /// Sends a request, and repeats it while the response shows that another task could serve it.
-    pub(super) async fn open(
+    pub(super) async fn send_with_retries(
         &self,
         method: &Method,
         path: &str,
@@ -97,7 +97,7 @@ impl Remote {
             true => request
                 .uri(format!("http://{}{path}", self.private_address().await?))
                 .header(HOST, &self.url[Position::BeforeHost..Position::AfterPort]),
-            false => request.uri(format!("{}{path}", self.origin())),
+            false => request.uri(format!("{}{path}", self.base_url())),
         };
         if let Some(key) = &self.key {
             request = request.header("api-key", key);
@@ -107,7 +107,7 @@ impl Remote {
         }
         let request = request.body(body.unwrap_or_default())?;
         let answer = self.wire.send(request, timeout + LATENCY).await;
-        answer.with_context(|| format!("request to {}{path} failed", self.origin()))
+        answer.with_context(|| format!("request to {}{path} failed", self.base_url()))
     }
 
     async fn private_address(&self) -> Result<SocketAddr> {
@@ -125,14 +125,14 @@ impl Remote {
         choose_private(&all).with_context(|| {
             format!(
                 "refusing to send the API key unencrypted to {}, which is not a loopback or private address: use https://",
-                self.origin()
+                self.base_url()
             )
         })
     }
 
     /// Explains an error response. The load balancer and older tasks send no usable text.
-    pub(super) fn explain(&self, path: &str, code: u16, text: &str) -> String {
-        let (origin, text) = (self.origin(), text.trim());
+    pub(super) fn explain_error_response(&self, path: &str, code: u16, text: &str) -> String {
+        let (origin, text) = (self.base_url(), text.trim());
         let route = path.split('?').next().unwrap_or(path);
         match code {
             300..=399 => format!(

@@ -11,7 +11,8 @@ use serde::Deserialize;
 
 use super::args::RescueCommand;
 use super::control_port::{
-    CATALOG_TIMEOUT, COMMIT_TIMEOUT, ControlPort, NO_BODY, parse, with_owner,
+    CATALOG_TIMEOUT, ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, parse_json_response,
+    with_operator_name_query,
 };
 use super::output::{out, outln};
 use super::table;
@@ -25,18 +26,22 @@ pub(super) async fn run(port: &ControlPort, command: RescueCommand, json: bool) 
         RescueCommand::List => return list(&disks(port).await?, json),
         RescueCommand::Download { task } => return download(port, &task).await,
         RescueCommand::SetAside { collection, mode } => {
-            (Remedy::SetAside(CollectionName(collection)), mode)
+            (Remedy::SetCollectionAside(CollectionName(collection)), mode)
         }
-        RescueCommand::Load { collection, mode } => {
-            (Remedy::Load(CollectionName(collection)), mode)
-        }
-        RescueCommand::Quarantine { collection, mode } => {
-            (Remedy::Quarantine(CollectionName(collection)), mode)
-        }
+        RescueCommand::Load { collection, mode } => (
+            Remedy::LoadSetAsideCollection(CollectionName(collection)),
+            mode,
+        ),
+        RescueCommand::Quarantine { collection, mode } => (
+            Remedy::QuarantineCollection(CollectionName(collection)),
+            mode,
+        ),
         RescueCommand::SkipEntry { index, mode } => {
-            (Remedy::SkipEntry(entry_at(port, index).await?), mode)
+            (Remedy::SkipRaftEntry(entry_at(port, index).await?), mode)
         }
-        RescueCommand::Release { task, mode } => (Remedy::Release(TaskId(task)), mode),
+        RescueCommand::Release { task, mode } => {
+            (Remedy::StopWaitingForLostClaim(TaskId(task)), mode)
+        }
     };
     let dry_run = mode.dry_run;
     order(port, &RescueRequest { remedy, dry_run }, json).await
@@ -51,15 +56,15 @@ async fn disks(port: &ControlPort) -> Result<Vec<TaskDisk>> {
         Method::GET,
         "/v1/overview?own=true",
         NO_BODY,
-        COMMIT_TIMEOUT,
+        RAFT_COMMIT_TIMEOUT,
     );
-    let Overview { disks } = parse(text.await?)?;
+    let Overview { disks } = parse_json_response(text.await?)?;
     disks.context("the task that answered runs an image without this command")
 }
 
 async fn entry_at(port: &ControlPort, index: u64) -> Result<RaftEntryId> {
     let disks = disks(port).await?.into_iter();
-    let mut entries = disks.filter_map(|disk| Some(disk.rescue.cause?.entry?.id));
+    let mut entries = disks.filter_map(|disk| Some(disk.rescue.crash_cause?.raft_entry?.id));
     entries.find(|id| id.index == index).with_context(|| {
         format!("no reachable task fails on Raft entry {index}; see `entrypoint rescue list`")
     })
@@ -71,31 +76,31 @@ fn list(disks: &[TaskDisk], json: bool) -> Result<()> {
         return Ok(());
     }
     let rows = disks.iter().map(|disk| {
-        let generation = match (&disk.generation, disk.is_current) {
+        let generation = match (&disk.generation, disk.is_current_generation) {
             (None, _) => "none".to_owned(),
             (Some(id), Some(true)) => format!("{id}, the store's"),
             (Some(id), Some(false)) => format!("{id}, NOT the store's"),
             (Some(id), None) => id.to_string(),
         };
-        let set_aside = disk.rescue.set_aside.iter();
+        let set_aside = disk.rescue.set_aside_collections.iter();
         let mut aside: Vec<_> = set_aside.map(|name| format!("{:?}", name.0)).collect();
         aside.extend(disk.quarantined.then(|| "quarantined data".to_owned()));
         [
             disk.task.0.clone(),
             generation,
             aside.join(", "),
-            disk.qdrant.clone(),
+            disk.qdrant_state_text.clone(),
         ]
     });
     let head = ["task", "generation", "set aside", "Qdrant"];
-    out!("{}", table::rows(&head, rows, table::width()));
+    out!("{}", table::render_rows(&head, rows, table::output_width()));
     Ok(())
 }
 
 async fn order(port: &ControlPort, request: &RescueRequest, json: bool) -> Result<()> {
-    let path = with_owner(ROUTE);
+    let path = with_operator_name_query(ROUTE);
     let text = port.request(Method::POST, &path, Some(request), CATALOG_TIMEOUT);
-    let outcomes: Vec<RescueOutcome> = parse(text.await?)?;
+    let outcomes: Vec<RescueOutcome> = parse_json_response(text.await?)?;
     if json {
         outln!("{}", serde_json::to_string(&outcomes)?);
     } else {
@@ -108,7 +113,7 @@ async fn order(port: &ControlPort, request: &RescueRequest, json: bool) -> Resul
             } else {
                 "has not accepted: "
             };
-            outln!("Task {} {refusal}{}.", outcome.task, outcome.text);
+            outln!("Task {} {refusal}{}.", outcome.task, outcome.explanation);
         }
     }
     let all_accepted = outcomes.iter().all(|outcome| outcome.accepted);
@@ -126,7 +131,7 @@ async fn download(port: &ControlPort, task: &str) -> Result<()> {
         "the data is a tar archive: redirect the output to a file, and run Docker without -t"
     );
     let task: String = url::form_urlencoded::byte_serialize(task.as_bytes()).collect();
-    let path = with_owner(&format!("{ROUTE}/{task}"));
+    let path = with_operator_name_query(&format!("{ROUTE}/{task}"));
     let mut answer = port
         .stream(Method::GET, &path, NO_BODY, CATALOG_TIMEOUT)
         .await?

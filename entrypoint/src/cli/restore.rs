@@ -2,55 +2,57 @@
 
 use anyhow::Result;
 use axum::http::Method;
-use planner::backup::restore::decision::{RestoreChoice, RestoreDecision};
+use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::names::CollectionName;
-use planner::records::{NameChange, RestoreJob, RestoreJobState};
+use planner::records::{NameTakeover, RestoreJob, RestoreJobState};
 
 use super::args::{BackupOrLatest, Restore};
-use super::control_port::{CATALOG_TIMEOUT, COMMIT_TIMEOUT, ControlPort, parse};
+use super::control_port::{CATALOG_TIMEOUT, ControlPort, RAFT_COMMIT_TIMEOUT, parse_json_response};
 use super::output::{outln, print_json};
 use super::{print_done, restore_wait, user};
 use crate::restore::request::{
-    AcceptedRequest, CancelRestore, DeletedCollection, RestoreRequest, RestoreResponse,
+    AcceptedRequest, CancelRestore, CollectionToDelete, RestoreRequest, RestoreResponse,
 };
 
 pub(super) const ROUTE: &str = "/v1/restores";
 
 /// Requests or cancels a restore. With `--wait` it waits for as long as the restore takes.
 pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result<()> {
-    let owner = args.owner.unwrap_or_else(user);
+    let requester = args.owner.unwrap_or_else(user);
     if args.cancel {
-        return cancel(port, &CancelRestore { owner }, json).await;
+        return cancel(port, &CancelRestore { requester }, json).await;
     }
     let request = RestoreRequest {
-        owner,
+        requested_by: requester,
         backup: match args.backup {
             BackupOrLatest::Named(backup) => Some(backup),
             BackupOrLatest::Latest => None,
         },
-        from: args.from,
+        source_store_url: args.from,
         collection: args.collection.map(CollectionName),
         new_name: args.new_name.map(CollectionName),
         switch_alias: args.switch,
-        replace: args.replace,
+        replace_existing: args.replace,
         accept_loss: args.accept_loss,
-        newer_qdrant: args.newer_qdrant,
+        allow_newer_qdrant_backup: args.newer_qdrant,
         dry_run: args.dry_run,
     };
     let answer = port
         .request(Method::POST, ROUTE, Some(&request), CATALOG_TIMEOUT)
         .await?;
-    let answer: RestoreResponse = parse(answer)?;
+    let answer: RestoreResponse = parse_json_response(answer)?;
     match &answer.accepted {
         _ if json => {}
-        AcceptedRequest::Job(job) => job_lines(job).iter().for_each(|line| outln!("{line}")),
-        AcceptedRequest::Decision(decision) => {
+        AcceptedRequest::ManualRestore(job) => {
+            job_lines(job).iter().for_each(|line| outln!("{line}"))
+        }
+        AcceptedRequest::OperatorDecision(decision) => {
             outln!("{}", describe_decision(decision, request.dry_run))
         }
     }
     if !json {
         answer
-            .deletes
+            .would_delete
             .iter()
             .for_each(|deleted| outln!("{}", describe_deletion(deleted)));
     }
@@ -68,12 +70,12 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
 }
 
 async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()> {
-    let job: RestoreJob = parse(
-        port.request(Method::DELETE, ROUTE, Some(by), COMMIT_TIMEOUT * 2)
+    let job: RestoreJob = parse_json_response(
+        port.request(Method::DELETE, ROUTE, Some(by), RAFT_COMMIT_TIMEOUT * 2)
             .await?,
     )?;
     let line = match job.state {
-        RestoreJobState::Undoing(why) => {
+        RestoreJobState::RollingBack(why) => {
             format!(
                 "{why}: deleting the collections restored from backup {}",
                 job.backup
@@ -86,9 +88,9 @@ async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()
     Ok(())
 }
 
-fn describe_decision(decision: &RestoreDecision, dry_run: bool) -> String {
+fn describe_decision(decision: &OperatorRestoreDecision, dry_run: bool) -> String {
     let lost: Vec<_> = decision
-        .lost_collections
+        .collections_accepted_as_lost
         .iter()
         .map(ToString::to_string)
         .collect();
@@ -123,20 +125,20 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     let mut lines = vec![format!(
         "Restore from backup {}{}, requested by {}:",
         job.backup,
-        job.in_store(),
-        job.by
+        job.source_store_message_suffix(),
+        job.requested_by
     )];
     for (name, piece) in &job.collections {
-        let (from, present) = (&piece.from, piece.existing_name());
-        let then = match &piece.name_change {
-            NameChange::Nothing => String::new(),
-            NameChange::TakeFreeName => {
+        let (from, present) = (&piece.name_in_backup, piece.existing_name());
+        let then = match &piece.name_takeover {
+            NameTakeover::NoTakeover => String::new(),
+            NameTakeover::AliasUnusedOriginalName => {
                 format!("; then {present} becomes an alias of the restored collection")
             }
-            NameChange::SwitchAlias => {
+            NameTakeover::SwitchAlias => {
                 format!("; then the aliases of {present} are switched to the restored collection")
             }
-            NameChange::Replace { .. } => {
+            NameTakeover::ReplaceExisting { .. } => {
                 format!(
                     "; then the collection {present} is DELETED and its name becomes an alias of the restored \
                      collection"
@@ -148,7 +150,7 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     lines
 }
 
-fn describe_deletion(DeletedCollection { name, points }: &DeletedCollection) -> String {
+fn describe_deletion(CollectionToDelete { name, points }: &CollectionToDelete) -> String {
     match points {
         Some(points) => format!("Would delete collection {name}, which has about {points} points"),
         None => format!("Would delete collection {name}, whose points cannot be counted"),
@@ -163,13 +165,13 @@ mod tests {
     #[test]
     fn a_dry_run_does_not_claim_that_the_loss_is_accepted() {
         let manifest = sample::manifest();
-        let decision = RestoreDecision {
+        let decision = OperatorRestoreDecision {
             format: planner::records::FORMAT,
-            generation: manifest.source.generation,
-            by: "operator".to_owned(),
-            at: manifest.started,
+            generation: manifest.provenance.generation,
+            decided_by: "operator".to_owned(),
+            decided_at: manifest.started,
             choice: RestoreChoice::AcceptLoss,
-            lost_collections: [CollectionName("notes".to_owned())].into(),
+            collections_accepted_as_lost: [CollectionName("notes".to_owned())].into(),
         };
         assert_eq!(
             describe_decision(&decision, true),

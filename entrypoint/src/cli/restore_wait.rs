@@ -11,7 +11,9 @@ use planner::records::{
     CollectionProgress, JobCollectionState, RestoreJob, RestoreJobState, RestoreProgress,
 };
 
-use super::control_port::{COMMIT_TIMEOUT, ControlPort, NO_BODY, has_status, parse};
+use super::control_port::{
+    ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, has_status, parse_json_response,
+};
 use super::progress::Progress;
 use super::restore::ROUTE;
 use crate::restore::request::{AcceptedRequest, RestoreReport};
@@ -33,9 +35,9 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
     let (mut misses, mut confirmations) = (0, 0);
     loop {
         let answer = port
-            .request(Method::GET, ROUTE, NO_BODY, COMMIT_TIMEOUT)
+            .request(Method::GET, ROUTE, NO_BODY, RAFT_COMMIT_TIMEOUT)
             .await;
-        match answer.and_then(parse::<RestoreReport>) {
+        match answer.and_then(parse_json_response::<RestoreReport>) {
             Ok(report) => {
                 let (is_own_record, mut status) = status_of(&report, taken);
                 if is_own_record || !port.is_remote() {
@@ -54,19 +56,21 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
                 }
                 match status {
                     (line, Some(result)) => return result.map(|()| line),
-                    _ if report.needs_decision.is_some() && began.elapsed() < DECISION_DELAY => {
-                        progress.line("Waiting for the leader to apply the decision");
+                    _ if report.needs_decision_reason.is_some()
+                        && began.elapsed() < DECISION_DELAY =>
+                    {
+                        progress.show_activity("Waiting for the leader to apply the decision");
                     }
-                    (line, None) if report.activity.is_empty() => progress.line(&line),
-                    (line, None) => progress.line(&format!("{line}; {}", report.activity)),
+                    (line, None) if report.activity.is_empty() => progress.show_activity(&line),
+                    (line, None) => progress.show_activity(&format!("{line}; {}", report.activity)),
                 }
-                progress.bytes(report.bytes.map(|bytes| (bytes.done, bytes.total)));
+                progress.set_bytes(report.bytes.map(|bytes| (bytes.done, bytes.total)));
             }
             Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
                 return Err(why.context("stopped waiting, but the restore continues"));
             }
             // The task may be busy. The restore continues regardless, so keep polling.
-            Err(why) => progress.line(&format!("{why:#}")),
+            Err(why) => progress.show_activity(&format!("{why:#}")),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -76,13 +80,13 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
 fn status_of(report: &RestoreReport, taken: &AcceptedRequest) -> (bool, Status) {
     match (
         taken,
-        &report.records.job,
+        &report.records.latest_manual_restore,
         &report.records.disaster_recovery,
     ) {
-        (AcceptedRequest::Job(ours), Some(job), _) if job.token == ours.token => {
+        (AcceptedRequest::ManualRestore(ours), Some(job), _) if job.token == ours.token => {
             (true, job_status(job))
         }
-        (AcceptedRequest::Decision(decision), _, Some(record)) => (
+        (AcceptedRequest::OperatorDecision(decision), _, Some(record)) => (
             record.generation == decision.generation,
             recovery_status(record),
         ),
@@ -107,7 +111,7 @@ fn job_status(job: &RestoreJob) -> Status {
     );
     match &job.state {
         RestoreJobState::Running | RestoreJobState::AssigningAliases => (line, None),
-        RestoreJobState::Undoing(why) => (format!("Rolling back the restore: {why}"), None),
+        RestoreJobState::RollingBack(why) => (format!("Rolling back the restore: {why}"), None),
         RestoreJobState::Finished => (line, Some(Ok(()))),
         RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),
     }

@@ -4,10 +4,12 @@ use anyhow::{Context, Result};
 use axum::http::Method;
 
 use super::args::SavedPointsCommand;
-use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, parse, with_owner};
+use super::control_port::{
+    CATALOG_TIMEOUT, ControlPort, NO_BODY, parse_json_response, with_operator_name_query,
+};
 use super::output::{errln, out, outln};
 use super::table;
-use crate::repair::saved_points::{Entry, Outcome, Reason, Request};
+use crate::repair::saved_points::{Entry, Outcome, Request, SaveReason};
 
 const ROUTE: &str = "/v1/saved-points";
 
@@ -21,7 +23,7 @@ pub(super) async fn run(port: &ControlPort, command: SavedPointsCommand, json: b
         } => {
             let request = Request {
                 id,
-                overwrite,
+                overwrite_client_changes: overwrite,
                 dry_run,
                 offset: 0,
             };
@@ -38,23 +40,23 @@ async fn list(port: &ControlPort, json: bool) -> Result<()> {
         outln!("{text}");
         return Ok(());
     }
-    let entries: Vec<Entry> = parse(text)?;
+    let entries: Vec<Entry> = parse_json_response(text)?;
     if entries.is_empty() {
         outln!("No points are saved.");
         return Ok(());
     }
     let rows = entries.into_iter().map(|entry| {
         let reason = match entry.reason {
-            Reason::Overwritten => "overwritten",
-            Reason::NoMajority => "no majority",
+            SaveReason::Overwritten => "overwritten",
+            SaveReason::NoMajority => "no majority",
         };
         [
             entry.id.to_string(),
-            entry.since.strftime("%F %T").to_string(),
+            entry.first_saved_at.strftime("%F %T").to_string(),
             format!("{}/{}", entry.collection, entry.shard),
             entry.peer.to_string(),
             reason.to_owned(),
-            entry.points.to_string(),
+            entry.point_count.to_string(),
             entry.kept_until.to_string(),
         ]
     });
@@ -67,20 +69,20 @@ async fn list(port: &ControlPort, json: bool) -> Result<()> {
         "points",
         "kept until",
     ];
-    out!("{}", table::rows(&head, rows, table::width()));
+    out!("{}", table::render_rows(&head, rows, table::output_width()));
     Ok(())
 }
 
 async fn restore(port: &ControlPort, mut request: Request, json: bool) -> Result<()> {
-    let (path, mut total) = (with_owner(ROUTE), Outcome::default());
+    let (path, mut total) = (with_operator_name_query(ROUTE), Outcome::default());
     loop {
         let response = port.request(Method::POST, &path, Some(&request), CATALOG_TIMEOUT);
-        let outcome = response.await.and_then(parse);
+        let outcome = response.await.and_then(parse_json_response);
         total.add(match request.offset {
             0 => outcome?,
             done => outcome.with_context(|| format!("stopped after {done} points"))?,
         });
-        match total.next.filter(|next| *next > request.offset) {
+        match total.next_offset.filter(|next| *next > request.offset) {
             Some(next) => request.offset = next,
             None => break,
         }
@@ -94,13 +96,13 @@ async fn restore(port: &ControlPort, mut request: Request, json: bool) -> Result
         true => ("Would write", "Would skip"),
         false => ("Wrote", "Skipped"),
     };
-    let restored = points(total.restored, &total.restored_ids);
+    let restored = points(total.restored, &total.first_restored_ids);
     outln!(
         "{wrote} {restored} back to collection {:?}.",
         total.collection
     );
-    if total.changed > 0 {
-        let changed = points(total.changed, &total.changed_ids);
+    if total.skipped_as_changed > 0 {
+        let changed = points(total.skipped_as_changed, &total.first_skipped_ids);
         outln!("{skipped} {changed}, changed or deleted since; --overwrite writes those too.");
     }
     Ok(())

@@ -8,13 +8,13 @@ const DEFAULT_WIDTH: u16 = 120;
 const MIN_WIDTH: u16 = 40;
 
 /// The output width in columns.
-pub(crate) fn width() -> u16 {
+pub(crate) fn output_width() -> u16 {
     let terminal = terminal_size::terminal_size().map(|(width, _)| width.0);
     terminal.unwrap_or(DEFAULT_WIDTH).max(MIN_WIDTH)
 }
 
 /// Renders a table with an optional header, wrapping long cells to fit `width`.
-pub(crate) fn rows<I, R>(head: &[&str], rows: I, width: u16) -> String
+pub(crate) fn render_rows<I, R>(head: &[&str], rows: I, width: u16) -> String
 where
     I: IntoIterator<Item = R>,
     R: IntoIterator<Item = String>,
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn long_cells_wrap_and_control_characters_are_removed() {
         let long = "a word ".repeat(2000) + "\u{1b}[2J\r";
-        let text = rows(&["what", "why"], [["x".to_owned(), long]], 60);
+        let text = render_rows(&["what", "why"], [["x".to_owned(), long]], 60);
         assert!(
             text.lines().all(|line| line.chars().count() <= 60),
             "{text}"

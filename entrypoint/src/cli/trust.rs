@@ -15,7 +15,7 @@ use rustls::{
 };
 
 /// TLS settings that trust only the certificates in this PEM file.
-pub(super) fn trusting_only(path: &Path) -> Result<Tls> {
+pub(super) fn tls_config_trusting_only(path: &Path) -> Result<Tls> {
     let listed: Vec<_> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
         .with_context(|| format!("cannot read SSL_CERT_FILE {}", path.display()))?;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::error::{ConfigError, Printable};
-use super::old_names::SETS;
+use super::error::{ConfigError, LogSafeText};
+use super::old_names::OLD_BACKUP_INTERVAL_NAME;
 use super::reader::Reader;
 use super::{BackupFormat, BackupInterval, Config, Secret, StoreUrl, vars};
 use anyhow::{Result, anyhow, bail};
@@ -17,7 +17,10 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
         StoreUrl::Bucket { .. } => true,
         StoreUrl::Directory(path) => config.cluster_size > 1 || is_on_network(path, mounts),
     };
-    if shared && !reader.is_set(vars::BACKUP_INTERVAL.name) && !reader.is_set(SETS) {
+    if shared
+        && !reader.is_set(vars::BACKUP_INTERVAL.name)
+        && !reader.is_set(OLD_BACKUP_INTERVAL_NAME)
+    {
         config.backups = BackupInterval::Every(Default::default());
         reader.set_effective(vars::BACKUP_INTERVAL.name, &config.backups);
     }
@@ -40,7 +43,7 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
             Ok(read) => *password = Some(read),
             Err(problem) => reader.errors.push(ConfigError::Invalid {
                 variable: file_variable,
-                value: Printable::quoted(&path.to_string_lossy()),
+                value: LogSafeText::quoted(&path.to_string_lossy()),
                 problem: problem.to_string(),
                 advice: "set either the password or the path of a file that contains it".to_owned(),
             }),
@@ -60,14 +63,14 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
     }
     // A task definition that sets the old name `ENTRYPOINT_SETS` probably dates from the first release. Default to the
     // archive format, so that the backups stay readable after a rollback to that release.
-    if reader.is_set(SETS)
+    if reader.is_set(OLD_BACKUP_INTERVAL_NAME)
         && !reader.is_set(vars::BACKUP_FORMAT.name)
         && config.backup_password.is_none()
     {
         config.backup_format = BackupFormat::Archives;
         reader.set_effective(vars::BACKUP_FORMAT.name, &config.backup_format);
     }
-    if config.backup_password.is_some() && !config.uses_repository() {
+    if config.backup_password.is_some() && !config.uses_restic() {
         let line = "ENTRYPOINT_BACKUP_FORMAT=archives: new backups are not encrypted, though a password is set";
         reader.warnings.push(line.to_owned());
     }

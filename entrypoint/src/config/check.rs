@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::{Config, Effective, OLD_NAMES, Source, vars::ALL};
+use super::{Config, EffectiveVariable, OLD_NAMES, ValueSource, vars::ALL};
 
 /// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
-pub fn render_check(config: &Config) -> String {
+pub fn render_effective_config(config: &Config) -> String {
     let width = ALL
         .iter()
         .map(|var| var.name().len())
@@ -21,11 +21,12 @@ pub fn render_check(config: &Config) -> String {
                 .derived()
         };
         let (value, source) = match (&effective.value, effective.source) {
-            (Some(value), Source::Set) => (value.clone(), "set".to_owned()),
-            (Some(value), Source::File) => {
-                (value.clone(), effective.file.clone().unwrap_or_default())
-            }
-            (Some(value), Source::Default) => (value.clone(), "default".to_owned()),
+            (Some(value), ValueSource::Environment) => (value.clone(), "set".to_owned()),
+            (Some(value), ValueSource::QdrantConfigFile) => (
+                value.clone(),
+                effective.qdrant_config_file.clone().unwrap_or_default(),
+            ),
+            (Some(value), ValueSource::Default) => (value.clone(), "default".to_owned()),
             (None, _) => match derived() {
                 Some(how) => ("-".to_owned(), format!("default: {how}")),
                 None => ("-".to_owned(), "not set".to_owned()),
@@ -42,15 +43,15 @@ pub fn render_check(config: &Config) -> String {
     text
 }
 
-/// The JSON form of [`render_check`].
-pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
+/// The JSON form of [`render_effective_config`].
+pub(crate) fn effective_config_json(config: &Config) -> serde_json::Value {
     // Include the old variable names too, because programs written for earlier releases look them up.
     let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
         let effective = config
             .effective
             .iter()
             .find(|effective| effective.name == *new)?;
-        Some(Effective {
+        Some(EffectiveVariable {
             name: old,
             ..effective.clone()
         })

@@ -3,15 +3,13 @@
 use super::parse::VariableType;
 use super::types::Secret;
 
-/// The prefix of the entrypoint's variables.
-pub(super) const PREFIX: &str = "ENTRYPOINT_";
+pub(super) const ENTRYPOINT_PREFIX: &str = "ENTRYPOINT_";
 
-/// The prefix of Qdrant's variables.
 pub(super) const QDRANT_PREFIX: &str = "QDRANT__";
 
 /// The section of the documentation that lists a variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Group {
+pub(super) enum DocsSection {
     /// Needed by most deployments.
     Essential,
     /// Optional settings that operators commonly tune.
@@ -28,11 +26,11 @@ pub(super) enum Group {
 /// One variable of type `T`.
 pub(super) struct Var<T: 'static> {
     pub(super) name: &'static str,
-    pub(super) group: Group,
+    pub(super) docs_section: DocsSection,
     /// The value when the variable is not set.
     pub(super) default: fn() -> T,
     /// Describes, for the documentation, how the default is derived from other values.
-    pub(super) derived: Option<&'static str>,
+    pub(super) derived_default_doc: Option<&'static str>,
     /// Whether an empty value counts as unset, as an empty API key does in Qdrant 1.19 (`src/settings.rs:352`).
     /// Otherwise an empty value is an error, so that an empty template parameter does not silently select the default.
     pub(super) empty_is_unset: bool,
@@ -41,9 +39,9 @@ pub(super) struct Var<T: 'static> {
 }
 
 /// A type-erased view of a [`Var`].
-pub(super) trait Declared: Sync {
+pub(super) trait ErasedVar: Sync {
     fn name(&self) -> &'static str;
-    fn group(&self) -> Group;
+    fn group(&self) -> DocsSection;
     fn doc(&self) -> &'static str;
     /// A short name of the value's type, for the documentation.
     fn kind(&self) -> &'static str;
@@ -52,12 +50,12 @@ pub(super) trait Declared: Sync {
     fn derived(&self) -> Option<&'static str>;
 }
 
-impl<T: VariableType + 'static> Declared for Var<T> {
+impl<T: VariableType + 'static> ErasedVar for Var<T> {
     fn name(&self) -> &'static str {
         self.name
     }
-    fn group(&self) -> Group {
-        self.group
+    fn group(&self) -> DocsSection {
+        self.docs_section
     }
     fn doc(&self) -> &'static str {
         self.doc
@@ -66,24 +64,26 @@ impl<T: VariableType + 'static> Declared for Var<T> {
         T::KIND
     }
     fn default_text(&self) -> Option<String> {
-        (self.default)().show().filter(|_| self.derived.is_none())
+        (self.default)()
+            .show()
+            .filter(|_| self.derived_default_doc.is_none())
     }
     fn derived(&self) -> Option<&'static str> {
-        self.derived
+        self.derived_default_doc
     }
 }
 
 pub(super) const fn var<T>(
     name: &'static str,
-    group: Group,
+    docs_section: DocsSection,
     default: fn() -> T,
     doc: &'static str,
 ) -> Var<T> {
     Var {
         name,
-        group,
+        docs_section,
         default,
-        derived: None,
+        derived_default_doc: None,
         empty_is_unset: false,
         doc,
     }
@@ -91,7 +91,7 @@ pub(super) const fn var<T>(
 
 pub(super) const fn derived<T>(
     name: &'static str,
-    group: Group,
+    group: DocsSection,
     how: &'static str,
     doc: &'static str,
 ) -> Var<Option<T>> {
@@ -102,35 +102,35 @@ pub(super) const fn derived<T>(
 /// computes that default.
 pub(super) const fn with_dependent_default<T>(
     name: &'static str,
-    group: Group,
+    group: DocsSection,
     initial: fn() -> T,
     how: &'static str,
     doc: &'static str,
 ) -> Var<T> {
     Var {
-        derived: Some(how),
+        derived_default_doc: Some(how),
         ..var(name, group, initial, doc)
     }
 }
 
-pub(super) const fn key(name: &'static str, doc: &'static str) -> Var<Option<Secret>> {
+pub(super) const fn api_key_var(name: &'static str, doc: &'static str) -> Var<Option<Secret>> {
     Var {
         name,
-        group: Group::Qdrant,
+        docs_section: DocsSection::Qdrant,
         default: || None,
-        derived: None,
+        derived_default_doc: None,
         empty_is_unset: true,
         doc,
     }
 }
 
 /// Declares a standard AWS variable. An empty value counts as unset, because templates leave some of them empty.
-pub(super) const fn aws<T>(name: &'static str, doc: &'static str) -> Var<Option<T>> {
+pub(super) const fn aws_var<T>(name: &'static str, doc: &'static str) -> Var<Option<T>> {
     Var {
         name,
-        group: Group::Ecs,
+        docs_section: DocsSection::Ecs,
         default: || None,
-        derived: None,
+        derived_default_doc: None,
         empty_is_unset: true,
         doc,
     }

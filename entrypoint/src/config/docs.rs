@@ -1,8 +1,8 @@
 //! Generates `docs/configuration.md` from the variable declarations and the prose in this file.
 
 use super::{
-    declaration::{Declared, Group},
-    qdrant::{DefaultCondition, DefaultValue, SETTINGS},
+    declaration::{DocsSection, ErasedVar},
+    qdrant::{DefaultCondition, DefaultValue, QDRANT_DEFAULTS},
     vars::ALL,
 };
 
@@ -118,16 +118,16 @@ Limits:
 pub fn render_markdown() -> String {
     [
         HEAD,
-        &table(Group::Essential),
+        &table(DocsSection::Essential),
         API_KEY,
         "\n## Optional settings\n\n",
-        &table(Group::Common),
+        &table(DocsSection::Common),
         ELSEWHERE,
-        &table(Group::OutsideEcs),
+        &table(DocsSection::OutsideEcs),
         SELDOM,
-        &list(Group::Advanced),
+        &list(DocsSection::Advanced),
         AWS,
-        &list(Group::Ecs),
+        &list(DocsSection::Ecs),
         QDRANT,
         &settings(),
         TLS,
@@ -135,11 +135,11 @@ pub fn render_markdown() -> String {
     .concat()
 }
 
-fn of(group: Group) -> impl Iterator<Item = &'static dyn Declared> {
+fn of(group: DocsSection) -> impl Iterator<Item = &'static dyn ErasedVar> {
     ALL.iter().copied().filter(move |var| var.group() == group)
 }
 
-fn table(group: Group) -> String {
+fn table(group: DocsSection) -> String {
     let mut text = "| Variable | Default | Value | Description |\n|---|---|---|---|\n".to_owned();
     text.extend(of(group).map(|var| {
         let default = default(var).unwrap_or_else(|| "none".to_owned());
@@ -149,7 +149,7 @@ fn table(group: Group) -> String {
     text
 }
 
-fn list(group: Group) -> String {
+fn list(group: DocsSection) -> String {
     let named = of(group).map(|var| match default(var) {
         Some(default) => format!("`{}` ({default})", var.name()),
         None => format!("`{}`", var.name()),
@@ -158,23 +158,27 @@ fn list(group: Group) -> String {
 }
 
 fn settings() -> String {
-    let rows = SETTINGS.iter().map(|setting| {
-        let when = match setting.when {
+    let rows = QDRANT_DEFAULTS.iter().map(|setting| {
+        let when = match setting.condition {
             DefaultCondition::Always => String::new(),
             DefaultCondition::WithApiKey => ", if an API key is set".to_owned(),
-            DefaultCondition::Without(other) => format!(". Not applied if `{other}` is set"),
+            DefaultCondition::UnlessVariableSet(other) => {
+                format!(". Not applied if `{other}` is set")
+            }
         };
         let value = match setting.value {
             DefaultValue::Text(text) => format!("`{text}`"),
-            DefaultValue::Number(how, _) => how.to_owned(),
-            DefaultValue::InStorage(below) => format!("`{below}` in the storage directory"),
+            DefaultValue::ComputedNumber(how, _) => how.to_owned(),
+            DefaultValue::StorageSubdirectory(below) => {
+                format!("`{below}` in the storage directory")
+            }
         };
         format!("| `{}` | {value}{when} |\n", setting.name)
     });
     rows.collect()
 }
 
-fn default(var: &dyn Declared) -> Option<String> {
+fn default(var: &dyn ErasedVar) -> Option<String> {
     let value = var.default_text().map(|value| format!("`{value}`"));
     var.derived().map(str::to_owned).or(value)
 }

@@ -22,7 +22,6 @@ pub trait Env {
     }
 }
 
-/// The environment of this process.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ProcessEnv;
 

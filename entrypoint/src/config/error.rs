@@ -10,9 +10,9 @@ const SHOWN: usize = 120;
 pub enum ConfigError {
     /// An unknown `ENTRYPOINT_…` variable, or a misspelled Qdrant variable that Qdrant would ignore.
     #[error("{variable}: no such variable; did you mean {nearest}? Correct the name or remove it")]
-    Unknown {
+    UnknownVariable {
         /// The name as it was given.
-        variable: Printable,
+        variable: LogSafeText,
         /// The known name with the most similar spelling.
         nearest: &'static str,
     },
@@ -22,13 +22,13 @@ pub enum ConfigError {
     )]
     SetTwice {
         /// The name in upper case.
-        variable: Printable,
+        variable: LogSafeText,
     },
     /// A variable is set to different values under its current name and its old name.
     #[error(
         "{old} is the old name of {variable}, and they are set to different values; remove {old}"
     )]
-    OldName {
+    ConflictsWithOldName {
         /// The current name.
         variable: &'static str,
         /// The name in an earlier release.
@@ -36,17 +36,16 @@ pub enum ConfigError {
     },
     /// One of Qdrant's configuration files cannot be read or parsed.
     #[error("{file}: invalid Qdrant configuration file ({problem}); correct or remove it")]
-    File {
+    UnreadableQdrantConfig {
         /// The path of the file.
-        file: Printable,
+        file: LogSafeText,
         /// The parser's error message.
-        problem: Printable,
+        problem: LogSafeText,
     },
-    /// The value is not UTF-8 text.
     #[error("{variable}: the value is not valid UTF-8")]
-    NotText {
+    NotUtf8 {
         /// The name of the variable.
-        variable: Printable,
+        variable: LogSafeText,
     },
     /// The value is malformed, or conflicts with another variable.
     #[error("{variable}={value}: {problem}; {advice}")]
@@ -54,7 +53,7 @@ pub enum ConfigError {
         /// The name of the variable.
         variable: &'static str,
         /// The given or derived value. Secrets are hidden.
-        value: Printable,
+        value: LogSafeText,
         /// Why the value is rejected.
         problem: String,
         /// How to fix it.
@@ -76,11 +75,11 @@ impl ConfigError {
     /// The name of the variable that the user must change.
     pub fn variable(&self) -> &str {
         match self {
-            Self::Unknown { variable, .. }
+            Self::UnknownVariable { variable, .. }
             | Self::SetTwice { variable }
-            | Self::NotText { variable } => variable.as_str(),
-            Self::File { .. } => "RUN_MODE",
-            Self::OldName { old, .. } => old,
+            | Self::NotUtf8 { variable } => variable.as_str(),
+            Self::UnreadableQdrantConfig { .. } => "RUN_MODE",
+            Self::ConflictsWithOldName { old, .. } => old,
             Self::Invalid { variable, .. } | Self::Missing { variable, .. } => variable,
         }
     }
@@ -88,9 +87,9 @@ impl ConfigError {
 
 /// Untrusted text made safe for a log line: control characters are escaped and the length is limited.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Printable(String);
+pub struct LogSafeText(String);
 
-impl Printable {
+impl LogSafeText {
     /// Escapes and truncates `text`.
     pub(crate) fn new(text: &str) -> Self {
         let mut shown: String = text.chars().take(SHOWN).flat_map(escape).collect();
@@ -105,8 +104,7 @@ impl Printable {
         Self(format!("\"{}\"", Self::new(text).0))
     }
 
-    /// The placeholder for the value of a secret.
-    pub(super) fn hidden() -> Self {
+    pub(super) fn secret_placeholder() -> Self {
         Self("(hidden)".to_owned())
     }
 
@@ -116,7 +114,7 @@ impl Printable {
     }
 }
 
-impl fmt::Display for Printable {
+impl fmt::Display for LogSafeText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -139,10 +137,10 @@ mod tests {
     #[test]
     fn untrusted_text_is_escaped_and_truncated() {
         assert_eq!(
-            Printable::new("a\nb\u{1b}[31m\u{2028}").as_str(),
+            LogSafeText::new("a\nb\u{1b}[31m\u{2028}").as_str(),
             "a\\nb\\u{1b}[31m\\u{2028}"
         );
-        let long = Printable::new(&"x".repeat(10_000));
+        let long = LogSafeText::new(&"x".repeat(10_000));
         assert_eq!(long.as_str().chars().count(), SHOWN + 1);
         assert!(long.as_str().ends_with('…'));
     }

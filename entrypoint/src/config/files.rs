@@ -5,22 +5,22 @@ use std::path::Path;
 
 use ::config::{Config, File, Value, ValueKind};
 
-use super::error::{ConfigError, Printable};
+use super::error::{ConfigError, LogSafeText};
 
 /// The merged contents of Qdrant's configuration files.
 #[derive(Debug, Default)]
-pub(super) struct Files(Option<Value>);
+pub(super) struct QdrantConfigFiles(Option<Value>);
 
 /// A setting found in Qdrant's configuration files.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct FileSetting {
     /// The value as it would be written in an environment variable.
     pub(super) text: String,
     /// The last configuration file that contains the setting.
     pub(super) file: String,
 }
 
-impl Files {
+impl QdrantConfigFiles {
     /// Reads the files in `config/` under Qdrant's working directory. `mode` is the value of `RUN_MODE`.
     pub(super) fn read(directory: &Path, mode: &str) -> Result<Self, ConfigError> {
         let folder = directory.join("config");
@@ -36,14 +36,14 @@ impl Files {
             }) => (file, cause.to_string()),
             Err(error) => (folder.display().to_string(), error.to_string()),
         };
-        Err(ConfigError::File {
-            file: Printable::new(&file),
-            problem: Printable::new(&problem),
+        Err(ConfigError::UnreadableQdrantConfig {
+            file: LogSafeText::new(&file),
+            problem: LogSafeText::new(&problem),
         })
     }
 
     /// Looks up a setting such as `SECTION__NAME`. A null value counts as unset.
-    pub(super) fn get(&self, setting: &str) -> Option<Found> {
+    pub(super) fn get(&self, setting: &str) -> Option<FileSetting> {
         let mut value = self.0.as_ref()?;
         for part in setting.split("__") {
             let ValueKind::Table(table) = &value.kind else {
@@ -53,7 +53,7 @@ impl Files {
         }
         let file = value.origin().unwrap_or("config").to_owned();
         let text = value.clone().into_string().ok()?;
-        Some(Found { text, file })
+        Some(FileSetting { text, file })
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
             std::fs::create_dir_all(dir.path().join("config")).unwrap();
             std::fs::write(dir.path().join("config").join(name), text).unwrap();
         };
-        let read = |mode: &str| Files::read(dir.path(), mode);
+        let read = |mode: &str| QdrantConfigFiles::read(dir.path(), mode);
         assert_eq!(read("production").unwrap().get("SERVICE__API_KEY"), None);
         write(
             "config.yaml",

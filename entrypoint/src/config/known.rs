@@ -1,7 +1,7 @@
 //! Lists the settings of Qdrant 1.19 (`src/settings.rs` and the types that it uses), to detect misspelled variables
 //! that Qdrant would silently ignore.
 
-use super::nearest::nearest;
+use super::nearest::most_similar_name;
 
 /// The maximum edit distance at which a name resembles a setting.
 const MISTAKES: usize = 2;
@@ -98,47 +98,49 @@ static NEWER: &[&str] = &[
 ];
 
 /// Returns the name with a static lifetime if it is a known scalar setting.
-pub(super) fn setting(name: &str) -> Option<&'static str> {
+pub(super) fn known_scalar_setting(name: &str) -> Option<&'static str> {
     KNOWN.iter().copied().find(|known| *known == name)
 }
 
 /// The classification of a variable whose name starts with `QDRANT_`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NameClass {
+pub(super) enum QdrantVariableClass {
     /// A valid Qdrant setting, or a variable that is meant for another program.
     Valid,
     /// A misspelling of the given setting. Qdrant would ignore the variable.
     Misspelt(&'static str),
     /// A setting that Qdrant added after 1.19.0.
-    Newer,
+    AddedInNewerQdrant,
     /// Not a setting of Qdrant 1.19.0, but possibly of a newer release. Holds the setting that it resembles, if any.
     Unknown(Option<&'static str>),
 }
 
 /// Classifies an upper-case variable name. `has_key` indicates whether any API key is configured for Qdrant.
-pub(super) fn classify(name: &str, has_key: bool) -> NameClass {
+pub(super) fn classify(name: &str, has_key: bool) -> QdrantVariableClass {
     let setting = name.starts_with("QDRANT__");
     if setting && (KNOWN.contains(&name) || OPEN.iter().any(|part| name.starts_with(part))) {
-        return NameClass::Valid;
+        return QdrantVariableClass::Valid;
     }
     let is_newer =
         |newer: &&str| name == *newer || (newer.ends_with("__") && name.starts_with(*newer));
     if NEWER.iter().any(is_newer) {
-        return NameClass::Newer;
+        return QdrantVariableClass::AddedInNewerQdrant;
     }
     if name == CLIENT_API_KEY && !has_key {
-        return NameClass::Misspelt("QDRANT__SERVICE__API_KEY");
+        return QdrantVariableClass::Misspelt("QDRANT__SERVICE__API_KEY");
     }
     let letters = |name: &str| name.replace(['_', '-', '.'], "");
     let same = KNOWN.iter().find(|known| letters(known) == letters(name));
     match (same, setting) {
-        (Some(known), _) if !SET_BY_KUBERNETES.contains(&name) => NameClass::Misspelt(known),
-        (_, false) => NameClass::Valid,
+        (Some(known), _) if !SET_BY_KUBERNETES.contains(&name) => {
+            QdrantVariableClass::Misspelt(known)
+        }
+        (_, false) => QdrantVariableClass::Valid,
         (_, true) => {
-            let similar = nearest(name, KNOWN.iter().copied());
+            let similar = most_similar_name(name, KNOWN.iter().copied());
             match similar.filter(|known| resembles(name, known)) {
-                Some(known) if is_misspelt(name, known) => NameClass::Misspelt(known),
-                similar => NameClass::Unknown(similar),
+                Some(known) if is_misspelt(name, known) => QdrantVariableClass::Misspelt(known),
+                similar => QdrantVariableClass::Unknown(similar),
             }
         }
     }
@@ -178,7 +180,11 @@ mod tests {
             ("QDRANT_LOG_LEVEL", "QDRANT__LOG_LEVEL"),
             ("QDRANT_API_KEY", "QDRANT__SERVICE__API_KEY"),
         ] {
-            assert_eq!(classify(name, false), NameClass::Misspelt(meant), "{name}");
+            assert_eq!(
+                classify(name, false),
+                QdrantVariableClass::Misspelt(meant),
+                "{name}"
+            );
         }
     }
 
@@ -197,13 +203,17 @@ mod tests {
             "QDRANT_URL",
             "QDRANT_API_KEY",
         ] {
-            assert_eq!(classify(name, true), NameClass::Valid, "{name}");
+            assert_eq!(classify(name, true), QdrantVariableClass::Valid, "{name}");
         }
         for name in [
             "QDRANT__STORAGE__HNSW_INDEX__M0",
             "QDRANT__SERVICE__OF_A_LATER_QDRANT",
         ] {
-            assert_eq!(classify(name, false), NameClass::Unknown(None), "{name}");
+            assert_eq!(
+                classify(name, false),
+                QdrantVariableClass::Unknown(None),
+                "{name}"
+            );
         }
     }
 
@@ -214,7 +224,11 @@ mod tests {
             "QDRANT__STORAGE__SNAPSHOTS_CONFIG__GCS_CONFIG__BUCKET",
             "QDRANT__STORAGE__SNAPSHOTS_CONFIG__S3_CONFIG__PREFIX",
         ] {
-            assert_eq!(classify(name, false), NameClass::Newer, "{name}");
+            assert_eq!(
+                classify(name, false),
+                QdrantVariableClass::AddedInNewerQdrant,
+                "{name}"
+            );
         }
         for (name, similar) in [
             ("QDRANT__SERVICE__HTTPS_PORT", "QDRANT__SERVICE__HTTP_PORT"),
@@ -223,7 +237,7 @@ mod tests {
                 "QDRANT__SERVICE__ENABLE_TLS",
             ),
         ] {
-            let expected = NameClass::Unknown(Some(similar));
+            let expected = QdrantVariableClass::Unknown(Some(similar));
             assert_eq!(classify(name, false), expected, "{name}");
         }
     }

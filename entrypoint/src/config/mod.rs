@@ -29,49 +29,47 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::check::check_as_json;
-pub use self::check::render_check;
+pub(crate) use self::check::effective_config_json;
+pub use self::check::render_effective_config;
 pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
-pub use self::error::{ConfigError, Printable};
+pub use self::error::{ConfigError, LogSafeText};
 pub use self::old_names::OLD_NAMES;
-pub(crate) use self::reader::as_qdrant_reads;
+pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat,
-    LogLevel, MinReplicationFactor, Period, QuorumRecoveryMode, RepairMode, RestoreMode, SafeName,
-    Secret, StoreUrl,
+    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
+    LogFormat, LogLevel, MinReplicationFactor, QuorumRecoveryMode, RepairMode, RestoreMode,
+    SafeName, Secret, StoreUrl,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
 /// A variable and its effective value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-pub struct Effective {
-    /// Name of the variable.
+pub struct EffectiveVariable {
     pub name: &'static str,
     /// The normalized value: `(hidden)` for a secret, `None` if it is unset or only determined later.
     pub value: Option<String>,
     /// Whether the value was set explicitly or is a default.
-    pub source: Source,
+    pub source: ValueSource,
     /// The Qdrant configuration file that sets the value, if any.
-    pub file: Option<String>,
+    #[serde(rename = "file")]
+    pub qdrant_config_file: Option<String>,
 }
 
-/// Where a value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Source {
-    /// The environment.
-    Set,
-    /// One of Qdrant's configuration files.
-    File,
+pub enum ValueSource {
+    #[serde(rename = "set")]
+    Environment,
+    #[serde(rename = "file")]
+    QdrantConfigFile,
     /// A fixed default, or one derived from other values.
     Default,
 }
 
 impl Config {
-    /// Whether backups go into a restic repository.
     #[must_use]
-    pub fn uses_repository(&self) -> bool {
+    pub fn uses_restic(&self) -> bool {
         self.backup_format == BackupFormat::Restic
     }
 
@@ -80,35 +78,35 @@ impl Config {
         let mut reader = reader::Reader::new(env, &vars::ALL);
         let mut config = Self::read(&mut reader);
         let cluster_size = config.cluster_size;
-        reader.derive(&vars::READY_PEERS, &mut config.ready_peers, cluster_size);
+        reader.apply_derived_default(&vars::READY_PEERS, &mut config.ready_peers, cluster_size);
         let linger = Duration::from_secs(if cluster_size == 1 { 0 } else { 5 });
-        reader.derive(&vars::STOP_LINGER, &mut config.stop_linger, linger);
-        let quotes = config.qdrant.normalize_keys();
-        reader.unquote_other_settings();
+        reader.apply_derived_default(&vars::STOP_LINGER, &mut config.stop_linger, linger);
+        let quotes = config.qdrant.normalize_api_keys();
+        reader.unquote_unparsed_settings();
         backups::derive_defaults(&mut config, &mut reader, &env.mounts());
-        let copies = config
-            .qdrant
-            .replication_factor
-            .map_or(MinReplicationFactor::DEFAULT, MinReplicationFactor::Desired);
-        reader.derive(&vars::COPIES, &mut config.min_replication_factor, copies);
+        let copies = config.qdrant.replication_factor.map_or(
+            MinReplicationFactor::DEFAULT,
+            MinReplicationFactor::Enforced,
+        );
+        reader.apply_derived_default(&vars::COPIES, &mut config.min_replication_factor, copies);
         let basis = qdrant::DefaultInputs {
             has_api_key: config.qdrant.api_key.is_some(),
             cluster_size,
             min_replication_factor: config
                 .min_replication_factor
-                .desired()
-                .unwrap_or(MinReplicationFactor::USUAL),
-            replication_factor: config.qdrant.replication_factor,
+                .enforced()
+                .unwrap_or(MinReplicationFactor::NEW_COLLECTION_DEFAULT),
+            user_replication_factor: config.qdrant.replication_factor,
         };
         config.qdrant.overrides = {
             let storage = &config.qdrant.storage_path;
-            let ours = qdrant::overrides(&basis, storage, |name| reader.is_set(name));
+            let ours = qdrant::applicable_defaults(&basis, storage, |name| reader.is_set(name));
             ours.into_iter()
-                .chain(std::mem::take(&mut reader.normalized))
+                .chain(std::mem::take(&mut reader.normalized_for_qdrant))
                 .collect()
         };
 
-        config.effective = std::mem::take(&mut reader.effective);
+        config.effective = std::mem::take(&mut reader.effective_variables);
         let findings = rules::check(&config, &reader.invalid_variables);
         config.warnings = findings.warnings;
         config.warnings.append(&mut reader.warnings);
@@ -118,7 +116,7 @@ impl Config {
             &vars::QDRANT_ALT_API_KEY,
             &vars::QDRANT_READ_ONLY_KEY,
         ] {
-            if reader.is_empty(key.name) {
+            if reader.is_set_to_empty(key.name) {
                 config.warnings.push(format!(
                     "{} is set but empty, so it is ignored; set a key or remove the variable",
                     key.name
@@ -136,11 +134,11 @@ impl Config {
     /// Adapts the listen addresses to the task's address. An IPv4 listener is unreachable on an IPv6-only network, so
     /// there the entrypoint and Qdrant default to `::`, which accepts both families.
     #[must_use]
-    pub fn at(mut self, address: IpAddr) -> Self {
+    pub fn adapt_listeners_to(mut self, address: IpAddr) -> Self {
         let everywhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let needs_ipv6 = |name: &str, current: IpAddr| {
             let mut all = self.effective.iter();
-            let set = all.any(|one| one.name == name && one.source == Source::Set);
+            let set = all.any(|one| one.name == name && one.source == ValueSource::Environment);
             address.is_ipv6() && current == everywhere && !set
         };
         let (bind, host) = (

@@ -5,7 +5,7 @@ const COMPARED: usize = 80;
 
 /// Returns the candidate with the smallest case-insensitive Damerau-Levenshtein distance to `name`; the first one wins
 /// a tie. Returns `None` only if there are no candidates.
-pub(super) fn nearest(
+pub(super) fn most_similar_name(
     name: &str,
     candidates: impl IntoIterator<Item = &'static str>,
 ) -> Option<&'static str> {
@@ -32,20 +32,26 @@ mod tests {
     #[test]
     fn the_closest_name_is_found() {
         assert_eq!(
-            nearest("ENTRYPOINT_CLUSTERSIZE", KNOWN),
+            most_similar_name("ENTRYPOINT_CLUSTERSIZE", KNOWN),
             Some("ENTRYPOINT_CLUSTER_SIZE")
         );
         assert_eq!(
-            nearest("ENTRYPOINT_HEARTBAET", KNOWN),
+            most_similar_name("ENTRYPOINT_HEARTBAET", KNOWN),
             Some("ENTRYPOINT_HEARTBEAT")
         );
-        assert_eq!(nearest("entrypoint_bind", KNOWN), Some("ENTRYPOINT_BIND"));
-        assert_eq!(nearest("ENTRYPOINT_BIND", []), None);
+        assert_eq!(
+            most_similar_name("entrypoint_bind", KNOWN),
+            Some("ENTRYPOINT_BIND")
+        );
+        assert_eq!(most_similar_name("ENTRYPOINT_BIND", []), None);
     }
 
     #[test]
     fn a_huge_name_is_compared_by_its_prefix() {
         let huge = format!("ENTRYPOINT_CLUSTER_SIZE{}", "S".repeat(1_000_000));
-        assert_eq!(nearest(&huge, KNOWN), Some("ENTRYPOINT_CLUSTER_SIZE"));
+        assert_eq!(
+            most_similar_name(&huge, KNOWN),
+            Some("ENTRYPOINT_CLUSTER_SIZE")
+        );
     }
 }

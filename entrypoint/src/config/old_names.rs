@@ -1,11 +1,11 @@
 //! Variable names of earlier releases, which remain valid as aliases.
 
 /// The old name of `ENTRYPOINT_BACKUP_INTERVAL`.
-pub(super) const SETS: &str = "ENTRYPOINT_SETS";
+pub(super) const OLD_BACKUP_INTERVAL_NAME: &str = "ENTRYPOINT_SETS";
 
 /// Pairs of an old variable name and its current name.
 pub const OLD_NAMES: &[(&str, &str)] = &[
-    (SETS, "ENTRYPOINT_BACKUP_INTERVAL"),
+    (OLD_BACKUP_INTERVAL_NAME, "ENTRYPOINT_BACKUP_INTERVAL"),
     ("ENTRYPOINT_KEEP_ALL", "ENTRYPOINT_BACKUP_KEEP_ALL"),
     ("ENTRYPOINT_KEEP_HOURLY", "ENTRYPOINT_BACKUP_KEEP_HOURLY"),
     ("ENTRYPOINT_KEEP_DAILY", "ENTRYPOINT_BACKUP_KEEP_DAILY"),

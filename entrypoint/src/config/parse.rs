@@ -13,9 +13,9 @@ use planner::backup::schedule::Interval;
 
 use super::store_key::Prefix;
 use super::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat,
-    LogLevel, MinReplicationFactor, Period, QuorumRecoveryMode, RepairMode, RestoreMode, SafeName,
-    Secret, StoreUrl,
+    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
+    LogFormat, LogLevel, MinReplicationFactor, QuorumRecoveryMode, RepairMode, RestoreMode,
+    SafeName, Secret, StoreUrl,
 };
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
@@ -46,7 +46,7 @@ pub(super) fn unquoted(text: &str) -> &str {
 }
 
 /// Parses the value as written and, if that fails, retries without surrounding quotes and whitespace.
-pub(super) fn read<T: VariableType>(text: &str) -> Result<T> {
+pub(super) fn parse_leniently<T: VariableType>(text: &str) -> Result<T> {
     let written = match T::QUOTES_COUNT {
         true => text,
         false => unquoted(text),
@@ -115,14 +115,14 @@ impl VariableType for MinReplicationFactor {
     fn parse(text: &str) -> Result<Self> {
         match text {
             off if is_off(off) => Ok(Self::Off),
-            number => u32::parse(number).map(Self::Desired),
+            number => u32::parse(number).map(Self::Enforced),
         }
     }
 
     fn show(&self) -> Option<String> {
         match self {
             Self::Off => Some("off".to_owned()),
-            Self::Desired(factor) => factor.show(),
+            Self::Enforced(factor) => factor.show(),
         }
     }
 }
@@ -148,7 +148,7 @@ impl VariableType for BackupInterval {
     }
 }
 
-impl VariableType for Period {
+impl VariableType for JobInterval {
     const KIND: &'static str = "duration or `off`";
     const FORM: &'static str = "a duration of at least 1s, such as 1m, or off";
 
@@ -377,7 +377,9 @@ fn bucket(rest: &str) -> Result<StoreUrl> {
     }
     let prefix = match prefix.strip_suffix('/').unwrap_or(prefix) {
         "" => Prefix::root(),
-        prefix => Prefix::new(prefix).map_err(|error| anyhow!("the prefix {}", error.why))?,
+        prefix => {
+            Prefix::new(prefix).map_err(|error| anyhow!("the prefix {}", error.violated_rule))?
+        }
     };
     let name = name.to_owned();
     Ok(StoreUrl::Bucket { name, prefix })
@@ -487,12 +489,12 @@ macro_rules! words {
 }
 
 words!(DnsType, "`a`, `srv`", "a or srv", "a" => DnsType::A, "srv" => DnsType::Srv);
-words!(AdoptStore, "`fresh`", "fresh, or remove the variable", "fresh" => AdoptStore::Fresh);
-words!(QuorumRecoveryMode, "`auto`, `wait`", "auto or wait", "auto" => QuorumRecoveryMode::Auto, "wait" => QuorumRecoveryMode::Wait);
+words!(AdoptStore, "`fresh`", "fresh, or remove the variable", "fresh" => AdoptStore::StartNewCluster);
+words!(QuorumRecoveryMode, "`auto`, `wait`", "auto or wait", "auto" => QuorumRecoveryMode::Auto, "wait" => QuorumRecoveryMode::WaitForOperator);
 words!(BackupFormat, "`archives`, `restic`", "archives or restic",
     "archives" | "archive" => BackupFormat::Archives, "restic" => BackupFormat::Restic);
-words!(RestoreMode, "`auto`, `wait`", "auto or wait", "auto" => RestoreMode::Auto, "wait" => RestoreMode::Wait);
-words!(RepairMode, "`act`, `dry-run`", "act or dry-run", "act" => RepairMode::Act, "dry-run" => RepairMode::DryRun);
+words!(RestoreMode, "`auto`, `wait`", "auto or wait", "auto" => RestoreMode::Auto, "wait" => RestoreMode::WaitForOperator);
+words!(RepairMode, "`act`, `dry-run`", "act or dry-run", "act" => RepairMode::Execute, "dry-run" => RepairMode::DryRun);
 words!(Auto, "`auto`, `off`", "auto or off", "auto" | "on" | "true" | "yes" | "1" => Auto::Auto,
     "off" | "false" | "no" | "0" => Auto::Off);
 words!(LogFormat, "`json`, `text`", "json or text", "json" => LogFormat::Json, "text" => LogFormat::Text);

@@ -11,7 +11,7 @@ const ELSEWHERE: [(&str, &str); 6] = [
 ];
 
 /// Returns the region's DNS suffix, or `None` if it is `amazonaws.com`.
-pub(crate) fn domain_of(region: &str) -> Option<&'static str> {
+pub(crate) fn nonstandard_dns_suffix(region: &str) -> Option<&'static str> {
     let found = ELSEWHERE
         .iter()
         .find(|(begins, _)| region.starts_with(begins));
@@ -19,8 +19,8 @@ pub(crate) fn domain_of(region: &str) -> Option<&'static str> {
 }
 
 /// The URL of a service in this region.
-pub(crate) fn endpoint(service: &str, region: &str) -> String {
-    let domain = domain_of(region).unwrap_or("amazonaws.com");
+pub(crate) fn aws_service_url(service: &str, region: &str) -> String {
+    let domain = nonstandard_dns_suffix(region).unwrap_or("amazonaws.com");
     format!("https://{service}.{region}.{domain}")
 }
 
@@ -38,7 +38,7 @@ mod tests {
             ("us-iso-east-1", "https://ecs.us-iso-east-1.c2s.ic.gov"),
             ("us-isob-east-1", "https://ecs.us-isob-east-1.sc2s.sgov.gov"),
         ] {
-            assert_eq!(endpoint("ecs", region), url);
+            assert_eq!(aws_service_url("ecs", region), url);
         }
     }
 }

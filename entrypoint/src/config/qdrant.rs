@@ -20,7 +20,7 @@ impl QdrantSettings {
     /// Makes the alternate API key the primary key if no primary key is set. A quoted key is also accepted without its
     /// quotes, because some clients load the same env file with a tool that strips them. Returns a warning if the key
     /// is quoted.
-    pub(super) fn normalize_keys(&mut self) -> Option<String> {
+    pub(super) fn normalize_api_keys(&mut self) -> Option<String> {
         if self.api_key.is_none() {
             self.api_key = self.alt_api_key.take();
         }
@@ -50,16 +50,16 @@ pub(super) enum DefaultCondition {
     /// internal authentication without `api_key` would lock them out.
     WithApiKey,
     /// Apply the default only if the user has not set the named variable, which the default would override.
-    Without(&'static str),
+    UnlessVariableSet(&'static str),
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum DefaultValue {
     Text(&'static str),
     /// A number computed from the configuration, with a description for the documentation.
-    Number(&'static str, fn(&DefaultInputs) -> u32),
+    ComputedNumber(&'static str, fn(&DefaultInputs) -> u32),
     /// A directory below the data directory.
-    InStorage(&'static str),
+    StorageSubdirectory(&'static str),
 }
 
 /// The inputs of the computed defaults.
@@ -70,14 +70,14 @@ pub(super) struct DefaultInputs {
     /// The desired replication factor, before it is capped at the cluster size.
     pub(super) min_replication_factor: u32,
     /// The default replication factor that the user configured in Qdrant, if any.
-    pub(super) replication_factor: Option<u32>,
+    pub(super) user_replication_factor: Option<u32>,
 }
 
 impl DefaultInputs {
     /// The default replication factor. Unless the user set one, it is capped at the cluster size: a shard cannot have
     /// more replicas than there are tasks, and Qdrant never adds the missing replicas later.
     fn factor(&self) -> u32 {
-        self.replication_factor
+        self.user_replication_factor
             .unwrap_or_else(|| self.min_replication_factor.min(self.cluster_size))
     }
 
@@ -99,18 +99,18 @@ impl DefaultInputs {
 }
 
 /// A default that the entrypoint sets in Qdrant's environment.
-pub(super) struct Setting {
+pub(super) struct QdrantDefault {
     pub(super) name: &'static str,
     pub(super) value: DefaultValue,
-    pub(super) when: DefaultCondition,
+    pub(super) condition: DefaultCondition,
     /// Qdrant's stock value. Any other value in its configuration files was chosen by the user and takes precedence
     /// over our default. If this is `None`, our default always overrides the files.
     pub(super) stock_value: Option<&'static str>,
 }
 
-impl Setting {
+impl QdrantDefault {
     /// Whether this value from Qdrant's configuration files takes precedence over our default.
-    pub(super) fn yields_to(&self, text: &str) -> bool {
+    pub(super) fn yields_to_file_value(&self, text: &str) -> bool {
         self.stock_value.is_some_and(|usual| usual != text)
     }
 }
@@ -119,117 +119,121 @@ impl Setting {
 /// `lib/api/src/grpc/transport_channel_pool.rs:171-182` (one lock held across a connect),
 /// `lib/segment/src/data_types/collection_defaults.rs` (defaults of collections),
 /// `lib/storage/src/content_manager/toc/temp_directories.rs` (temporary files).
-pub(super) static SETTINGS: &[Setting] = &[
+pub(super) static QDRANT_DEFAULTS: &[QdrantDefault] = &[
     // Enables distributed mode, even for a single node. Without it Qdrant ignores its cluster arguments.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__CLUSTER__ENABLED",
         value: DefaultValue::Text("true"),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: None,
     },
     // Shortens the connection timeout from Qdrant's default of 2 seconds per attempt. A connection attempt to a stopped
     // task hangs, and blocks Qdrant's calls to all other peers, including those for leader elections.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__CLUSTER__CONNECTION_TIMEOUT_MS",
         value: DefaultValue::Text("200"),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("2000"),
     },
     // Shortens the Raft tick from Qdrant's default of 100 ms. Followers start an election after 20 to 40 ticks without
     // a heartbeat. A write that fails on a replica blocks until consensus deactivates that replica, which requires a
     // leader.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
         value: DefaultValue::Text("50"),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("100"),
     },
     // Keeps Qdrant's default Raft message timeout of one second despite the shorter tick.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__CLUSTER__CONSENSUS__MESSAGE_TIMEOUT_TICKS",
         value: DefaultValue::Text("20"),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("10"),
     },
     // Without internal authentication the p2p port accepts any request, for example from another cluster's Qdrant after
     // an IP address is reused.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH",
         value: DefaultValue::Text("true"),
-        when: DefaultCondition::WithApiKey,
+        condition: DefaultCondition::WithApiKey,
         stock_value: Some(""),
     },
     // By default Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in the `tmp`
     // subdirectory of the snapshots directory. Qdrant clears `tmp` at startup, which would delete other tasks' files if
     // the directory is shared.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__STORAGE__TEMP_PATH",
         // Qdrant already keeps other temporary files in `<storage>/tmp`. Recovered shards are renamed into place, so
         // the temporary directory must be on the same file system as the data.
-        value: DefaultValue::InStorage("tmp"),
-        when: DefaultCondition::Always,
+        value: DefaultValue::StorageSubdirectory("tmp"),
+        condition: DefaultCondition::Always,
         stock_value: None,
     },
     // New collections get enough replicas to survive the loss of a task. Qdrant's default is one replica.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR",
-        value: DefaultValue::Number(
+        value: DefaultValue::ComputedNumber(
             "`ENTRYPOINT_REPLICATION_FACTOR` (3 when that is `off`), at most `ENTRYPOINT_CLUSTER_SIZE`",
             DefaultInputs::factor,
         ),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("1"),
     },
     // The number of replicas that must acknowledge a write. If it equaled the replication factor, one dead task would
     // block all writes until its replicas were dropped.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR",
-        value: DefaultValue::Number(
+        value: DefaultValue::ComputedNumber(
             "the default replication factor minus 1, at least 1 and at most 2",
             DefaultInputs::acknowledgements,
         ),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("1"),
     },
     // Derives the shard count from the configured size, because Qdrant's default is the current number of peers, which
     // varies during rolling updates. With custom sharding, Qdrant applies it to each shard key.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
-        value: DefaultValue::Number(
+        value: DefaultValue::ComputedNumber(
             "2, or 1 for a single task. Above six tasks, `ENTRYPOINT_CLUSTER_SIZE` divided by the default replication factor, rounded up, and at least 2",
             DefaultInputs::shards,
         ),
-        when: DefaultCondition::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
+        condition: DefaultCondition::UnlessVariableSet(
+            "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE",
+        ),
         stock_value: Some(""),
     },
     // Silences the access log, which is dominated by the entrypoint's own requests. Set `INFO` to restore it.
-    Setting {
+    QdrantDefault {
         name: "QDRANT__LOG_LEVEL",
         value: DefaultValue::Text("INFO,actix_web::middleware::logger=WARN"),
-        when: DefaultCondition::Always,
+        condition: DefaultCondition::Always,
         stock_value: Some("INFO"),
     },
 ];
 
 /// Returns the defaults that apply, omitting every variable that the user has set.
-pub(super) fn overrides(
+pub(super) fn applicable_defaults(
     basis: &DefaultInputs,
     storage: &Path,
     set_by_user: impl Fn(&str) -> bool,
 ) -> Vec<(&'static str, String)> {
-    SETTINGS
+    QDRANT_DEFAULTS
         .iter()
-        .filter(|setting| match setting.when {
+        .filter(|setting| match setting.condition {
             DefaultCondition::Always => true,
             DefaultCondition::WithApiKey => basis.has_api_key,
-            DefaultCondition::Without(other) => !set_by_user(other),
+            DefaultCondition::UnlessVariableSet(other) => !set_by_user(other),
         })
         .filter(|setting| !set_by_user(setting.name))
         .map(|setting| {
             let value = match setting.value {
                 DefaultValue::Text(text) => text.to_owned(),
-                DefaultValue::Number(_, number) => number(basis).to_string(),
-                DefaultValue::InStorage(below) => storage.join(below).display().to_string(),
+                DefaultValue::ComputedNumber(_, number) => number(basis).to_string(),
+                DefaultValue::StorageSubdirectory(below) => {
+                    storage.join(below).display().to_string()
+                }
             };
             (setting.name, value)
         })

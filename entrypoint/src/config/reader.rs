@@ -7,16 +7,16 @@ use std::{
 };
 
 use super::{
-    Effective, Source,
-    declaration::{Declared, Group, PREFIX, QDRANT_PREFIX, Var},
+    EffectiveVariable, ValueSource,
+    declaration::{DocsSection, ENTRYPOINT_PREFIX, ErasedVar, QDRANT_PREFIX, Var},
     env::Env,
-    error::{ConfigError, Printable},
-    files::{Files, Found},
-    known::{self, NameClass},
-    nearest::nearest,
+    error::{ConfigError, LogSafeText},
+    files::{FileSetting, QdrantConfigFiles},
+    known::{self, QdrantVariableClass},
+    nearest::most_similar_name,
     old_names::{OLD_NAMES, current_name},
-    parse::{VariableType, read, unquoted},
-    qdrant::SETTINGS,
+    parse::{VariableType, parse_leniently, unquoted},
+    qdrant::QDRANT_DEFAULTS,
 };
 
 /// Reads configuration variables from a copy of the environment that is taken once.
@@ -24,40 +24,40 @@ pub(super) struct Reader {
     /// The environment variables. Names of Qdrant settings are upper-cased, because Qdrant ignores their case (crate
     /// `config` 0.15, env.rs:269).
     entries: BTreeMap<OsString, OsString>,
-    files: Files,
-    declared: &'static [&'static dyn Declared],
+    files: QdrantConfigFiles,
+    declared: &'static [&'static dyn ErasedVar],
     /// The effective value of each variable read so far.
-    pub(super) effective: Vec<Effective>,
+    pub(super) effective_variables: Vec<EffectiveVariable>,
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
     /// Variables that failed to parse. Rules that use them are skipped, to avoid follow-on errors.
     pub(super) invalid_variables: BTreeSet<&'static str>,
     /// Normalized values to pass to Qdrant instead of the originals, so that it reads the same values as we do.
-    pub(super) normalized: Vec<(&'static str, String)>,
+    pub(super) normalized_for_qdrant: Vec<(&'static str, String)>,
 }
 
 impl Reader {
     /// Captures the environment and records an error for each unknown variable name.
-    pub(super) fn new(env: &impl Env, declared: &'static [&'static dyn Declared]) -> Self {
+    pub(super) fn new(env: &impl Env, declared: &'static [&'static dyn ErasedVar]) -> Self {
         let mut reader = Self {
             entries: BTreeMap::new(),
-            files: Files::default(),
+            files: QdrantConfigFiles::default(),
             declared,
-            effective: Vec::new(),
+            effective_variables: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
             invalid_variables: BTreeSet::new(),
-            normalized: Vec::new(),
+            normalized_for_qdrant: Vec::new(),
         };
         for (name, value) in env.entries() {
-            let name = as_qdrant_reads(name);
+            let name = uppercase_if_qdrant_setting(name);
             if reader
                 .entries
                 .get(&name)
                 .is_some_and(|other| *other != value)
             {
                 reader.errors.push(ConfigError::SetTwice {
-                    variable: Printable::new(&name.to_string_lossy()),
+                    variable: LogSafeText::new(&name.to_string_lossy()),
                 });
             }
             reader.entries.insert(name, value);
@@ -65,7 +65,7 @@ impl Reader {
         if let Some(directory) = env.directory() {
             let mode = reader.entries.get(OsStr::new("RUN_MODE"));
             let mode = mode.and_then(|mode| mode.to_str());
-            match Files::read(&directory, mode.unwrap_or("development")) {
+            match QdrantConfigFiles::read(&directory, mode.unwrap_or("development")) {
                 Ok(files) => reader.files = files,
                 Err(error) => reader.errors.push(error),
             }
@@ -80,7 +80,7 @@ impl Reader {
     }
 
     /// Whether the variable is set to an empty string in the environment.
-    pub(super) fn is_empty(&self, name: &str) -> bool {
+    pub(super) fn is_set_to_empty(&self, name: &str) -> bool {
         self.entries
             .get(OsStr::new(name))
             .is_some_and(|value| value.is_empty())
@@ -96,20 +96,25 @@ impl Reader {
                     self.invalid_variables.insert(var.name);
                 }
                 let value = (var.default)();
-                self.note(var.name, value.show(), Source::Default, None);
+                self.note(var.name, value.show(), ValueSource::Default, None);
                 return value;
             }
         };
         let source = match file {
-            Some(_) => Source::File,
-            None => Source::Set,
+            Some(_) => ValueSource::QdrantConfigFile,
+            None => ValueSource::Environment,
         };
         self.note(var.name, value.show(), source, file);
         value
     }
 
     /// Applies a default that is derived from other variables, unless `var` is set under its current or its old name.
-    pub(super) fn derive<T: VariableType>(&mut self, var: &Var<T>, field: &mut T, value: T) {
+    pub(super) fn apply_derived_default<T: VariableType>(
+        &mut self,
+        var: &Var<T>,
+        field: &mut T,
+        value: T,
+    ) {
         if !self.is_set(self.name_in_use(var).unwrap_or(var.name)) {
             self.set_effective(var.name, &value);
             *field = value;
@@ -118,7 +123,10 @@ impl Reader {
 
     /// Updates the reported effective value of a variable whose default depends on other variables.
     pub(super) fn set_effective(&mut self, name: &str, value: &impl VariableType) {
-        let noted = self.effective.iter_mut().find(|noted| noted.name == name);
+        let noted = self
+            .effective_variables
+            .iter_mut()
+            .find(|noted| noted.name == name);
         if let Some(noted) = noted {
             noted.value = value.show();
         }
@@ -126,17 +134,18 @@ impl Reader {
 
     /// Strips env-file quotes from the Qdrant settings that the entrypoint does not parse itself. Keys and tokens are
     /// left alone, because quotes may be part of them.
-    pub(super) fn unquote_other_settings(&mut self) {
+    pub(super) fn unquote_unparsed_settings(&mut self) {
         for (name, value) in &self.entries {
             let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
                 continue;
             };
             let secret = name.ends_with("_KEY") || name.ends_with("TOKEN");
             let ours = self.declared.iter().any(|var| var.name() == name);
-            if let (false, false, Some(known)) = (secret, ours, known::setting(name))
+            if let (false, false, Some(known)) = (secret, ours, known::known_scalar_setting(name))
                 && unquoted(value) != value
             {
-                self.normalized.push((known, unquoted(value).to_owned()));
+                self.normalized_for_qdrant
+                    .push((known, unquoted(value).to_owned()));
             }
         }
     }
@@ -146,7 +155,7 @@ impl Reader {
         let meaning = |name: &str| {
             let text = self.entries.get(OsStr::new(name))?.to_string_lossy();
             Some(
-                read::<T>(&text)
+                parse_leniently::<T>(&text)
                     .map(|value| value.show())
                     .map_err(|error| error.to_string()),
             )
@@ -156,7 +165,9 @@ impl Reader {
         };
         match (meaning(old), meaning(variable)) {
             (Some(_), None) => Ok(old),
-            (Some(one), Some(other)) if one != other => Err(ConfigError::OldName { variable, old }),
+            (Some(one), Some(other)) if one != other => {
+                Err(ConfigError::ConflictsWithOldName { variable, old })
+            }
             _ => Ok(variable),
         }
     }
@@ -169,8 +180,8 @@ impl Reader {
         let name = self.name_in_use(var)?;
         let (text, file) = match self.entries.get(OsStr::new(name)) {
             Some(raw) => {
-                let text = raw.to_str().ok_or_else(|| ConfigError::NotText {
-                    variable: Printable::new(name),
+                let text = raw.to_str().ok_or_else(|| ConfigError::NotUtf8 {
+                    variable: LogSafeText::new(name),
                 })?;
                 (text.to_owned(), None)
             }
@@ -183,19 +194,19 @@ impl Reader {
             return Ok(None);
         }
         // Values issued by AWS never contain quotes, so any quotes come from an env file.
-        let plain = match var.group {
-            Group::Ecs => unquoted(&text),
+        let plain = match var.docs_section {
+            DocsSection::Ecs => unquoted(&text),
             _ => &text,
         };
         let parsed = match text.is_empty() {
             true => Err(anyhow::anyhow!("the value is empty")),
-            false => read::<T>(plain),
+            false => parse_leniently::<T>(plain),
         };
         let value = parsed.map_err(|problem| ConfigError::Invalid {
             variable: name,
             value: match T::SECRET {
-                true => Printable::hidden(),
-                false => Printable::quoted(&text),
+                true => LogSafeText::secret_placeholder(),
+                false => LogSafeText::quoted(&text),
             },
             problem: match &file {
                 Some(file) => format!("{problem} (in {file})"),
@@ -203,20 +214,21 @@ impl Reader {
             },
             advice: format!("expected {}", T::FORM),
         })?;
-        if let (Group::Qdrant, false, Some(shown)) = (var.group, T::SECRET, value.show())
+        if let (DocsSection::Qdrant, false, Some(shown)) =
+            (var.docs_section, T::SECRET, value.show())
             && shown != text
         {
-            self.normalized.push((var.name, shown));
+            self.normalized_for_qdrant.push((var.name, shown));
         }
         Ok(Some((value, file)))
     }
 
     /// Looks a setting up in Qdrant's configuration files. For settings that the entrypoint overrides, Qdrant's stock
     /// value is ignored, because the user did not choose it.
-    fn in_files(&self, name: &str) -> Option<Found> {
+    fn in_files(&self, name: &str) -> Option<FileSetting> {
         let found = self.files.get(name.strip_prefix(QDRANT_PREFIX)?)?;
-        match SETTINGS.iter().find(|setting| setting.name == name) {
-            Some(setting) => setting.yields_to(&found.text).then_some(found),
+        match QDRANT_DEFAULTS.iter().find(|setting| setting.name == name) {
+            Some(setting) => setting.yields_to_file_value(&found.text).then_some(found),
             None => Some(found),
         }
     }
@@ -225,14 +237,14 @@ impl Reader {
         &mut self,
         name: &'static str,
         value: Option<String>,
-        source: Source,
-        file: Option<String>,
+        source: ValueSource,
+        qdrant_config_file: Option<String>,
     ) {
-        self.effective.push(Effective {
+        self.effective_variables.push(EffectiveVariable {
             name,
             value,
             source,
-            file,
+            qdrant_config_file,
         });
     }
 
@@ -241,30 +253,30 @@ impl Reader {
         let keys = ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"];
         let has_key = keys
             .iter()
-            .any(|key| self.is_set(key) && !self.is_empty(key));
+            .any(|key| self.is_set(key) && !self.is_set_to_empty(key));
         for name in self.entries.keys() {
             let name = name.to_string_lossy();
             let upper = name.to_ascii_uppercase();
-            let meant = if upper.starts_with(PREFIX) {
+            let meant = if upper.starts_with(ENTRYPOINT_PREFIX) {
                 let ours = self.declared.iter().map(|var| var.name());
-                let ours = ours.filter(|known| known.starts_with(PREFIX));
+                let ours = ours.filter(|known| known.starts_with(ENTRYPOINT_PREFIX));
                 let old = OLD_NAMES.iter().map(|(old, _)| *old);
                 match ours.clone().chain(old.clone()).any(|known| known == name) {
                     true => None,
-                    false => nearest(&name, ours.chain(old)).map(current_name),
+                    false => most_similar_name(&name, ours.chain(old)).map(current_name),
                 }
             } else if upper.starts_with("QDRANT_") {
                 match known::classify(&upper, has_key) {
-                    NameClass::Valid => None,
-                    NameClass::Misspelt(meant) => Some(meant),
-                    NameClass::Newer => {
+                    QdrantVariableClass::Valid => None,
+                    QdrantVariableClass::Misspelt(meant) => Some(meant),
+                    QdrantVariableClass::AddedInNewerQdrant => {
                         self.warnings.push(format!(
                             "{}: this setting requires a Qdrant newer than 1.19.0; older releases ignore it",
-                            Printable::new(&name)
+                            LogSafeText::new(&name)
                         ));
                         None
                     }
-                    NameClass::Unknown(similar) => {
+                    QdrantVariableClass::Unknown(similar) => {
                         let advice = match similar {
                             Some(similar) => format!("did you mean {similar}?"),
                             None => "check the name".to_owned(),
@@ -272,7 +284,7 @@ impl Reader {
                         self.warnings.push(format!(
                             "{}: Qdrant 1.19.0 has no such setting, so it is ignored unless a newer \
                              release defines it; {advice}",
-                            Printable::new(&name)
+                            LogSafeText::new(&name)
                         ));
                         None
                     }
@@ -281,8 +293,8 @@ impl Reader {
                 None
             };
             self.errors
-                .extend(meant.map(|nearest| ConfigError::Unknown {
-                    variable: Printable::new(&name),
+                .extend(meant.map(|nearest| ConfigError::UnknownVariable {
+                    variable: LogSafeText::new(&name),
                     nearest,
                 }));
         }
@@ -290,7 +302,7 @@ impl Reader {
 }
 
 /// Upper-cases the name if it is a Qdrant setting.
-pub(crate) fn as_qdrant_reads(name: OsString) -> OsString {
+pub(crate) fn uppercase_if_qdrant_setting(name: OsString) -> OsString {
     match name.to_str() {
         Some(text) if text.to_ascii_uppercase().starts_with(QDRANT_PREFIX) => {
             text.to_ascii_uppercase().into()

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use super::{
     Config,
-    declaration::Declared,
-    error::{ConfigError, Printable},
+    declaration::ErasedVar,
+    error::{ConfigError, LogSafeText},
     vars,
 };
 
@@ -115,7 +115,7 @@ static RULES: &[Rule] = &[
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],
         check: |config, findings| {
             if let (Some(wanted), Some(factor)) = (
-                config.min_replication_factor.desired(),
+                config.min_replication_factor.enforced(),
                 config.qdrant.replication_factor,
             ) && factor < wanted.min(config.cluster_size)
             {
@@ -196,7 +196,7 @@ impl Findings {
     /// Records an error about the effective value of `var`.
     fn reject(
         &mut self,
-        var: &'static dyn Declared,
+        var: &'static dyn ErasedVar,
         config: &Config,
         problem: impl Into<String>,
         advice: impl Into<String>,
@@ -205,14 +205,14 @@ impl Findings {
             .effective
             .iter()
             .find(|effective| effective.name == var.name());
-        let file = value.and_then(|effective| effective.file.as_deref());
+        let file = value.and_then(|effective| effective.qdrant_config_file.as_deref());
         let value = value
             .and_then(|effective| effective.value.as_deref())
             .unwrap_or_default();
         let problem: String = problem.into();
         let error = ConfigError::Invalid {
             variable: var.name(),
-            value: Printable::quoted(value),
+            value: LogSafeText::quoted(value),
             problem: match file {
                 Some(file) => format!("{problem} (in {file})"),
                 None => problem,

@@ -24,12 +24,13 @@ pub struct Prefix(String);
 
 /// The error for an invalid [`Key`] or [`Prefix`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("store key {shown:?} {why}; use up to 8 segments of A-Z a-z 0-9 . _ - separated by /")]
+#[error(
+    "store key {truncated_text:?} {violated_rule}; use up to 8 segments of A-Z a-z 0-9 . _ - separated by /"
+)]
 pub struct BadKey {
     /// The offending text, cut to a length that fits a log line.
-    pub shown: String,
-    /// The rule that the text violates.
-    pub why: &'static str,
+    pub truncated_text: String,
+    pub violated_rule: &'static str,
 }
 
 impl Key {
@@ -130,7 +131,7 @@ impl FromStr for Key {
 }
 
 /// Whether a file name is a valid key segment. Files with other names are not store entries.
-pub(crate) fn is_segment(name: &str) -> bool {
+pub(crate) fn is_valid_segment(name: &str) -> bool {
     segment_fault(name).is_none()
 }
 
@@ -148,9 +149,9 @@ fn check(text: &str) -> Result<(), BadKey> {
     };
     match fault {
         None => Ok(()),
-        Some(why) => Err(BadKey {
-            shown: text.chars().take(80).collect(),
-            why,
+        Some(violated_rule) => Err(BadKey {
+            truncated_text: text.chars().take(80).collect(),
+            violated_rule,
         }),
     }
 }
@@ -194,16 +195,16 @@ mod tests {
             ("ä", "has a character that is not allowed"),
             ("1/2/3/4/5/6/7/8/9", "has more than 8 segments"),
         ] {
-            assert_eq!(Key::new(text).unwrap_err().why, why, "{text:?}");
+            assert_eq!(Key::new(text).unwrap_err().violated_rule, why, "{text:?}");
         }
         assert_eq!(
-            Key::new("a".repeat(129)).unwrap_err().why,
+            Key::new("a".repeat(129)).unwrap_err().violated_rule,
             "has a segment longer than 128 bytes"
         );
         let long = vec!["a".repeat(128); 5].join("/");
         let refused = Key::new(&long).unwrap_err();
-        assert_eq!(refused.why, "is longer than 512 bytes");
-        assert_eq!(refused.shown.len(), 80);
+        assert_eq!(refused.violated_rule, "is longer than 512 bytes");
+        assert_eq!(refused.truncated_text.len(), 80);
     }
 
     #[test]
@@ -229,7 +230,7 @@ mod tests {
                 prop_assert!(parts.iter().all(|part| matches!(part, Component::Normal(_))));
                 prop_assert_eq!(Path::new("/root").join(key.as_str()), Path::new("/root").join(&text));
                 prop_assert_eq!(key.parent().join(key.name()), Ok(key.clone()));
-                prop_assert!(text.split('/').all(is_segment));
+                prop_assert!(text.split('/').all(is_valid_segment));
             }
         }
 

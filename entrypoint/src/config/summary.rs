@@ -2,18 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::{BackupInterval, Config, Period, RepairMode};
+use super::{BackupInterval, Config, JobInterval, RepairMode};
 
 impl Config {
     /// Returns the three lines of the startup summary for a task at this address.
-    pub fn summary(&self, address: IpAddr) -> [String; 3] {
+    pub fn startup_summary(&self, address: IpAddr) -> [String; 3] {
         let features = [
             (
                 self.cluster_size > 1,
                 "multiple nodes (ENTRYPOINT_CLUSTER_SIZE)",
             ),
             (
-                self.repair_mode == RepairMode::Act,
+                self.repair_mode == RepairMode::Execute,
                 "repairs and restores (ENTRYPOINT_REPAIR)",
             ),
             (
@@ -25,7 +25,10 @@ impl Config {
                 "API key (QDRANT__SERVICE__API_KEY)",
             ),
             (self.qdrant.tls, "TLS (QDRANT__SERVICE__ENABLE_TLS)"),
-            (self.canary != Period::Off, "canary (ENTRYPOINT_CANARY)"),
+            (
+                self.canary != JobInterval::Off,
+                "canary (ENTRYPOINT_CANARY)",
+            ),
         ];
         let list = |desired: bool| {
             let names: Vec<_> = features

@@ -59,7 +59,6 @@ impl SafeName {
         (length && !text.starts_with('.') && text.bytes().all(good)).then(|| Self(text.to_owned()))
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -82,7 +81,6 @@ impl AsciiWord {
             .then(|| Self(text.to_owned()))
     }
 
-    /// The word as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -162,7 +160,7 @@ pub enum BackupFormat {
 
 /// The interval of a periodic job, such as backup verification or the canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Period {
+pub enum JobInterval {
     /// The job is not scheduled.
     Off,
     /// The job waits this long between runs.
@@ -182,14 +180,14 @@ pub enum DnsType {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdoptStore {
     /// Take over the store and start a new cluster.
-    Fresh,
+    StartNewCluster,
 }
 
 /// Whether the controller executes its repair plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepairMode {
     /// The controller plans and executes repairs.
-    Act,
+    Execute,
     /// The controller only reports the repairs that it would make.
     DryRun,
 }
@@ -199,8 +197,7 @@ pub enum RepairMode {
 pub enum QuorumRecoveryMode {
     /// The survivors form a new generation and keep their data.
     Auto,
-    /// The survivors wait for an operator.
-    Wait,
+    WaitForOperator,
 }
 
 /// What new tasks do after the total loss of a cluster that has backups.
@@ -209,7 +206,7 @@ pub enum RestoreMode {
     /// The new tasks bootstrap a new generation and restore the latest backup.
     Auto,
     /// The new tasks raise an alarm and wait for an operator instead of bootstrapping.
-    Wait,
+    WaitForOperator,
 }
 
 /// The minimum replication factor that the controller enforces on all collections.
@@ -218,20 +215,20 @@ pub enum MinReplicationFactor {
     /// Collections keep the replication factor that they were created with.
     Off,
     /// The controller raises any lower replication factor to this value.
-    Desired(u32),
+    Enforced(u32),
 }
 
 impl MinReplicationFactor {
     /// The default replication factor of new collections.
-    pub(super) const USUAL: u32 = 3;
+    pub(super) const NEW_COLLECTION_DEFAULT: u32 = 3;
     /// The minimum replication factor that applies if no variable sets one.
-    pub(super) const DEFAULT: Self = Self::Desired(Self::USUAL);
+    pub(super) const DEFAULT: Self = Self::Enforced(Self::NEW_COLLECTION_DEFAULT);
 
     /// The minimum replication factor, or `None` if none is enforced.
-    pub fn desired(self) -> Option<u32> {
+    pub fn enforced(self) -> Option<u32> {
         match self {
             Self::Off => None,
-            Self::Desired(factor) => Some(factor),
+            Self::Enforced(factor) => Some(factor),
         }
     }
 }
@@ -241,11 +238,9 @@ impl MinReplicationFactor {
 pub enum Auto {
     /// Enabled if the environment supports it.
     Auto,
-    /// Disabled.
     Off,
 }
 
-/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object per line.

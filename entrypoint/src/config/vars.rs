@@ -8,13 +8,15 @@ use std::{
     time::Duration,
 };
 
-use super::Effective;
-use super::declaration::{Declared, Group, Var, aws, derived, key, var, with_dependent_default};
+use super::EffectiveVariable;
+use super::declaration::{
+    DocsSection, ErasedVar, Var, api_key_var, aws_var, derived, var, with_dependent_default,
+};
 use super::reader::Reader;
 use super::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, LogFormat,
-    LogLevel, MinReplicationFactor, Period, QuorumRecoveryMode, RepairMode, RestoreMode, SafeName,
-    Secret, StoreUrl,
+    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
+    LogFormat, LogLevel, MinReplicationFactor, QuorumRecoveryMode, RepairMode, RestoreMode,
+    SafeName, Secret, StoreUrl,
 };
 
 /// How the documentation describes the default of the TLS certificate variables.
@@ -54,8 +56,8 @@ macro_rules! variables {
                 }
             }
 
-            fn declared() -> Vec<&'static dyn Declared> {
-                let own: Vec<&'static dyn Declared> = vec![$(&$var),+];
+            fn declared() -> Vec<&'static dyn ErasedVar> {
+                let own: Vec<&'static dyn ErasedVar> = vec![$(&$var),+];
                 [own $($(, <$section_type>::declared())+)?].concat()
             }
         }
@@ -63,180 +65,180 @@ macro_rules! variables {
 }
 
 /// All variables, in the order in which the documentation lists them.
-pub(super) static ALL: LazyLock<Vec<&dyn Declared>> = LazyLock::new(Config::declared);
+pub(super) static ALL: LazyLock<Vec<&dyn ErasedVar>> = LazyLock::new(Config::declared);
 
 variables! {
     /// The validated configuration of a task.
     Config;
 
-    cluster_size: u32 = CLUSTER_SIZE var("ENTRYPOINT_CLUSTER_SIZE", Group::Essential, || 1,
+    cluster_size: u32 = CLUSTER_SIZE var("ENTRYPOINT_CLUSTER_SIZE", DocsSection::Essential, || 1,
         "The desired number of tasks in the service.");
-    ready_peers: u32 = READY_PEERS with_dependent_default("ENTRYPOINT_READY_PEERS", Group::Advanced, || 1,
+    ready_peers: u32 = READY_PEERS with_dependent_default("ENTRYPOINT_READY_PEERS", DocsSection::Advanced, || 1,
         "ENTRYPOINT_CLUSTER_SIZE",
         "The number of peers that must join a new cluster before any task becomes ready.");
-    service: Option<SafeName> = SERVICE derived("ENTRYPOINT_SERVICE", Group::Common,
+    service: Option<SafeName> = SERVICE derived("ENTRYPOINT_SERVICE", DocsSection::Common,
         "the service name in ECS task metadata, else qdrant",
         "The service name, which must be the same in all tasks. A store or task that belongs to another \
         service is rejected.");
-    stack: Option<AsciiWord> = STACK var("ENTRYPOINT_STACK", Group::Common, || None,
+    stack: Option<AsciiWord> = STACK var("ENTRYPOINT_STACK", DocsSection::Common, || None,
         "The ID of the deployment stack (the stack ID in CloudFormation). It distinguishes a recreated stack from \
         an earlier one with the same name.");
-    adopt_store: Option<AdoptStore> = ADOPT_STORE var("ENTRYPOINT_ADOPT_STORE", Group::Common, || None,
+    adopt_store: Option<AdoptStore> = ADOPT_STORE var("ENTRYPOINT_ADOPT_STORE", DocsSection::Common, || None,
         "Allows this stack to take over another stack's store and start a new cluster.");
 
-    dns_name: Option<DnsName> = DNS_NAME var("ENTRYPOINT_DNS_NAME", Group::Essential, || None,
+    dns_name: Option<DnsName> = DNS_NAME var("ENTRYPOINT_DNS_NAME", DocsSection::Essential, || None,
         "The DNS name that resolves to the tasks. Required if the cluster size is above 1.");
-    dns_type: DnsType = DNS_TYPE var("ENTRYPOINT_DNS_TYPE", Group::OutsideEcs, || DnsType::A,
+    dns_type: DnsType = DNS_TYPE var("ENTRYPOINT_DNS_TYPE", DocsSection::OutsideEcs, || DnsType::A,
         "Whether the DNS name has address records or SRV records.");
-    dns_server: Option<SocketAddr> = DNS_SERVER derived("ENTRYPOINT_DNS_SERVER", Group::OutsideEcs,
+    dns_server: Option<SocketAddr> = DNS_SERVER derived("ENTRYPOINT_DNS_SERVER", DocsSection::OutsideEcs,
         "the system's resolv.conf",
         "The DNS server to query.");
-    dns_timeout: Duration = DNS_TIMEOUT var("ENTRYPOINT_DNS_TIMEOUT", Group::Advanced, || ms(1_000),
+    dns_timeout: Duration = DNS_TIMEOUT var("ENTRYPOINT_DNS_TIMEOUT", DocsSection::Advanced, || ms(1_000),
         "The timeout of a DNS query.");
-    dns_settle: Duration = DNS_SETTLE var("ENTRYPOINT_DNS_SETTLE", Group::Advanced, || ms(20_000),
+    dns_settle: Duration = DNS_SETTLE var("ENTRYPOINT_DNS_SETTLE", DocsSection::Advanced, || ms(20_000),
         "How long a task that is not listed in DNS waits before it bootstraps a cluster. The store must stay empty and \
         the DNS answers unchanged for that time.");
 
-    store: StoreUrl = STORE var("ENTRYPOINT_STORE", Group::Essential,
+    store: StoreUrl = STORE var("ENTRYPOINT_STORE", DocsSection::Essential,
         || StoreUrl::Directory(PathBuf::from("/qdrant/snapshots/.cluster")),
         "Storage shared by all tasks, for cluster records and backups: a directory (usually on EFS) or `s3://bucket/prefix`.");
-    store_timeout: Duration = STORE_TIMEOUT var("ENTRYPOINT_STORE_TIMEOUT", Group::Advanced, || ms(5_000),
+    store_timeout: Duration = STORE_TIMEOUT var("ENTRYPOINT_STORE_TIMEOUT", DocsSection::Advanced, || ms(5_000),
         "The timeout of a store operation. After it, the result is treated as unknown.");
 
     backups: BackupInterval =
-        BACKUP_INTERVAL with_dependent_default("ENTRYPOINT_BACKUP_INTERVAL", Group::Common, || BackupInterval::Off,
+        BACKUP_INTERVAL with_dependent_default("ENTRYPOINT_BACKUP_INTERVAL", DocsSection::Common, || BackupInterval::Off,
         "15m; off for a single task whose store is on a local disk",
         "The interval between backups of all collections, aligned to midnight UTC.");
-    keep_all: Duration = KEEP_ALL var("ENTRYPOINT_BACKUP_KEEP_ALL", Group::Common, || ms(4 * 3_600_000),
+    keep_all: Duration = KEEP_ALL var("ENTRYPOINT_BACKUP_KEEP_ALL", DocsSection::Common, || ms(4 * 3_600_000),
         "How long every backup is [retained](backups.md#retention).");
-    keep_hourly: u32 = KEEP_HOURLY var("ENTRYPOINT_BACKUP_KEEP_HOURLY", Group::Common, || 24,
+    keep_hourly: u32 = KEEP_HOURLY var("ENTRYPOINT_BACKUP_KEEP_HOURLY", DocsSection::Common, || 24,
         "The number of hourly backups to retain.");
-    keep_daily: u32 = KEEP_DAILY var("ENTRYPOINT_BACKUP_KEEP_DAILY", Group::Common, || 30,
+    keep_daily: u32 = KEEP_DAILY var("ENTRYPOINT_BACKUP_KEEP_DAILY", DocsSection::Common, || 30,
         "The number of daily backups to retain.");
-    keep_monthly: u32 = KEEP_MONTHLY var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", Group::Common, || 12,
+    keep_monthly: u32 = KEEP_MONTHLY var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", DocsSection::Common, || 12,
         "The number of monthly backups to retain.");
-    backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", Group::Common, || BackupFormat::Restic,
+    backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", DocsSection::Common, || BackupFormat::Restic,
         "`restic` reads and writes only changed data. `archives` copies every shard in full, as the first release \
          did.");
-    backup_password: Option<Secret> = BACKUP_PASSWORD Var { group: Group::Common, ..key("ENTRYPOINT_BACKUP_PASSWORD",
+    backup_password: Option<Secret> = BACKUP_PASSWORD Var { docs_section: DocsSection::Common, ..api_key_var("ENTRYPOINT_BACKUP_PASSWORD",
         "Encrypts the restic repository. Backups cannot be restored without it.") };
     backup_password_file: Option<PathBuf> =
-        BACKUP_PASSWORD_FILE var("ENTRYPOINT_BACKUP_PASSWORD_FILE", Group::Common, || None,
+        BACKUP_PASSWORD_FILE var("ENTRYPOINT_BACKUP_PASSWORD_FILE", DocsSection::Common, || None,
         "A file that contains the backup password, as an alternative to the variable.");
     backup_password_previous: Option<Secret> =
-        BACKUP_PASSWORD_PREVIOUS Var { group: Group::Common, ..key("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
+        BACKUP_PASSWORD_PREVIOUS Var { docs_section: DocsSection::Common, ..api_key_var("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
         "The previous password, during a [password change](security.md#change-the-backup-password). After this \
          variable is removed, the next restic backup revokes that password.") };
-    verification: Period =
-        BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", Group::Common, || Period::Every(Duration::from_secs(60)),
+    verification: JobInterval =
+        BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", DocsSection::Common, || JobInterval::Every(Duration::from_secs(60)),
         "The interval between [backup verifications](backups.md#verification).");
 
-    qdrant_bin: PathBuf = QDRANT_BIN var("ENTRYPOINT_QDRANT_BIN", Group::OutsideEcs,
+    qdrant_bin: PathBuf = QDRANT_BIN var("ENTRYPOINT_QDRANT_BIN", DocsSection::OutsideEcs,
         || PathBuf::from("/qdrant/qdrant"),
         "The path of the Qdrant binary.");
-    control_port: u16 = CONTROL_PORT var("ENTRYPOINT_CONTROL_PORT", Group::OutsideEcs, || 6336,
+    control_port: u16 = CONTROL_PORT var("ENTRYPOINT_CONTROL_PORT", DocsSection::OutsideEcs, || 6336,
         "The port that serves `/livez`, `/readyz`, `/metrics` and `/v1/*`.");
-    bind: IpAddr = BIND var("ENTRYPOINT_BIND", Group::OutsideEcs, || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    bind: IpAddr = BIND var("ENTRYPOINT_BIND", DocsSection::OutsideEcs, || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         "The listen address of the control port. Use `::` on an IPv6-only network.");
-    mixed_tls: bool = MIXED_TLS var("ENTRYPOINT_MIXED_TLS", Group::Common, || false,
+    mixed_tls: bool = MIXED_TLS var("ENTRYPOINT_MIXED_TLS", DocsSection::Common, || false,
         "Allows connections to other tasks both with and without TLS, while you [turn TLS on or off](#tls).");
 
-    address: Option<IpAddr> = ADDRESS derived("ENTRYPOINT_ADDRESS", Group::OutsideEcs,
+    address: Option<IpAddr> = ADDRESS derived("ENTRYPOINT_ADDRESS", DocsSection::OutsideEcs,
         "task metadata, else the only network interface, else the one that DNS lists",
         "The address at which other tasks reach this one.");
-    zone: Option<AsciiWord> = ZONE derived("ENTRYPOINT_ZONE", Group::OutsideEcs, "task metadata, else none",
+    zone: Option<AsciiWord> = ZONE derived("ENTRYPOINT_ZONE", DocsSection::OutsideEcs, "task metadata, else none",
         "The Availability Zone of this task.");
-    task_id: Option<SafeName> = TASK_ID derived("ENTRYPOINT_TASK_ID", Group::OutsideEcs,
+    task_id: Option<SafeName> = TASK_ID derived("ENTRYPOINT_TASK_ID", DocsSection::OutsideEcs,
         "task metadata, else the host name",
         "The ID of this task. It must never be reused by another task.");
-    revision: Option<AsciiWord> = REVISION derived("ENTRYPOINT_REVISION", Group::OutsideEcs,
+    revision: Option<AsciiWord> = REVISION derived("ENTRYPOINT_REVISION", DocsSection::OutsideEcs,
         "task metadata, else none",
         "The task definition as family:revision.");
 
-    reconcile_interval: Duration = ROUND var("ENTRYPOINT_ROUND", Group::Advanced, || ms(100),
+    reconcile_interval: Duration = ROUND var("ENTRYPOINT_ROUND", DocsSection::Advanced, || ms(100),
         "The interval of the reconcile loop while the cluster is forming.");
-    heartbeat: Duration = HEARTBEAT var("ENTRYPOINT_HEARTBEAT", Group::Common, || ms(2_000),
+    heartbeat: Duration = HEARTBEAT var("ENTRYPOINT_HEARTBEAT", DocsSection::Common, || ms(2_000),
         "The interval of heartbeats in the store, and of the reconcile loop in a stable cluster.");
-    claim_timeout: Duration = CLAIM_TIMEOUT var("ENTRYPOINT_CLAIM_TIMEOUT", Group::Advanced, || ms(60_000),
+    claim_timeout: Duration = CLAIM_TIMEOUT var("ENTRYPOINT_CLAIM_TIMEOUT", DocsSection::Advanced, || ms(60_000),
         "How long a bootstrapping task may go without renewing its lease before another task abandons its claim.");
-    loss_timeout: Duration = LOSS_TIMEOUT var("ENTRYPOINT_LOSS_TIMEOUT", Group::Common, || ms(240_000),
+    loss_timeout: Duration = LOSS_TIMEOUT var("ENTRYPOINT_LOSS_TIMEOUT", DocsSection::Common, || ms(240_000),
         "How long all members must be unreachable before the cluster is considered lost.");
-    probe_timeout: Duration = PROBE_TIMEOUT var("ENTRYPOINT_PROBE_TIMEOUT", Group::Advanced, || ms(1_000),
+    probe_timeout: Duration = PROBE_TIMEOUT var("ENTRYPOINT_PROBE_TIMEOUT", DocsSection::Advanced, || ms(1_000),
         "The timeout of a request to Qdrant or to another task.");
 
-    repair_mode: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", Group::Common, || RepairMode::Act,
+    repair_mode: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", DocsSection::Common, || RepairMode::Execute,
         "With `dry-run` the controller only reports what it would repair, no restore runs, and no task requests \
          ECS task protection. Backups are still made, verified and expired.");
     quorum_recovery: QuorumRecoveryMode =
-        QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", Group::Common, || QuorumRecoveryMode::Auto,
+        QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", DocsSection::Common, || QuorumRecoveryMode::Auto,
         "After quorum loss, whether the survivors recover once the loss timeout expires, or wait for an operator.");
-    restore: RestoreMode = RESTORE var("ENTRYPOINT_RESTORE", Group::Common, || RestoreMode::Auto,
+    restore: RestoreMode = RESTORE var("ENTRYPOINT_RESTORE", DocsSection::Common, || RestoreMode::Auto,
         "After a total loss, whether the latest backup is restored automatically, or the tasks wait for an operator.");
-    restore_password: Option<Secret> = RESTORE_PASSWORD Var { group: Group::Common, ..key("ENTRYPOINT_RESTORE_PASSWORD",
+    restore_password: Option<Secret> = RESTORE_PASSWORD Var { docs_section: DocsSection::Common, ..api_key_var("ENTRYPOINT_RESTORE_PASSWORD",
         "The backup password of another cluster, for `entrypoint restore --from`. This cluster's password and the default are tried too.") };
     restore_password_file: Option<PathBuf> =
-        RESTORE_PASSWORD_FILE var("ENTRYPOINT_RESTORE_PASSWORD_FILE", Group::Common, || None,
+        RESTORE_PASSWORD_FILE var("ENTRYPOINT_RESTORE_PASSWORD_FILE", DocsSection::Common, || None,
         "A file that contains the other cluster's backup password, as an alternative to the variable.");
-    min_replication_factor: MinReplicationFactor = COPIES with_dependent_default("ENTRYPOINT_REPLICATION_FACTOR", Group::Common, || MinReplicationFactor::DEFAULT,
+    min_replication_factor: MinReplicationFactor = COPIES with_dependent_default("ENTRYPOINT_REPLICATION_FACTOR", DocsSection::Common, || MinReplicationFactor::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
         "The minimum replication factor, capped at the number of tasks. The controller raises lower factors to this \
          value, unless it is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
-    dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", Group::Common, || ms(20_000),
+    dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", DocsSection::Common, || ms(20_000),
         "How long a peer must be unreachable to be [considered dead](architecture.md#dead-and-hung-peers).");
-    lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", Group::Common, || ms(900_000),
+    lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", DocsSection::Common, || ms(900_000),
         "How long to wait for a dead peer that holds the last replica of a shard. After that, the loss is recorded \
         and the peer is removed.");
-    replacement_wait: Duration = REPLACEMENT_WAIT var("ENTRYPOINT_REPLACEMENT_WAIT", Group::Advanced, || ms(180_000),
+    replacement_wait: Duration = REPLACEMENT_WAIT var("ENTRYPOINT_REPLACEMENT_WAIT", DocsSection::Advanced, || ms(180_000),
         "How long a missing replica waits for the replacement task before it is placed on another task. There is no \
         wait if only one replica is left.");
-    release_timeout: Duration = RELEASE_TIMEOUT var("ENTRYPOINT_RELEASE_TIMEOUT", Group::Common, || ms(600_000),
+    release_timeout: Duration = RELEASE_TIMEOUT var("ENTRYPOINT_RELEASE_TIMEOUT", DocsSection::Common, || ms(600_000),
         "How long a drained task waits for ECS to stop it before it accepts replicas again. Must exceed the load \
         balancer's deregistration delay plus the stop timeout.");
-    divergence_interval: Duration = DIVERGENCE_INTERVAL var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Advanced,
+    divergence_interval: Duration = DIVERGENCE_INTERVAL var("ENTRYPOINT_DIVERGENCE_INTERVAL", DocsSection::Advanced,
         || ms(300_000),
         "The interval between comparisons of a shard's replicas, by logical clocks, counts and content; at most 30s while \
         they differ. Points on which independent replicas outvote another are repaired; points without a majority \
         raise an alarm.");
 
-    canary: Period = CANARY var("ENTRYPOINT_CANARY", Group::Common,
-        || Period::Every(Duration::from_secs(300)),
+    canary: JobInterval = CANARY var("ENTRYPOINT_CANARY", DocsSection::Common,
+        || JobInterval::Every(Duration::from_secs(300)),
         "The interval between [canary runs](monitoring.md#canary). `entrypoint canary` starts one on demand.");
 
-    stop_timeout: Duration = STOP_TIMEOUT var("ENTRYPOINT_STOP_TIMEOUT", Group::Essential, || ms(30_000),
+    stop_timeout: Duration = STOP_TIMEOUT var("ENTRYPOINT_STOP_TIMEOUT", DocsSection::Essential, || ms(30_000),
         "The time between SIGTERM and SIGKILL. Set it to `stopTimeout` of the task definition.");
-    stop_margin: Duration = STOP_MARGIN var("ENTRYPOINT_STOP_MARGIN", Group::Advanced, || ms(3_000),
+    stop_margin: Duration = STOP_MARGIN var("ENTRYPOINT_STOP_MARGIN", DocsSection::Advanced, || ms(3_000),
         "How long before the stop timeout Qdrant is killed if it has not exited.");
-    stop_linger: Duration = STOP_LINGER with_dependent_default("ENTRYPOINT_STOP_LINGER", Group::Common, || Duration::ZERO,
+    stop_linger: Duration = STOP_LINGER with_dependent_default("ENTRYPOINT_STOP_LINGER", DocsSection::Common, || Duration::ZERO,
         "5s; 0s when ENTRYPOINT_CLUSTER_SIZE is 1",
         "How long the task keeps serving after SIGTERM, for clients that have cached its address.");
-    restart_min: Duration = RESTART_MIN var("ENTRYPOINT_RESTART_MIN", Group::Advanced, || ms(500),
+    restart_min: Duration = RESTART_MIN var("ENTRYPOINT_RESTART_MIN", DocsSection::Advanced, || ms(500),
         "The initial backoff before Qdrant is restarted after an unexpected exit.");
-    restart_max: Duration = RESTART_MAX var("ENTRYPOINT_RESTART_MAX", Group::Advanced, || ms(30_000),
+    restart_max: Duration = RESTART_MAX var("ENTRYPOINT_RESTART_MAX", DocsSection::Advanced, || ms(30_000),
         "The maximum backoff before Qdrant is restarted.");
 
-    log: LogFormat = LOG var("ENTRYPOINT_LOG", Group::Common, || LogFormat::Json,
+    log: LogFormat = LOG var("ENTRYPOINT_LOG", DocsSection::Common, || LogFormat::Json,
         "The format of the entrypoint's log.");
-    log_level: LogLevel = LOG_LEVEL var("ENTRYPOINT_LOG_LEVEL", Group::Common, || LogLevel::Info,
+    log_level: LogLevel = LOG_LEVEL var("ENTRYPOINT_LOG_LEVEL", DocsSection::Common, || LogLevel::Info,
         "The level of the entrypoint's log.");
 
-    cloudwatch: Period = CLOUDWATCH var("ENTRYPOINT_CLOUDWATCH", Group::Common, || Period::Off,
+    cloudwatch: JobInterval = CLOUDWATCH var("ENTRYPOINT_CLOUDWATCH", DocsSection::Common, || JobInterval::Off,
         "The interval at which [metrics](metrics.md) are logged in CloudWatch's embedded metric format.");
     cloudwatch_namespace: Option<SafeName> =
-        CLOUDWATCH_NAMESPACE derived("ENTRYPOINT_CLOUDWATCH_NAMESPACE", Group::Advanced,
+        CLOUDWATCH_NAMESPACE derived("ENTRYPOINT_CLOUDWATCH_NAMESPACE", DocsSection::Advanced,
         "ENTRYPOINT_SERVICE",
         "The CloudWatch namespace of the metrics. It must be unique within the account and region.");
 
-    protection: Auto = PROTECTION var("ENTRYPOINT_PROTECTION", Group::Common, || Auto::Auto,
+    protection: Auto = PROTECTION var("ENTRYPOINT_PROTECTION", DocsSection::Common, || Auto::Auto,
         "Whether a task that holds data requests ECS task protection against deployments and scale-in. \
         `auto` enables it if `ECS_AGENT_URI` is set.");
-    protection_minutes: u32 = PROTECTION_MINUTES var("ENTRYPOINT_PROTECTION_MINUTES", Group::Advanced, || 10,
+    protection_minutes: u32 = PROTECTION_MINUTES var("ENTRYPOINT_PROTECTION_MINUTES", DocsSection::Advanced, || 10,
         "The duration of each task protection request. Protection is renewed after a third of this time.");
-    agent_uri: Option<url::Url> = AGENT_URI var("ECS_AGENT_URI", Group::Ecs, || None,
+    agent_uri: Option<url::Url> = AGENT_URI var("ECS_AGENT_URI", DocsSection::Ecs, || None,
         "The ECS agent's task protection endpoint. ECS sets it in every container; do not set it yourself.");
-    ecs_api: Auto = ECS_API var("ENTRYPOINT_ECS_API", Group::Advanced, || Auto::Auto,
+    ecs_api: Auto = ECS_API var("ENTRYPOINT_ECS_API", DocsSection::Advanced, || Auto::Auto,
         "Whether to query the ECS API for the desired revision and task count. `auto` enables it if a region and \
         credentials are set. Requires ecs:DescribeServices; without it, the tasks rely on each other's node reports.");
-    ecs_poll: Duration = ECS_POLL var("ENTRYPOINT_ECS_POLL", Group::Advanced, || ms(15_000),
+    ecs_poll: Duration = ECS_POLL var("ENTRYPOINT_ECS_POLL", DocsSection::Advanced, || ms(15_000),
         "The interval at which the leader polls the ECS API; other tasks poll a quarter as often. A response \
         expires after three intervals.");
 
@@ -245,7 +247,7 @@ variables! {
         /// Settings that are allowed but questionable, one line each. Logged at startup.
         warnings: Vec<String>,
         /// Every variable with its effective value, in documentation order.
-        effective: Vec<Effective>,
+        effective: Vec<EffectiveVariable>,
     }
 }
 
@@ -253,24 +255,24 @@ variables! {
     /// Region, endpoints and credentials for the AWS APIs.
     Aws;
 
-    region: Option<AsciiWord> = AWS_REGION aws("AWS_REGION",
+    region: Option<AsciiWord> = AWS_REGION aws_var("AWS_REGION",
         "The region of the bucket; ECS sets it on Fargate. The ECS API is called in the region of the task's ARN.");
-    endpoint: Option<AsciiWord> = AWS_ENDPOINT_URL_ECS aws("AWS_ENDPOINT_URL_ECS",
+    endpoint: Option<AsciiWord> = AWS_ENDPOINT_URL_ECS aws_var("AWS_ENDPOINT_URL_ECS",
         "Overrides the endpoint of the ECS API, as an http:// or https:// URL.");
-    s3_endpoint: Option<AsciiWord> = AWS_ENDPOINT_URL_S3 aws("AWS_ENDPOINT_URL_S3",
+    s3_endpoint: Option<AsciiWord> = AWS_ENDPOINT_URL_S3 aws_var("AWS_ENDPOINT_URL_S3",
         "The endpoint of an S3-compatible service, as an http:// or https:// URL without the bucket.");
-    credentials_path: Option<AsciiWord> = AWS_CREDENTIALS_PATH aws("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    credentials_path: Option<AsciiWord> = AWS_CREDENTIALS_PATH aws_var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
         "The path at which ECS serves the task role's credentials. ECS sets it.");
-    credentials_url: Option<url::Url> = AWS_CREDENTIALS_URL aws("AWS_CONTAINER_CREDENTIALS_FULL_URI",
+    credentials_url: Option<url::Url> = AWS_CREDENTIALS_URL aws_var("AWS_CONTAINER_CREDENTIALS_FULL_URI",
         "The full URL of the credentials endpoint.");
-    credentials_token: Option<Secret> = AWS_CREDENTIALS_TOKEN aws("AWS_CONTAINER_AUTHORIZATION_TOKEN",
+    credentials_token: Option<Secret> = AWS_CREDENTIALS_TOKEN aws_var("AWS_CONTAINER_AUTHORIZATION_TOKEN",
         "The authorization token for the credentials endpoint.");
-    key_id: Option<Secret> = AWS_KEY_ID aws("AWS_ACCESS_KEY_ID",
+    key_id: Option<Secret> = AWS_KEY_ID aws_var("AWS_ACCESS_KEY_ID",
         "The access key ID of static credentials, for tasks without a task role.");
-    secret_key: Option<Secret> = AWS_SECRET_KEY aws("AWS_SECRET_ACCESS_KEY", "The secret key of static credentials.");
-    session_token: Option<Secret> = AWS_SESSION_TOKEN aws("AWS_SESSION_TOKEN",
+    secret_key: Option<Secret> = AWS_SECRET_KEY aws_var("AWS_SECRET_ACCESS_KEY", "The secret key of static credentials.");
+    session_token: Option<Secret> = AWS_SESSION_TOKEN aws_var("AWS_SESSION_TOKEN",
         "The session token of temporary credentials.");
-    metadata_uri: Option<url::Url> = METADATA_URI var("ECS_CONTAINER_METADATA_URI_V4", Group::Ecs, || None,
+    metadata_uri: Option<url::Url> = METADATA_URI var("ECS_CONTAINER_METADATA_URI_V4", DocsSection::Ecs, || None,
         "The task metadata endpoint. ECS sets it in every container; do not set it yourself.");
 }
 
@@ -278,61 +280,61 @@ variables! {
     /// The Qdrant settings that the entrypoint needs, read from Qdrant's configuration files and the environment.
     QdrantSettings;
 
-    api_key: Option<Secret> = QDRANT_API_KEY key("QDRANT__SERVICE__API_KEY",
+    api_key: Option<Secret> = QDRANT_API_KEY api_key_var("QDRANT__SERVICE__API_KEY",
         "The API key for requests to Qdrant, to other tasks and to /v1/*. If only the alternate key is set, that \
         key is used.");
-    alt_api_key: Option<Secret> = QDRANT_ALT_API_KEY key("QDRANT__SERVICE__ALT_API_KEY",
+    alt_api_key: Option<Secret> = QDRANT_ALT_API_KEY api_key_var("QDRANT__SERVICE__ALT_API_KEY",
         "An alternate API key that is also accepted, for key rotation without downtime.");
-    host: IpAddr = QDRANT_HOST var("QDRANT__SERVICE__HOST", Group::Qdrant,
+    host: IpAddr = QDRANT_HOST var("QDRANT__SERVICE__HOST", DocsSection::Qdrant,
         || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         "Qdrant's listen address, which the entrypoint also connects to. Use `::` on an IPv6-only network.");
-    http_port: u16 = QDRANT_HTTP_PORT var("QDRANT__SERVICE__HTTP_PORT", Group::Qdrant, || 6333,
+    http_port: u16 = QDRANT_HTTP_PORT var("QDRANT__SERVICE__HTTP_PORT", DocsSection::Qdrant, || 6333,
         "The port of Qdrant's REST API, which the entrypoint uses to monitor it.");
-    grpc_port: u16 = QDRANT_GRPC_PORT var("QDRANT__SERVICE__GRPC_PORT", Group::Qdrant, || 6334,
+    grpc_port: u16 = QDRANT_GRPC_PORT var("QDRANT__SERVICE__GRPC_PORT", DocsSection::Qdrant, || 6334,
         "The port of Qdrant's gRPC API. The entrypoint uses it only to detect port conflicts.");
-    p2p_port: u16 = QDRANT_P2P_PORT var("QDRANT__CLUSTER__P2P__PORT", Group::Qdrant, || 6335,
+    p2p_port: u16 = QDRANT_P2P_PORT var("QDRANT__CLUSTER__P2P__PORT", DocsSection::Qdrant, || 6335,
         "The peer-to-peer port, which is part of this peer's URI.");
-    storage_path: PathBuf = QDRANT_STORAGE_PATH var("QDRANT__STORAGE__STORAGE_PATH", Group::Qdrant,
+    storage_path: PathBuf = QDRANT_STORAGE_PATH var("QDRANT__STORAGE__STORAGE_PATH", DocsSection::Qdrant,
         || PathBuf::from("./storage"),
         "The data directory; the entrypoint keeps its own records in .entrypoint inside it.");
-    snapshots_path: PathBuf = QDRANT_SNAPSHOTS_PATH var("QDRANT__STORAGE__SNAPSHOTS_PATH", Group::Qdrant,
+    snapshots_path: PathBuf = QDRANT_SNAPSHOTS_PATH var("QDRANT__STORAGE__SNAPSHOTS_PATH", DocsSection::Qdrant,
         || PathBuf::from("./snapshots"),
         "The directory for Qdrant's snapshots, which tasks may share. The entrypoint uses it only to detect \
         overlapping directories.");
-    temp_path: Option<PathBuf> = QDRANT_TEMP_PATH derived("QDRANT__STORAGE__TEMP_PATH", Group::Qdrant,
+    temp_path: Option<PathBuf> = QDRANT_TEMP_PATH derived("QDRANT__STORAGE__TEMP_PATH", DocsSection::Qdrant,
         "set by the entrypoint, see below",
         "The task's private directory for temporary files. The entrypoint uses it only to detect overlapping \
          directories.");
     replication_factor: Option<u32> = QDRANT_REPLICATION_FACTOR derived(
-        "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", Group::Qdrant,
+        "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", DocsSection::Qdrant,
         "set by the entrypoint, see below",
         "The default replication factor of new collections. If set, it is also the default of \
         ENTRYPOINT_REPLICATION_FACTOR.");
     incoming_transfers: Option<usize> = QDRANT_INCOMING_TRANSFERS var(
-        "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT", Group::Qdrant, || None,
+        "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT", DocsSection::Qdrant, || None,
         "The maximum number of transfers of one collection to one node. If set, it also limits the controller's \
         transfers, to no fewer than one.");
     outgoing_transfers: Option<usize> = QDRANT_OUTGOING_TRANSFERS var(
-        "QDRANT__STORAGE__PERFORMANCE__OUTGOING_SHARD_TRANSFERS_LIMIT", Group::Qdrant, || None,
+        "QDRANT__STORAGE__PERFORMANCE__OUTGOING_SHARD_TRANSFERS_LIMIT", DocsSection::Qdrant, || None,
         "The maximum number of transfers of one collection from one node. If set, it also limits the controller's \
         transfers, to no fewer than one.");
-    grpc_timeout_ms: Option<u32> = QDRANT_GRPC_TIMEOUT var("QDRANT__CLUSTER__GRPC_TIMEOUT_MS", Group::Qdrant, || None,
+    grpc_timeout_ms: Option<u32> = QDRANT_GRPC_TIMEOUT var("QDRANT__CLUSTER__GRPC_TIMEOUT_MS", DocsSection::Qdrant, || None,
         "The timeout of requests between nodes. A transfer counts as stalled after ten times as long, and no sooner \
         than after 10 minutes.");
-    cluster_enabled: bool = QDRANT_CLUSTER_ENABLED var("QDRANT__CLUSTER__ENABLED", Group::Qdrant, || true,
+    cluster_enabled: bool = QDRANT_CLUSTER_ENABLED var("QDRANT__CLUSTER__ENABLED", DocsSection::Qdrant, || true,
         "Enables distributed mode, which the entrypoint requires; false is rejected.");
-    tls: bool = QDRANT_ENABLE_TLS var("QDRANT__SERVICE__ENABLE_TLS", Group::Qdrant, || false,
+    tls: bool = QDRANT_ENABLE_TLS var("QDRANT__SERVICE__ENABLE_TLS", DocsSection::Qdrant, || false,
         "Enables TLS on Qdrant's client ports and on the control port, which still accepts plain HTTP too.");
-    p2p_tls: bool = QDRANT_P2P_TLS var("QDRANT__CLUSTER__P2P__ENABLE_TLS", Group::Qdrant, || false,
+    p2p_tls: bool = QDRANT_P2P_TLS var("QDRANT__CLUSTER__P2P__ENABLE_TLS", DocsSection::Qdrant, || false,
         "TLS between peers.");
-    url_recovery: bool = QDRANT_URL_RECOVERY var("QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY", Group::Qdrant,
+    url_recovery: bool = QDRANT_URL_RECOVERY var("QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY", DocsSection::Qdrant,
         || true,
         "Whether Qdrant may fetch snapshots from URLs. Disaster recovery requires it, so tasks that start during one \
         enable it even if it is set to false, until they are replaced.");
-    read_only_api_key: Option<Secret> = QDRANT_READ_ONLY_KEY key("QDRANT__SERVICE__READ_ONLY_API_KEY",
+    read_only_api_key: Option<Secret> = QDRANT_READ_ONLY_KEY api_key_var("QDRANT__SERVICE__READ_ONLY_API_KEY",
         "A read-only API key, which also grants access to the status page and /metrics. It requires a read-write \
         key as well, without which the cluster cannot form.");
-    jwt_rbac: bool = QDRANT_JWT_RBAC var("QDRANT__SERVICE__JWT_RBAC", Group::Qdrant, || false,
+    jwt_rbac: bool = QDRANT_JWT_RBAC var("QDRANT__SERVICE__JWT_RBAC", DocsSection::Qdrant, || false,
         "Whether Qdrant and the management API accept JWTs that are signed with an API key.");
 
     @sections { certificates: Certificates }
@@ -346,11 +348,11 @@ variables! {
     /// Paths of user-supplied TLS files. Either all three are set or none.
     Certificates;
 
-    cert: Option<PathBuf> = QDRANT_TLS_CERT derived("QDRANT__TLS__CERT", Group::Qdrant, GENERATED,
+    cert: Option<PathBuf> = QDRANT_TLS_CERT derived("QDRANT__TLS__CERT", DocsSection::Qdrant, GENERATED,
         "Your certificate chain for clients and peers. It must be valid for this task's address.");
-    key: Option<PathBuf> = QDRANT_TLS_KEY derived("QDRANT__TLS__KEY", Group::Qdrant, GENERATED,
+    key: Option<PathBuf> = QDRANT_TLS_KEY derived("QDRANT__TLS__KEY", DocsSection::Qdrant, GENERATED,
         "The certificate's private key.");
-    ca: Option<PathBuf> = QDRANT_TLS_CA derived("QDRANT__TLS__CA_CERT", Group::Qdrant, GENERATED,
+    ca: Option<PathBuf> = QDRANT_TLS_CA derived("QDRANT__TLS__CA_CERT", DocsSection::Qdrant, GENERATED,
         "The CA certificate that tasks use to verify each other.");
 }
 
@@ -358,7 +360,7 @@ variables! {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::{Config, Source};
+    use super::super::{Config, ValueSource};
     use super::*;
 
     #[test]
@@ -385,9 +387,9 @@ mod tests {
         for (set, unset) in set.effective.iter().zip(&unset.effective) {
             assert_eq!(set.value, unset.value, "{}", set.name);
             let source = if defaults.contains_key(set.name) {
-                Source::Set
+                ValueSource::Environment
             } else {
-                Source::Default
+                ValueSource::Default
             };
             assert_eq!(set.source, source, "{}", set.name);
         }

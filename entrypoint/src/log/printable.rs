@@ -4,9 +4,9 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// Keeps an event of the text log on one line, so that an owner or a reason cannot forge another event.
-pub(super) struct OneLineFields;
+pub(super) struct OneLineFieldFormatter;
 
-impl<'writer> FormatFields<'writer> for OneLineFields {
+impl<'writer> FormatFields<'writer> for OneLineFieldFormatter {
     fn format_fields<R: RecordFields>(
         &self,
         mut writer: Writer<'writer>,
@@ -38,7 +38,7 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// Like [`one_line`], and keeps only the first `longest` characters.
-pub(crate) fn short_line(text: &str, longest: usize) -> String {
+pub(crate) fn truncated_line(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
         Some((end, _)) => one_line(text.split_at(end).0) + "…",
         None => one_line(text),
@@ -55,7 +55,7 @@ mod tests {
     fn an_event_of_the_text_log_is_one_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = tracing_subscriber::fmt()
-            .fmt_fields(OneLineFields)
+            .fmt_fields(OneLineFieldFormatter)
             .with_writer(file.reopen().unwrap());
         tracing::subscriber::with_default(log.finish(), || {
             tracing::info!(count = 1, "ann\nERROR forged")

@@ -21,7 +21,7 @@ const LEFT_OUT: [&str; 2] = ["record", "plan"];
 /// A buffered log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = Event)]
-pub(crate) struct Line {
+pub(crate) struct LoggedEvent {
     /// When the event was logged, according to this task's clock.
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
@@ -35,7 +35,7 @@ pub(crate) struct Line {
 
 #[derive(Debug, Default)]
 struct Kept {
-    lines: VecDeque<Line>,
+    lines: VecDeque<LoggedEvent>,
     counts: BTreeMap<String, u64>,
 }
 
@@ -50,20 +50,20 @@ fn kept() -> MutexGuard<'static, Kept> {
 }
 
 /// The buffered events, oldest first.
-pub(crate) fn lines() -> Vec<Line> {
+pub(crate) fn buffered_events() -> Vec<LoggedEvent> {
     kept().lines.iter().cloned().collect()
 }
 
 /// How often each event has been logged since this process started.
-pub(crate) fn counts() -> BTreeMap<String, u64> {
+pub(crate) fn counts_since_start() -> BTreeMap<String, u64> {
     kept().counts.clone()
 }
 
 /// A tracing layer that records every log line that has an `event` field.
 #[derive(Debug)]
-pub(crate) struct Recent;
+pub(crate) struct RecentEventsLayer;
 
-impl<S: Subscriber> Layer<S> for Recent {
+impl<S: Subscriber> Layer<S> for RecentEventsLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut fields = LoggedFields::default();
         event.record(&mut fields);
@@ -73,7 +73,7 @@ impl<S: Subscriber> Layer<S> for Recent {
         if kept.lines.len() == LINES {
             kept.lines.pop_front();
         }
-        kept.lines.push_back(Line {
+        kept.lines.push_back(LoggedEvent {
             at: Timestamp::now(),
             level: event.metadata().level().to_string(),
             event: name,
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn events_are_buffered_counted_and_truncated() {
-        let subscriber = tracing_subscriber::registry().with(Recent);
+        let subscriber = tracing_subscriber::registry().with(RecentEventsLayer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!("a line without an event");
             tracing::warn!(
@@ -145,7 +145,7 @@ mod tests {
                 "ü".repeat(2000)
             );
         });
-        let lines = lines();
+        let lines = buffered_events();
         let ours: Vec<_> = lines
             .iter()
             .filter(|line| line.event == "test.recent")
@@ -160,6 +160,6 @@ mod tests {
             line.text
         );
         assert!(!line.text.contains("machines"));
-        assert_eq!(counts().get("test.recent"), Some(&1));
+        assert_eq!(counts_since_start().get("test.recent"), Some(&1));
     }
 }

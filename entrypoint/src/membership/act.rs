@@ -14,23 +14,23 @@ use planner::records::{Claim, ClaimMode, ClusterIdentity, DataLabel, FORMAT, Sta
 use crate::events;
 use crate::platform::disk::{Disk, DiskError};
 use crate::qdrant::metadata::{self, MetadataError};
-use crate::qdrant::{Qdrant, QdrantError, Start};
-use crate::store::records::{Depth, StoreRecordError, StoreRecords};
+use crate::qdrant::{Qdrant, QdrantError, StartMode};
+use crate::store::records::{ReadScope, StoreRecordError, StoreRecords};
 
 /// The contents of a quorum recovery claim.
 pub(crate) struct RecoveryClaim<'a> {
     /// The generation number to claim.
-    pub(crate) number: u64,
+    pub(crate) generation_number: u64,
     /// The generation that has lost its quorum.
-    pub(crate) previous: &'a GenerationId,
+    pub(crate) previous_generation: &'a GenerationId,
     /// The peers that continue in the new generation.
     pub(crate) survivors: &'a BTreeMap<PeerId, TaskId>,
     /// The unreachable peers.
-    pub(crate) missing: &'a BTreeSet<PeerId>,
+    pub(crate) unreachable_peers: &'a BTreeSet<PeerId>,
     /// The local commit index.
     pub(crate) commit_index: u64,
     /// The peers whose data is outdated, because other peers kept accepting writes without them.
-    pub(crate) stale_peers: &'a BTreeSet<PeerId>,
+    pub(crate) outdated_survivors: &'a BTreeSet<PeerId>,
 }
 
 /// Why a membership action failed. The next iteration of the reconcile loop decides again.
@@ -50,12 +50,12 @@ pub(crate) enum ActError {
     RaftSnapshot(#[source] Box<qdrant_api::Error>),
     /// A precondition of the action no longer holds.
     #[error("{0}")]
-    Precondition(&'static str),
+    PreconditionFailed(&'static str),
     /// The safety check just before an irreversible step failed.
     #[error("refused by a safety check: {0}")]
-    Refused(Refused),
+    SafetyCheckFailed(Refused),
     #[error("the store was just initialized by service {0:?}; each service needs its own store")]
-    ClaimTaken(String),
+    StoreOwnedByOtherCluster(String),
 }
 
 /// The resources that actions operate on.
@@ -76,16 +76,16 @@ impl ActionRunner<'_> {
     ) -> Result<(), ActError> {
         let label = observation.disk.label.as_ref();
         self.qdrant
-            .expect_restore(label.is_some_and(|label| label.restore));
-        self.qdrant.expect_peers(observation);
+            .set_began_with_restore(label.is_some_and(|label| label.has_unfinished_restore));
+        self.qdrant.detect_peer_tls_mismatch(observation);
         match action {
             Action::Wait => Ok(()),
-            Action::Claim {
+            Action::ClaimBootstrap {
                 number,
                 previous,
                 mode,
             } => self.claim(*number, previous.as_ref(), *mode).await,
-            Action::ClaimRecovery {
+            Action::ClaimQuorumRecovery {
                 number,
                 previous,
                 survivors,
@@ -94,21 +94,27 @@ impl ActionRunner<'_> {
                 behind,
             } => {
                 let desired = RecoveryClaim {
-                    number: *number,
-                    previous,
+                    generation_number: *number,
+                    previous_generation: previous,
                     survivors,
-                    missing,
+                    unreachable_peers: missing,
                     commit_index: *commit,
-                    stale_peers: behind,
+                    outdated_survivors: behind,
                 };
                 self.claim_recovery(label, desired).await
             }
-            Action::RepeatClaim => {
-                let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
+            Action::RetryClaimWrite => {
+                let label =
+                    label.ok_or(ActError::PreconditionFailed("the data label is missing"))?;
                 self.write_claim(label.clone()).await
             }
-            Action::Abandon { number, why } => {
-                if self.store_records.abandon(*number, why).await?.is_none() {
+            Action::AbandonClaim { number, why } => {
+                if self
+                    .store_records
+                    .abandon_claim(*number, why)
+                    .await?
+                    .is_none()
+                {
                     tracing::info!(
                         event = events::ABANDONED,
                         generation = number,
@@ -118,28 +124,29 @@ impl ActionRunner<'_> {
                 }
                 Ok(())
             }
-            Action::FormGeneration => self.form(label, observation).await,
+            Action::RecordGenerationFormed => self.form(label, observation).await,
             Action::RecordMembership(formed) => self.record_membership(formed),
-            Action::StartBootstrap => Ok(self.qdrant.start(Start::Bootstrap).await?),
+            Action::StartBootstrap => Ok(self.qdrant.start(StartMode::Bootstrap).await?),
             Action::StartMember => {
-                self.clear_hold(observation).await?;
-                match self.disk.follow_address(self.qdrant.uri()) {
-                    Err(DiskError::Mixed { .. }) if self.qdrant.may_differ_in_tls() => {}
+                self.clear_stay_stopped_marker(observation).await?;
+                match self.disk.update_sole_peer_address(self.qdrant.uri()) {
+                    Err(DiskError::TlsMismatch { .. })
+                        if self.qdrant.cluster_supports_mixed_tls() => {}
                     followed => followed?,
                 }
-                Ok(self.qdrant.start(Start::Restart).await?)
+                Ok(self.qdrant.start(StartMode::Restart).await?)
             }
-            Action::StopForClaim(held) => self.stop_for_claim(held).await,
-            Action::StartReinit => self.start_reinit().await,
-            Action::Resume => self.resume().await,
+            Action::StopForQuorumRecovery(held) => self.stop_for_other_claimant(held).await,
+            Action::ReinitAsSoleVoter => self.start_reinit().await,
+            Action::ClearFailedRecoveryClaim => self.resume_old_generation().await,
             Action::StartRejoin { formed, via, uri } => {
                 self.start_rejoin(formed, *via, uri, observation).await
             }
-            Action::FinishRejoin { formed, settled } => self.rejoined(formed, settled).await,
+            Action::FinishRejoin { formed, settled } => self.complete_rejoin(formed, settled).await,
             Action::StartJoiner { formed, via, uri } => self.join(label, formed, *via, uri).await,
-            Action::PublishIdentity(formed) => {
+            Action::PublishClusterIdentity(formed) => {
                 metadata::CLUSTER_IDENTITY
-                    .write_in_time(self.qdrant.client(), formed)
+                    .write_with_client_timeout(self.qdrant.client(), formed)
                     .await?;
                 self.qdrant.invalidate_identity();
                 tracing::info!(
@@ -150,8 +157,8 @@ impl ActionRunner<'_> {
                 );
                 Ok(())
             }
-            Action::FinishRestore => self.restored(),
-            Action::RecreateRecords(formed) => self.recreate(formed).await,
+            Action::ClearRestoreFlag => self.restored(),
+            Action::RecreateStoreRecords(formed) => self.recreate(formed).await,
             Action::KillQdrant => {
                 self.qdrant.kill().await;
                 Ok(())
@@ -160,7 +167,7 @@ impl ActionRunner<'_> {
                 let requested = self.qdrant.client().recover().await;
                 requested.map_err(|error| ActError::RaftSnapshot(Box::new(error)))
             }
-            Action::Discard(ground) => self.discard(ground).await,
+            Action::DeleteLocalData(ground) => self.discard(ground).await,
             Action::Quarantine(ground) => self.quarantine(ground, observation).await,
         }
     }
@@ -176,7 +183,7 @@ impl ActionRunner<'_> {
         let random_id = || uuid::Uuid::new_v4().simple().to_string();
         let generation = GenerationId {
             number,
-            token: Token(random_id()),
+            claim_token: Token(random_id()),
         };
         let restore = mode == ClaimMode::Restore;
         let label =
@@ -191,10 +198,10 @@ impl ActionRunner<'_> {
             .ensure_identity(self.service, self.stack, label.store_id.clone())
             .await?;
         if identity.service != self.service {
-            return Err(ActError::ClaimTaken(identity.service));
+            return Err(ActError::StoreOwnedByOtherCluster(identity.service));
         }
-        if label.stage != Stage::Founding && identity.store_id != label.store_id {
-            return Err(ActError::Precondition(
+        if label.membership_stage != Stage::Founding && identity.store_id != label.store_id {
+            return Err(ActError::PreconditionFailed(
                 "the store belongs to another cluster",
             ));
         }
@@ -202,19 +209,19 @@ impl ActionRunner<'_> {
         self.disk.write_label(&label)?;
         let (generation, previous) = label
             .claimed_generation()
-            .ok_or(ActError::Precondition("the data label has no claim"))?;
-        let mut claim = self.claim_of(generation, previous, label.mode());
+            .ok_or(ActError::PreconditionFailed("the data label has no claim"))?;
+        let mut claim = self.claim_of(generation, previous, label.claim_mode());
         if let Some(mark) = &label.recovery_claim {
             claim.survivors = mark.survivors.clone();
-            claim.missing = mark.missing.clone();
-            claim.stale_peers = mark.stale_peers.clone();
+            claim.unreachable_peers = mark.unreachable_peers.clone();
+            claim.outdated_survivors = mark.outdated_survivors.clone();
         }
         let other = self.store_records.claim(generation.number, &claim).await?;
         if other.is_none() {
             tracing::info!(
                 event = events::CLAIMED,
                 generation = generation.number,
-                token = generation.token.0,
+                token = generation.claim_token.0,
                 mode = ?claim.mode,
                 "Claimed generation {}",
                 generation.number
@@ -232,15 +239,15 @@ impl ActionRunner<'_> {
     ) -> Claim {
         Claim {
             format: FORMAT,
-            token: generation.token.clone(),
+            token: generation.claim_token.clone(),
             mode,
             task: self.store_records.task().clone(),
-            uri: self.qdrant.uri().to_owned(),
-            previous: previous.cloned(),
-            stack: self.stack.map(str::to_owned),
+            claimant_peer_uri: self.qdrant.uri().to_owned(),
+            previous_generation: previous.cloned(),
+            deployment_stack: self.stack.map(str::to_owned),
             survivors: BTreeMap::new(),
-            missing: BTreeSet::new(),
-            stale_peers: BTreeSet::new(),
+            unreachable_peers: BTreeSet::new(),
+            outdated_survivors: BTreeSet::new(),
         }
     }
 
@@ -249,37 +256,42 @@ impl ActionRunner<'_> {
         label: Option<&DataLabel>,
         observation: &Observation,
     ) -> Result<(), ActError> {
-        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
-        let store = self.store_records.observe(Depth::Generations).await;
-        destruction::may_form_generation(label, &store).map_err(ActError::Refused)?;
+        let label = label.ok_or(ActError::PreconditionFailed("the data label is missing"))?;
+        let store = self
+            .store_records
+            .observe(ReadScope::IdentityAndGenerations)
+            .await;
+        destruction::may_form_generation(label, &store).map_err(ActError::SafetyCheckFailed)?;
         let ChildView::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
-            return Err(ActError::Precondition("Qdrant is no longer responding"));
+            return Err(ActError::PreconditionFailed(
+                "Qdrant is no longer responding",
+            ));
         };
         let formed = label
-            .claimed(self.service, qdrant.peer_id)
-            .ok_or(ActError::Precondition("the data label has no claim"))?;
+            .claimed_cluster_identity(self.service, qdrant.peer_id)
+            .ok_or(ActError::PreconditionFailed("the data label has no claim"))?;
         match self.store_records.record_formed(&formed).await? {
             None => {
                 tracing::info!(
                     event = events::FORMED,
                     generation = formed.generation.number,
-                    token = formed.generation.token.0,
+                    token = formed.generation.claim_token.0,
                     founder = formed.bootstrapper.0,
                     "Formed cluster generation {}",
                     formed.generation.number
                 );
-                if !formed.survivors.is_empty() {
+                if !formed.quorum_loss_survivors.is_empty() {
                     tracing::warn!(
                         event = events::RECOVERY_FORMED,
                         generation = formed.generation.number,
-                        survivors = formed.survivors.len(),
+                        survivors = formed.quorum_loss_survivors.len(),
                         "Quorum recovery formed a new generation; the most recent changes to collections and aliases may be lost"
                     );
                 }
                 // The store confirms that the generation is formed, so become a member now, not in the next iteration.
                 self.record_membership(&formed)
             }
-            Some(_) => Err(ActError::Precondition(
+            Some(_) => Err(ActError::PreconditionFailed(
                 "another task has already decided the claim's outcome",
             )),
         }
@@ -287,8 +299,8 @@ impl ActionRunner<'_> {
 
     pub(crate) fn record_membership(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
         self.disk
-            .write_label(&DataLabel::of(formed, Stage::Member))?;
-        self.qdrant.joined();
+            .write_label(&DataLabel::for_generation(formed, Stage::Member))?;
+        self.qdrant.mark_joined();
         tracing::info!(
             event = events::JOINED,
             generation = formed.generation.number,
@@ -302,9 +314,9 @@ impl ActionRunner<'_> {
     /// metadata never changes a finished restore back to unfinished.
     fn restored(&self) -> Result<(), ActError> {
         let label = self.disk.observe()?.label;
-        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
+        let label = label.ok_or(ActError::PreconditionFailed("the data label is missing"))?;
         Ok(self.disk.write_label(&DataLabel {
-            restore: false,
+            has_unfinished_restore: false,
             ..label
         })?)
     }
@@ -316,14 +328,15 @@ impl ActionRunner<'_> {
         via: IpAddr,
         uri: &str,
     ) -> Result<(), ActError> {
-        let desired = DataLabel::of(formed, Stage::Joining);
+        let desired = DataLabel::for_generation(formed, Stage::Joining);
         // Record the generation on disk before starting Qdrant, so that the generation of its data is always known.
         if label != Some(&desired) {
             self.disk.write_label(&desired)?;
         }
         tracing::debug!("Joining the cluster through {via}");
-        self.qdrant.expect_restore(desired.restore);
-        Ok(self.qdrant.start(Start::Join { uri }).await?)
+        self.qdrant
+            .set_began_with_restore(desired.has_unfinished_restore);
+        Ok(self.qdrant.start(StartMode::Join { uri }).await?)
     }
 
     async fn recreate(&mut self, formed: &ClusterIdentity) -> Result<(), ActError> {
@@ -332,15 +345,19 @@ impl ActionRunner<'_> {
             .ensure_identity(self.service, self.stack, formed.store_id.clone())
             .await?;
         if identity.store_id != formed.store_id {
-            return Err(ActError::ClaimTaken(identity.service));
+            return Err(ActError::StoreOwnedByOtherCluster(identity.service));
         }
-        self.store_records.renew_authority().await?;
-        let mode = DataLabel::of(formed, Stage::Member).mode();
-        let claim = self.claim_of(&formed.generation, formed.previous.as_ref(), mode);
+        self.store_records.rewrite_ca_if_missing().await?;
+        let mode = DataLabel::for_generation(formed, Stage::Member).claim_mode();
+        let claim = self.claim_of(
+            &formed.generation,
+            formed.previous_generation.as_ref(),
+            mode,
+        );
         let number = formed.generation.number;
         let other = self.store_records.claim(number, &claim).await?;
-        if other.is_some_and(|other| other.token != formed.generation.token) {
-            return Err(ActError::Precondition(
+        if other.is_some_and(|other| other.token != formed.generation.claim_token) {
+            return Err(ActError::PreconditionFailed(
                 "the store has a different claim for this generation number",
             ));
         }
@@ -355,10 +372,11 @@ impl ActionRunner<'_> {
     }
 
     async fn discard(&mut self, ground: &DiscardReason) -> Result<(), ActError> {
-        let (disk, runs, store) = self.reread().await?;
-        destruction::may_discard(ground, &disk, runs, &store).map_err(ActError::Refused)?;
-        self.disk.discard()?;
-        self.qdrant.reset();
+        let (disk, runs, store) = self.reread_disk_and_store().await?;
+        destruction::may_delete_local_data(ground, &disk, runs, &store)
+            .map_err(ActError::SafetyCheckFailed)?;
+        self.disk.discard_qdrant_data()?;
+        self.qdrant.reset_for_new_peer();
         tracing::info!(event = events::DISCARDED, ground = ?ground, "Deleted Qdrant's local files, which held no collections");
         Ok(())
     }
@@ -368,21 +386,26 @@ impl ActionRunner<'_> {
         ground: &QuarantineReason,
         observation: &Observation,
     ) -> Result<(), ActError> {
-        let (disk, runs, store) = self.reread().await?;
+        let (disk, runs, store) = self.reread_disk_and_store().await?;
         let proven = highest_formed_generation(&store, observation, self.service);
         let label = disk
             .label
             .as_ref()
-            .ok_or(ActError::Precondition("the data label is missing"))?;
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
         let task = self.store_records.task();
-        let permission =
-            destruction::member_that_permits(ground, self.service, task, observation, label);
+        let permission = destruction::leader_permitting_quarantine(
+            ground,
+            self.service,
+            task,
+            observation,
+            label,
+        );
         destruction::may_quarantine(ground, &disk, runs, proven, permission)
-            .map_err(ActError::Refused)?;
+            .map_err(ActError::SafetyCheckFailed)?;
         let old = &label.generation;
         self.disk
-            .quarantine(&format!("{:06}-{}", old.number, old.token))?;
-        self.qdrant.reset();
+            .quarantine(&format!("{:06}-{}", old.number, old.claim_token))?;
+        self.qdrant.reset_for_new_peer();
         tracing::warn!(
             event = events::QUARANTINED,
             generation = old.number,
@@ -392,10 +415,13 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    pub(crate) async fn reread(
+    pub(crate) async fn reread_disk_and_store(
         &mut self,
     ) -> Result<(planner::observation::Disk, bool, Observed<Store>), ActError> {
-        let store = self.store_records.observe(Depth::Generations).await;
+        let store = self
+            .store_records
+            .observe(ReadScope::IdentityAndGenerations)
+            .await;
         Ok((
             self.disk.observe()?,
             self.qdrant.running_process().is_some(),
@@ -410,9 +436,12 @@ pub(crate) fn highest_formed_generation<'a>(
     observation: &'a Observation,
     service: &str,
 ) -> Option<&'a GenerationId> {
-    let in_store = store.known().into_iter().filter_map(Store::formed);
-    let by_peers = observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task {
+    let in_store = store
+        .known()
+        .into_iter()
+        .filter_map(Store::current_cluster_identity);
+    let by_peers = observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported {
             cluster_identity: Some(formed),
             ..
         } if formed.service == service => Some(formed),

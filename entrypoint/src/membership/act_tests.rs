@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use planner::ids::{PeerId, TaskId};
 use planner::observation::{Disk as DiskView, Dns};
-use planner::records::{ClaimOutcome, StoppedForClaim, StoreIdentity};
+use planner::records::{ClaimOutcome, StoppedForRecoveryClaim, StoreIdentity};
 
 use super::*;
 use crate::config::Config;
@@ -47,11 +47,11 @@ impl Fixture {
     async fn act(&mut self, action: Action) -> Result<(), ActError> {
         let seen = Observation {
             disk: self.disk.observe().unwrap(),
-            store: self.store_records.observe(Depth::Full).await,
+            store: self.store_records.observe(ReadScope::Full).await,
             dns: Dns::Resolved(BTreeSet::new()),
-            peers: BTreeMap::new(),
+            probes: BTreeMap::new(),
             qdrant_process: ChildView::Stopped,
-            crash_loop: None,
+            crash_loop_last_exit: None,
         };
         let mut runner = ActionRunner {
             disk: &self.disk,
@@ -85,7 +85,7 @@ fn store_records(dir: &Path, task: &str) -> StoreRecords {
 }
 
 fn claim() -> Action {
-    Action::Claim {
+    Action::ClaimBootstrap {
         number: 1,
         previous: None,
         mode: ClaimMode::Bootstrap,
@@ -99,29 +99,29 @@ fn formed(number: u64, token: &str) -> ClusterIdentity {
         store_id: "s".into(),
         generation: GenerationId {
             number,
-            token: token.into(),
+            claim_token: token.into(),
         },
-        previous: None,
+        previous_generation: None,
         bootstrapper: PeerId(7),
         reached_initial_size: false,
-        survivors: Default::default(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: Default::default(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     }
 }
 
 fn claim_of(generation: &GenerationId) -> Claim {
     Claim {
         format: FORMAT,
-        token: generation.token.clone(),
+        token: generation.claim_token.clone(),
         mode: ClaimMode::Bootstrap,
         task: "other".into(),
-        uri: "http://o:1".to_owned(),
-        previous: None,
-        stack: None,
+        claimant_peer_uri: "http://o:1".to_owned(),
+        previous_generation: None,
+        deployment_stack: None,
         survivors: BTreeMap::new(),
-        missing: BTreeSet::new(),
-        stale_peers: Default::default(),
+        unreachable_peers: BTreeSet::new(),
+        outdated_survivors: Default::default(),
     }
 }
 
@@ -130,48 +130,63 @@ async fn a_claim_is_labelled_and_can_be_repeated() {
     let mut fixture = Fixture::new().await;
     fixture.act(claim()).await.unwrap();
     let label = fixture.label().unwrap();
-    assert_eq!((label.stage, label.generation.number), (Stage::Founding, 1));
-    fixture.act(Action::RepeatClaim).await.unwrap();
+    assert_eq!(
+        (label.membership_stage, label.generation.number),
+        (Stage::Founding, 1)
+    );
+    fixture.act(Action::RetryClaimWrite).await.unwrap();
     assert_eq!(fixture.label(), Some(label.clone()));
-    let store = fixture.other().observe(Depth::Full).await;
+    let store = fixture.other().observe(ReadScope::Full).await;
     let store = store.known().unwrap();
     assert_eq!(store.identity.as_ref().unwrap().store_id, label.store_id);
     assert_eq!(
         store.open_claim().unwrap().1.claim.token,
-        label.generation.token
+        label.generation.claim_token
     );
 }
 
 #[tokio::test]
 async fn a_restore_claim_keeps_its_mode_until_the_restore_has_finished() {
     let mut fixture = Fixture::new().await;
-    let claim = Action::Claim {
+    let claim = Action::ClaimBootstrap {
         number: 1,
         previous: None,
         mode: ClaimMode::Restore,
     };
     fixture.act(claim).await.unwrap();
     let label = fixture.label().unwrap();
-    assert!(label.restore);
+    assert!(label.has_unfinished_restore);
     let mode = |store: Observed<Store>| store.known().unwrap().generations[&1].claim.mode;
     assert_eq!(
-        mode(fixture.other().observe(Depth::Full).await),
+        mode(fixture.other().observe(ReadScope::Full).await),
         ClaimMode::Restore
     );
-    let formed = label.claimed("vectors", PeerId(1)).unwrap();
-    let member = DataLabel::of(&formed, Stage::Member);
+    let formed = label
+        .claimed_cluster_identity("vectors", PeerId(1))
+        .unwrap();
+    let member = DataLabel::for_generation(&formed, Stage::Member);
     fixture.disk.write_label(&member).unwrap();
-    fixture.act(Action::FinishRestore).await.unwrap();
+    fixture.act(Action::ClearRestoreFlag).await.unwrap();
     let finished = DataLabel {
-        restore: false,
+        has_unfinished_restore: false,
         ..member
     };
     assert_eq!(fixture.label(), Some(finished));
 
     let mut fixture = Fixture::new().await;
-    fixture.act(Action::RecreateRecords(formed)).await.unwrap();
-    let store = fixture.other().observe(Depth::Full).await;
-    assert!(store.known().unwrap().formed().unwrap().restore);
+    fixture
+        .act(Action::RecreateStoreRecords(formed))
+        .await
+        .unwrap();
+    let store = fixture.other().observe(ReadScope::Full).await;
+    assert!(
+        store
+            .known()
+            .unwrap()
+            .current_cluster_identity()
+            .unwrap()
+            .has_unfinished_restore
+    );
     assert_eq!(mode(store), ClaimMode::Restore);
 }
 
@@ -180,21 +195,21 @@ async fn the_disk_is_freed_only_if_the_claim_was_lost() {
     let mut fixture = Fixture::new().await;
     let winner = GenerationId {
         number: 1,
-        token: "winner".into(),
+        claim_token: "winner".into(),
     };
     fixture.other().claim(1, &claim_of(&winner)).await.unwrap();
     fixture.act(claim()).await.unwrap();
     let ours = fixture.label().unwrap().generation;
-    let wrong = Action::Discard(DiscardReason::ClaimAbandoned {
+    let wrong = Action::DeleteLocalData(DiscardReason::ClaimAbandoned {
         generation: ours.clone(),
     });
     assert!(matches!(
         fixture.act(wrong).await,
-        Err(ActError::Refused(_))
+        Err(ActError::SafetyCheckFailed(_))
     ));
     assert!(fixture.label().is_some());
     fixture
-        .act(Action::Discard(DiscardReason::ClaimLost {
+        .act(Action::DeleteLocalData(DiscardReason::LostClaimRace {
             generation: ours,
         }))
         .await
@@ -218,13 +233,16 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
         DiscardReason::ClaimAbandoned {
             generation: ours.clone(),
         },
-        DiscardReason::ClaimLost {
+        DiscardReason::LostClaimRace {
             generation: ours.clone(),
         },
-        DiscardReason::Dataless,
+        DiscardReason::NoCollections,
     ] {
-        let refused = fixture.act(Action::Discard(ground)).await;
-        assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+        let refused = fixture.act(Action::DeleteLocalData(ground)).await;
+        assert!(
+            matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+            "{refused:?}"
+        );
         assert!(data.is_dir() && fixture.label().is_some());
     }
 }
@@ -239,22 +257,25 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
     let data = fixture.collection();
     let newer = GenerationId {
         number: 2,
-        token: "two".into(),
+        claim_token: "two".into(),
     };
     let action = || {
-        Action::Quarantine(QuarantineReason::Superseded {
+        Action::Quarantine(QuarantineReason::GenerationSuperseded {
             newer: newer.clone(),
         })
     };
     let refused = fixture.act(action()).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
     assert!(data.is_dir());
     let mut other = fixture.other();
     other.claim(2, &claim_of(&newer)).await.unwrap();
     other.record_formed(&formed(2, "two")).await.unwrap();
     fixture.act(action()).await.unwrap();
     let seen = fixture.disk.observe().unwrap();
-    assert!(seen.quarantined && !seen.collections && seen.label.is_none());
+    assert!(seen.has_quarantined_data && !seen.has_collections && seen.label.is_none());
     assert!(
         fixture
             .dir
@@ -268,12 +289,18 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
 async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
     let mut fixture = Fixture::new().await;
     fixture
-        .act(Action::RecreateRecords(formed(3, "three")))
+        .act(Action::RecreateStoreRecords(formed(3, "three")))
         .await
         .unwrap();
-    let store = fixture.other().observe(Depth::Full).await;
+    let store = fixture.other().observe(ReadScope::Full).await;
     assert_eq!(
-        store.known().unwrap().formed().unwrap().generation.number,
+        store
+            .known()
+            .unwrap()
+            .current_cluster_identity()
+            .unwrap()
+            .generation
+            .number,
         3
     );
     let mut fixture = Fixture::new().await;
@@ -284,16 +311,16 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
         .unwrap();
     assert!(matches!(
         fixture
-            .act(Action::RecreateRecords(formed(3, "three")))
+            .act(Action::RecreateStoreRecords(formed(3, "three")))
             .await,
-        Err(ActError::ClaimTaken(_))
+        Err(ActError::StoreOwnedByOtherCluster(_))
     ));
     assert!(matches!(
         fixture.act(claim()).await,
-        Err(ActError::ClaimTaken(_))
+        Err(ActError::StoreOwnedByOtherCluster(_))
     ));
     assert!(fixture.label().is_none());
-    let store = fixture.other().observe(Depth::Full).await;
+    let store = fixture.other().observe(ReadScope::Full).await;
     let store = store.known().unwrap();
     assert!(store.generations.is_empty());
     let Some(StoreIdentity { service, .. }) = &store.identity else {
@@ -306,9 +333,9 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
 async fn an_abandoned_claim_cannot_be_formed() {
     let mut fixture = Fixture::new().await;
     fixture.act(claim()).await.unwrap();
-    fixture.other().abandon(1, "too slow").await.unwrap();
+    fixture.other().abandon_claim(1, "too slow").await.unwrap();
     // Forming the generation fails both because the claim is abandoned and because Qdrant is not running.
-    assert!(fixture.act(Action::FormGeneration).await.is_err());
+    assert!(fixture.act(Action::RecordGenerationFormed).await.is_err());
     let ours = fixture.label().unwrap().generation;
     let other = ClusterIdentity {
         generation: ours,
@@ -324,7 +351,7 @@ async fn an_abandoned_claim_cannot_be_formed() {
 async fn survivor() -> Fixture {
     let mut fixture = Fixture::new().await;
     fixture
-        .act(Action::RecreateRecords(formed(1, "one")))
+        .act(Action::RecreateStoreRecords(formed(1, "one")))
         .await
         .unwrap();
     fixture
@@ -338,7 +365,7 @@ async fn survivor() -> Fixture {
 }
 
 fn claim_recovery() -> Action {
-    Action::ClaimRecovery {
+    Action::ClaimQuorumRecovery {
         number: 2,
         previous: formed(1, "one").generation,
         survivors: [(PeerId(7), "us".into())].into(),
@@ -357,17 +384,23 @@ fn term(fixture: &Fixture) -> u64 {
 #[tokio::test]
 async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked_first() {
     let mut fixture = survivor().await;
-    let refused = fixture.act(Action::StartReinit).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+    let refused = fixture.act(Action::ReinitAsSoleVoter).await;
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
     fixture.act(claim_recovery()).await.unwrap();
     let label = fixture.label().unwrap();
-    assert_eq!((label.stage, label.generation.number), (Stage::Member, 1));
-    let store = fixture.other().observe(Depth::Full).await;
+    assert_eq!(
+        (label.membership_stage, label.generation.number),
+        (Stage::Member, 1)
+    );
+    let store = fixture.other().observe(ReadScope::Full).await;
     let claim = &store.known().unwrap().open_claim().unwrap().1.claim;
     assert_eq!(claim.mode, ClaimMode::QuorumRecovery);
     assert_eq!(claim.survivors, [(PeerId(7), TaskId::from("us"))].into());
     // Starting Qdrant fails in this test, but the disk is updated before that.
-    let failed = fixture.act(Action::StartReinit).await;
+    let failed = fixture.act(Action::ReinitAsSoleVoter).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
     assert!(
         fixture
@@ -378,13 +411,22 @@ async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked
             .raft_was_reset
     );
     assert_eq!(term(&fixture), 2 << 32);
-    let refused = fixture.act(Action::Resume).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    fixture.other().abandon(2, "too slow").await.unwrap();
-    let refused = fixture.act(Action::StartReinit).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    let refused = fixture.act(Action::Resume).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+    let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
+    fixture.other().abandon_claim(2, "too slow").await.unwrap();
+    let refused = fixture.act(Action::ReinitAsSoleVoter).await;
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
+    let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
@@ -392,10 +434,13 @@ async fn a_member_resumes_after_its_recovery_claim_is_abandoned() {
     let mut fixture = survivor().await;
     let before = fixture.label();
     fixture.act(claim_recovery()).await.unwrap();
-    let refused = fixture.act(Action::Resume).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    fixture.other().abandon(2, "too slow").await.unwrap();
-    fixture.act(Action::Resume).await.unwrap();
+    let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
+    fixture.other().abandon_claim(2, "too slow").await.unwrap();
+    fixture.act(Action::ClearFailedRecoveryClaim).await.unwrap();
     assert_eq!(fixture.label(), before);
     assert_eq!(term(&fixture), 4);
 }
@@ -403,41 +448,53 @@ async fn a_member_resumes_after_its_recovery_claim_is_abandoned() {
 #[tokio::test]
 async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned() {
     let mut fixture = survivor().await;
-    let claim = GenerationId {
+    let claimed_generation = GenerationId {
         number: 2,
-        token: "two".into(),
+        claim_token: "two".into(),
     };
     let mut other = fixture.other();
-    other.claim(2, &claim_of(&claim)).await.unwrap();
-    let held = StoppedForClaim {
-        task: "other".into(),
-        claim,
+    other
+        .claim(2, &claim_of(&claimed_generation))
+        .await
+        .unwrap();
+    let held = StoppedForRecoveryClaim {
+        claimant: "other".into(),
+        claimed_generation,
     };
     fixture
-        .act(Action::StopForClaim(held.clone()))
+        .act(Action::StopForQuorumRecovery(held.clone()))
         .await
         .unwrap();
     assert_eq!(
-        fixture.label().unwrap().stopped_for_claim,
+        fixture.label().unwrap().stopped_for_recovery_claim,
         Some(held.clone())
     );
     let refused = fixture.act(Action::StartMember).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    assert_eq!(fixture.label().unwrap().stopped_for_claim, Some(held));
-    other.abandon(2, "too slow").await.unwrap();
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
+    assert_eq!(
+        fixture.label().unwrap().stopped_for_recovery_claim,
+        Some(held)
+    );
+    other.abandon_claim(2, "too slow").await.unwrap();
     // Starting Qdrant fails in this test, but the on-disk marker that keeps it stopped is removed before that.
     let failed = fixture.act(Action::StartMember).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    assert_eq!(fixture.label().unwrap().stopped_for_claim, None);
+    assert_eq!(fixture.label().unwrap().stopped_for_recovery_claim, None);
 }
 
 #[tokio::test]
 async fn data_is_not_quarantined_without_a_current_permission() {
     let mut fixture = survivor().await;
     let leader = "127.0.0.2".parse().unwrap();
-    let ground = QuarantineReason::Permitted { leader };
+    let ground = QuarantineReason::PermittedByController { leader };
     let refused = fixture.act(Action::Quarantine(ground)).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
     assert!(fixture.label().is_some() && fixture.collection().exists());
 }
 
@@ -445,9 +502,9 @@ async fn data_is_not_quarantined_without_a_current_permission() {
 async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
     let mut fixture = survivor().await;
     let second = ClusterIdentity {
-        previous: Some(formed(1, "one").generation),
+        previous_generation: Some(formed(1, "one").generation),
         bootstrapper: PeerId(9),
-        survivors: [PeerId(7), PeerId(9)].into(),
+        quorum_loss_survivors: [PeerId(7), PeerId(9)].into(),
         ..formed(2, "two")
     };
     let go = |formed: &ClusterIdentity| Action::StartRejoin {
@@ -457,25 +514,31 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
     };
     let refused = fixture.act(go(&second)).await;
     assert!(
-        matches!(refused, Err(ActError::Refused(_))),
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
         "not formed: {refused:?}"
     );
     let mut other = fixture.other();
     other.claim(2, &claim_of(&second.generation)).await.unwrap();
     other.record_formed(&second).await.unwrap();
     let without_us = ClusterIdentity {
-        survivors: [PeerId(9)].into(),
+        quorum_loss_survivors: [PeerId(9)].into(),
         ..second.clone()
     };
     let refused = fixture.act(go(&without_us)).await;
-    assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
+        "{refused:?}"
+    );
     let failed = fixture.act(go(&second)).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
     let label = fixture.label().unwrap();
-    assert_eq!((label.stage, label.generation.number), (Stage::Joining, 2));
-    let mark = label.rejoin.unwrap();
     assert_eq!(
-        (mark.departed_voters, mark.commit_index),
+        (label.membership_stage, label.generation.number),
+        (Stage::Joining, 2)
+    );
+    let mark = label.pending_rejoin.unwrap();
+    assert_eq!(
+        (mark.departed_voters, mark.old_generation_commit_index),
         ([PeerId(8)].into(), Some(9))
     );
     assert_eq!(term(&fixture), 4);

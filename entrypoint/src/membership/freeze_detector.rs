@@ -62,7 +62,7 @@ impl FreezeDetector {
     }
 
     /// Returns the longest freeze since the previous call.
-    pub(crate) fn longest_freeze(&self) -> Duration {
+    pub(crate) fn take_longest_freeze(&self) -> Duration {
         Duration::from_millis(self.longest.swap(0, Ordering::Relaxed))
     }
 }
@@ -91,7 +91,7 @@ mod tests {
         let mut waited = Duration::MAX;
         for _ in 0..20 {
             tokio::time::sleep(TICK * 3).await;
-            waited = watch.longest_freeze();
+            waited = watch.take_longest_freeze();
             if waited < TICK {
                 break;
             }
@@ -99,7 +99,7 @@ mod tests {
         assert!(waited < TICK, "{waited:?}");
         std::thread::sleep(TICK * 4);
         tokio::time::sleep(TICK * 2).await;
-        let slept = watch.longest_freeze();
+        let slept = watch.take_longest_freeze();
         assert!(slept >= TICK * 2, "{slept:?}");
     }
 }

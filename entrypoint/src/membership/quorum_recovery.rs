@@ -11,13 +11,14 @@ use planner::destruction;
 use planner::ids::{GenerationId, PeerId, Token};
 use planner::observation::Observation;
 use planner::records::{
-    ClusterIdentity, DataLabel, OwnRecoveryClaim, PendingRejoin, Stage, StoppedForClaim,
+    ClusterIdentity, DataLabel, OwnRecoveryClaim, RejoinAfterQuorumRecovery, Stage,
+    StoppedForRecoveryClaim,
 };
 use qdrant_api::{CollectionCluster, ReplicaState};
 
 use crate::events;
 use crate::membership::act::{ActError, ActionRunner, RecoveryClaim, highest_formed_generation};
-use crate::qdrant::Start;
+use crate::qdrant::StartMode;
 
 /// How long Qdrant waits for a replica drop to be applied. The request timeout is slightly longer.
 const APPLY_SECS: u64 = 10;
@@ -33,30 +34,30 @@ impl ActionRunner<'_> {
         label: Option<&DataLabel>,
         desired: RecoveryClaim<'_>,
     ) -> Result<(), ActError> {
-        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
+        let label = label.ok_or(ActError::PreconditionFailed("the data label is missing"))?;
         let raft_was_reset = label
             .recovery_claim
             .as_ref()
             .is_some_and(|mark| mark.raft_was_reset);
         let mark = OwnRecoveryClaim {
-            claim: GenerationId {
-                number: desired.number,
-                token: Token(uuid::Uuid::new_v4().simple().to_string()),
+            claimed_generation: GenerationId {
+                number: desired.generation_number,
+                claim_token: Token(uuid::Uuid::new_v4().simple().to_string()),
             },
-            previous: desired.previous.clone(),
+            previous_generation: desired.previous_generation.clone(),
             survivors: desired.survivors.clone(),
-            missing: desired.missing.clone(),
-            commit_index: desired.commit_index,
-            stale_peers: desired.stale_peers.clone(),
+            unreachable_peers: desired.unreachable_peers.clone(),
+            commit_index_before_reset: desired.commit_index,
+            outdated_survivors: desired.outdated_survivors.clone(),
             raft_was_reset,
         };
         tracing::warn!(
             event = events::RECOVERY_CLAIMED,
-            generation = desired.number,
-            token = mark.claim.token.0,
+            generation = desired.generation_number,
+            token = mark.claimed_generation.claim_token.0,
             survivors = ?mark.survivors.values().map(|task| &task.0).collect::<Vec<_>>(),
-            missing = ?mark.missing.iter().map(|peer| peer.0).collect::<Vec<_>>(),
-            commit = mark.commit_index,
+            missing = ?mark.unreachable_peers.iter().map(|peer| peer.0).collect::<Vec<_>>(),
+            commit = mark.commit_index_before_reset,
             "Quorum is lost; claiming a new generation for the surviving peers"
         );
         self.write_claim(DataLabel {
@@ -68,37 +69,44 @@ impl ActionRunner<'_> {
 
     /// Records on disk that this peer has left its old generation, then starts Qdrant with `--reinit`.
     pub(crate) async fn start_reinit(&mut self) -> Result<(), ActError> {
-        let (disk, runs, store) = self.reread().await?;
-        destruction::may_reinit(&disk, runs, &store).map_err(ActError::Refused)?;
+        let (disk, runs, store) = self.reread_disk_and_store().await?;
+        destruction::may_reinit_as_sole_voter(&disk, runs, &store)
+            .map_err(ActError::SafetyCheckFailed)?;
         let mut label = disk
             .label
-            .ok_or(ActError::Precondition("the data label is missing"))?;
-        let mark = label.recovery_claim.as_mut().ok_or(ActError::Precondition(
-            "the data label has no recovery claim",
-        ))?;
-        let first_term = mark.claim.first_term();
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
+        let mark = label
+            .recovery_claim
+            .as_mut()
+            .ok_or(ActError::PreconditionFailed(
+                "the data label has no recovery claim",
+            ))?;
+        let first_term = mark.claimed_generation.first_raft_term();
         if !mark.raft_was_reset {
             mark.raft_was_reset = true;
             self.disk.write_label(&label)?;
         }
-        self.disk.raise_term(first_term)?;
-        Ok(self.qdrant.start(Start::Reinit).await?)
+        self.disk.raise_raft_term(first_term)?;
+        Ok(self.qdrant.start(StartMode::ReinitAsSoleVoter).await?)
     }
 
     /// Stops Qdrant because another task is leading a quorum recovery. Writes a marker to disk first, so that Qdrant
     /// stays stopped if the entrypoint restarts.
-    pub(crate) async fn stop_for_claim(&mut self, held: &StoppedForClaim) -> Result<(), ActError> {
+    pub(crate) async fn stop_for_other_claimant(
+        &mut self,
+        held: &StoppedForRecoveryClaim,
+    ) -> Result<(), ActError> {
         let mut label = self.disk.observe()?.label;
         let label = label
             .as_mut()
-            .ok_or(ActError::Precondition("the data label is missing"))?;
-        if label.stopped_for_claim.as_ref() != Some(held) {
-            label.stopped_for_claim = Some(held.clone());
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
+        if label.stopped_for_recovery_claim.as_ref() != Some(held) {
+            label.stopped_for_recovery_claim = Some(held.clone());
             self.disk.write_label(label)?;
             tracing::warn!(
                 event = events::RECOVERY_RESTS,
-                generation = held.claim.number,
-                claimant = held.task.0,
+                generation = held.claimed_generation.number,
+                claimant = held.claimant.0,
                 "Stopping Qdrant while another task leads quorum recovery"
             );
         }
@@ -110,32 +118,37 @@ impl ActionRunner<'_> {
 
     /// Removes the on-disk marker that `stop_for_claim` wrote to keep Qdrant stopped, if it exists. Called before
     /// Qdrant is restarted.
-    pub(crate) async fn clear_hold(&mut self, observation: &Observation) -> Result<(), ActError> {
+    pub(crate) async fn clear_stay_stopped_marker(
+        &mut self,
+        observation: &Observation,
+    ) -> Result<(), ActError> {
         if observation
             .disk
             .label
             .as_ref()
-            .is_none_or(|s| s.stopped_for_claim.is_none())
+            .is_none_or(|s| s.stopped_for_recovery_claim.is_none())
         {
             return Ok(());
         }
-        let (disk, _, store) = self.reread().await?;
+        let (disk, _, store) = self.reread_disk_and_store().await?;
         let label = disk
             .label
-            .ok_or(ActError::Precondition("the data label is missing"))?;
-        destruction::may_restart_after_claim(&label, &store).map_err(ActError::Refused)?;
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
+        destruction::may_restart_after_failed_claim(&label, &store)
+            .map_err(ActError::SafetyCheckFailed)?;
         Ok(self.disk.write_label(&DataLabel {
-            stopped_for_claim: None,
+            stopped_for_recovery_claim: None,
             ..label
         })?)
     }
 
-    pub(crate) async fn resume(&mut self) -> Result<(), ActError> {
-        let (disk, _, store) = self.reread().await?;
-        destruction::may_resume(&disk, &store).map_err(ActError::Refused)?;
+    pub(crate) async fn resume_old_generation(&mut self) -> Result<(), ActError> {
+        let (disk, _, store) = self.reread_disk_and_store().await?;
+        destruction::may_clear_recovery_claim(&disk, &store)
+            .map_err(ActError::SafetyCheckFailed)?;
         let label = disk
             .label
-            .ok_or(ActError::Precondition("the data label is missing"))?;
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
         let generation = label.generation.number;
         self.disk.write_label(&DataLabel {
             recovery_claim: None,
@@ -156,28 +169,37 @@ impl ActionRunner<'_> {
         uri: &str,
         observation: &Observation,
     ) -> Result<(), ActError> {
-        let (disk, runs, store) = self.reread().await?;
+        let (disk, runs, store) = self.reread_disk_and_store().await?;
         let proven = highest_formed_generation(&store, observation, self.service);
-        destruction::may_rejoin(formed, &disk, runs, proven).map_err(ActError::Refused)?;
+        destruction::may_rejoin(formed, &disk, runs, proven)
+            .map_err(ActError::SafetyCheckFailed)?;
         let label = disk
             .label
             .as_ref()
-            .ok_or(ActError::Precondition("the data label is missing"))?;
-        let earlier = label.rejoin.as_ref();
+            .ok_or(ActError::PreconditionFailed("the data label is missing"))?;
+        let earlier = label.pending_rejoin.as_ref();
         if earlier.is_none() || label.generation != formed.generation {
-            let left = disk.voters.difference(&formed.survivors).copied();
-            let recovery_claim = label.recovery_claim.as_ref().map(|mark| mark.commit_index);
-            let mark = PendingRejoin {
+            let left = disk
+                .voters
+                .difference(&formed.quorum_loss_survivors)
+                .copied();
+            let recovery_claim = label
+                .recovery_claim
+                .as_ref()
+                .map(|mark| mark.commit_index_before_reset);
+            let mark = RejoinAfterQuorumRecovery {
                 departed_voters: left.collect(),
                 // Prefer a commit index saved earlier: after a Raft reset, the index on disk does not reflect the data.
-                commit_index: recovery_claim
-                    .or_else(|| earlier.map_or(disk.commit_index, |mark| mark.commit_index)),
+                old_generation_commit_index: recovery_claim.or_else(|| {
+                    earlier.map_or(disk.commit_index, |mark| mark.old_generation_commit_index)
+                }),
             };
             self.disk.write_label(&DataLabel {
-                rejoin: Some(mark),
+                pending_rejoin: Some(mark),
                 // This task may know that the restore has finished even if the quorum recovery's leader did not.
-                restore: formed.restore && label.restore,
-                ..DataLabel::of(formed, Stage::Joining)
+                has_unfinished_restore: formed.has_unfinished_restore
+                    && label.has_unfinished_restore,
+                ..DataLabel::for_generation(formed, Stage::Joining)
             })?;
         }
         tracing::info!(
@@ -186,12 +208,15 @@ impl ActionRunner<'_> {
             via = via.to_string(),
             "Rejoining the cluster after quorum recovery"
         );
-        Ok(self.qdrant.start(Start::Rejoin { uri }).await?)
+        Ok(self
+            .qdrant
+            .start(StartMode::ReinitAndRejoin { uri })
+            .await?)
     }
 
     /// Drops the local replicas of shards that an up-to-date member (`settled`) also holds, then completes the rejoin.
     /// Qdrant reports a rejoining peer's replicas as Active even if they have missed writes.
-    pub(crate) async fn rejoined(
+    pub(crate) async fn complete_rejoin(
         &mut self,
         formed: &ClusterIdentity,
         settled: &BTreeSet<PeerId>,

@@ -52,12 +52,12 @@ pub(crate) enum DiskError {
     #[error(
         "{path} cannot be read ({why}); the task will not use this disk until the file is repaired or the disk is emptied"
     )]
-    Record { path: PathBuf, why: String },
+    InvalidStateFile { path: PathBuf, why: String },
     /// Another task holds the lock on the storage directory.
     #[error(
         "{path} is in use by task {by}, but each task needs its own storage directory; do not mount a shared volume there (on Fargate, mount no volume there at all), and use ENTRYPOINT_STORE for shared storage"
     )]
-    Shared {
+    LockedByOtherTask {
         /// The storage directory.
         path: PathBuf,
         /// The ID of the task that holds the lock.
@@ -67,7 +67,7 @@ pub(crate) enum DiskError {
     #[error(
         "the data in {path} belongs to a cluster with a peer at {theirs}, but this peer would use {ours}; restore the previous value of QDRANT__CLUSTER__P2P__ENABLE_TLS, because TLS between peers can only be changed in a running cluster, in three rolling updates with ENTRYPOINT_MIXED_TLS"
     )]
-    Mixed {
+    TlsMismatch {
         /// The storage directory.
         path: PathBuf,
         /// The URI of another peer.
@@ -79,7 +79,7 @@ pub(crate) enum DiskError {
     #[error(
         "cannot lock {path}: another task may be using this directory, so Qdrant is not started; check the file system or mount a different one"
     )]
-    Lock {
+    LockingFailed {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -88,7 +88,7 @@ pub(crate) enum DiskError {
     #[error(
         "{path} belongs to another user, but this program runs as {user}:{group}; change the owner of the mounted directory (chown -R {user}:{group}) or mount a named volume"
     )]
-    Forbidden {
+    NotWritable {
         /// The storage directory.
         path: PathBuf,
         user: u32,
@@ -100,12 +100,12 @@ pub(crate) enum DiskError {
     #[error(
         "{0} is another file system mounted inside the storage directory, so the disk cannot be cleared safely; nothing was moved or removed; mount it elsewhere"
     )]
-    Mounted(PathBuf),
+    ContainsMountPoint(PathBuf),
     /// A deletion was requested, possibly by a stale marker file, but the disk holds collections.
     #[error(
         "{0} holds collections, which are never removed, so the disk was not cleared; to keep using them, remove the marker file .entrypoint/freeing from the storage directory"
     )]
-    Collections(PathBuf),
+    WouldDeleteCollections(PathBuf),
 }
 
 trait At<T> {
@@ -127,7 +127,7 @@ impl<T> At<T> for io::Result<T> {
 pub(crate) struct Disk {
     storage: PathBuf,
     /// The last Raft state that was read successfully, kept in case the file becomes corrupt later.
-    last_raft: Arc<Mutex<Option<raft::Raft>>>,
+    last_raft: Arc<Mutex<Option<raft::StoredRaftState>>>,
 }
 
 impl Disk {
@@ -147,15 +147,15 @@ impl Disk {
     /// Locks the disk against other tasks until the returned guard is dropped; see [`lock`].
     ///
     /// # Errors
-    /// [`DiskError::Shared`] if another task still holds the lock after `timeout`.
+    /// [`DiskError::LockedByOtherTask`] if another task still holds the lock after `timeout`.
     pub(crate) async fn lock(&self, task: &str, timeout: Duration) -> Result<DiskLock, DiskError> {
         lock::acquire(&self.state_dir(), &self.storage, task, timeout).await
     }
 
     /// Updates this peer's address in the Raft state to `uri` if it is the cluster's only peer. Qdrant announces a
     /// changed address through the other peers, and fails to start if there are none.
-    pub(crate) fn follow_address(&self, uri: &str) -> Result<(), DiskError> {
-        raft::follow_address(&self.storage, uri)
+    pub(crate) fn update_sole_peer_address(&self, uri: &str) -> Result<(), DiskError> {
+        raft::update_sole_peer_address(&self.storage, uri)
     }
 
     /// Completes a deletion or quarantine that a crash or error interrupted, and returns whether there was one. Call it
@@ -177,19 +177,20 @@ impl Disk {
     /// Reads the current state of the disk.
     pub(crate) fn observe(&self) -> Result<View, DiskError> {
         let label = self.label()?;
-        let member = (label.as_ref()).is_some_and(|label| label.stage == Stage::Member);
+        let member = (label.as_ref()).is_some_and(|label| label.membership_stage == Stage::Member);
         let mut raft = self
             .last_raft
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let raft_damage = match raft::observe(&self.storage) {
-            Ok(None) if member => Some(format!("{} is missing", raft::FILE)),
-            Err(DiskError::Record { why, .. }) if member => {
-                Some(format!("{} is corrupt: {why}", raft::FILE))
+            Ok(None) if member => Some(format!("{} is missing", raft::RAFT_STATE_FILE)),
+            Err(DiskError::InvalidStateFile { why, .. }) if member => {
+                Some(format!("{} is corrupt: {why}", raft::RAFT_STATE_FILE))
             }
             read => {
                 let read = read?;
-                let peer = |raft: &Option<raft::Raft>| raft.as_ref().map(|raft| raft.peer_id);
+                let peer =
+                    |raft: &Option<raft::StoredRaftState>| raft.as_ref().map(|raft| raft.peer_id);
                 if let Some(new) = peer(&read).filter(|new| peer(&raft) != Some(*new)) {
                     self.record_peer(new)?;
                 }
@@ -205,10 +206,10 @@ impl Disk {
             label,
             peer_id,
             raft_damage,
-            address: raft.as_ref().and_then(|raft| raft.address),
-            joined: raft.as_ref().is_some_and(|raft| raft.term > 0),
-            collections: has_entries(&self.storage.join("collections"))?,
-            quarantined: has_entries(&self.state_dir().join(QUARANTINE))?,
+            own_address_in_raft: raft.as_ref().and_then(|raft| raft.address),
+            has_joined_raft: raft.as_ref().is_some_and(|raft| raft.term > 0),
+            has_collections: has_entries(&self.storage.join("collections"))?,
+            has_quarantined_data: has_entries(&self.state_dir().join(QUARANTINE))?,
             was_ready: self.served()?,
             commit_index: raft.as_ref().map(|raft| raft.commit_index),
             term: raft.as_ref().map_or(0, |raft| raft.term),
@@ -232,7 +233,7 @@ impl Disk {
     }
 
     /// Removes the readiness marker if a different task wrote it. Call it before first observing the disk.
-    pub(crate) fn belongs_to(&self, task: &str) -> Result<(), DiskError> {
+    pub(crate) fn clear_foreign_ready_marker(&self, task: &str) -> Result<(), DiskError> {
         let path = self.state_dir().join(SERVED);
         match read_if_exists(&path, LABEL_LIMIT)? {
             Some(mark) if mark != task.as_bytes() => self.unmark_ready(),
@@ -262,7 +263,7 @@ impl Disk {
         let Some(bytes) = read_if_exists(&path, LABEL_LIMIT)? else {
             return Ok(None);
         };
-        let record = |why: String| DiskError::Record {
+        let record = |why: String| DiskError::InvalidStateFile {
             path: path.clone(),
             why,
         };
@@ -280,7 +281,7 @@ impl Disk {
     /// Atomically and durably writes the data label, which records the cluster generation of the data on this disk.
     pub(crate) fn write_label(&self, label: &DataLabel) -> Result<(), DiskError> {
         let path = self.state_dir().join(LABEL);
-        let bytes = serde_json::to_vec(label).map_err(|error| DiskError::Record {
+        let bytes = serde_json::to_vec(label).map_err(|error| DiskError::InvalidStateFile {
             path: path.clone(),
             why: error.to_string(),
         })?;
@@ -288,17 +289,17 @@ impl Disk {
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        replace(&self.state_dir(), name, bytes)
+        replace_atomically(&self.state_dir(), name, bytes)
     }
 
     /// Raises the term in Qdrant's Raft state to at least `least`, so that messages from peers of the old generation
-    /// are ignored. The caller must check [`planner::destruction::may_reinit`] immediately before.
-    pub(crate) fn raise_term(&self, least: u64) -> Result<(), DiskError> {
+    /// are ignored. The caller must check [`planner::destruction::may_reinit_as_sole_voter`] immediately before.
+    pub(crate) fn raise_raft_term(&self, least: u64) -> Result<(), DiskError> {
         raft::raise_term(&self.storage, least)
     }
 
     /// Deletes Qdrant's files and `stamp.json`. The caller must check `planner::destruction` immediately before.
-    pub(crate) fn discard(&self) -> Result<(), DiskError> {
+    pub(crate) fn discard_qdrant_data(&self) -> Result<(), DiskError> {
         self.finish_interrupted_cleanup()?;
         self.begin_freeing("")
     }
@@ -383,12 +384,12 @@ impl Disk {
         let own = device(&self.storage)?.dev();
         for path in self.qdrant_files()? {
             if device(&path)?.dev() != own {
-                return Err(DiskError::Mounted(path));
+                return Err(DiskError::ContainsMountPoint(path));
             }
         }
         let collections = self.storage.join("collections");
         if target.is_empty() && has_entries(&collections)? {
-            return Err(DiskError::Collections(collections));
+            return Err(DiskError::WouldDeleteCollections(collections));
         }
         Ok(())
     }
@@ -397,7 +398,7 @@ impl Disk {
 /// Maps a failure to create the state directory to an actionable error.
 fn open_error(storage: &Path, state_dir: &Path, source: io::Error) -> DiskError {
     match source.kind() {
-        io::ErrorKind::PermissionDenied => DiskError::Forbidden {
+        io::ErrorKind::PermissionDenied => DiskError::NotWritable {
             path: storage.to_owned(),
             user: nix::unistd::geteuid().as_raw(),
             group: nix::unistd::getegid().as_raw(),
@@ -430,7 +431,7 @@ fn read_if_exists(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, DiskError>
         .read_to_end(&mut bytes)
         .at("read", path)?;
     if u64::try_from(bytes.len()).is_ok_and(|length| length > limit) {
-        return Err(DiskError::Record {
+        return Err(DiskError::InvalidStateFile {
             path: path.to_owned(),
             why: format!("it is larger than {limit} bytes"),
         });
@@ -456,7 +457,7 @@ pub(crate) fn create_private_dir(storage: &Path, name: &str) -> Result<PathBuf, 
 }
 
 /// Replaces a file atomically, so that a crash leaves either the old or the new contents.
-pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+pub(crate) fn replace_atomically(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let path = dir.join(name);
     let partial = dir.join(format!("{name}.partial"));
     let mut file = File::create(&partial).at("create", &partial)?;

@@ -11,7 +11,7 @@ use std::{
 
 /// Whether a child process was killed by the OOM killer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Oom {
+pub enum OomKilled {
     /// The child died from SIGKILL, and the cgroup's OOM kill counter increased during its lifetime.
     Yes,
     /// The child exited for another reason.
@@ -20,7 +20,7 @@ pub enum Oom {
     Unknown,
 }
 
-impl Oom {
+impl OomKilled {
     /// Classifies a child's exit by comparing the OOM kill counter before it started and after it exited. `killed`
     /// means that it died from a SIGKILL that we did not send.
     pub fn classify_exit(killed: bool, before: Option<u64>, after: Option<u64>) -> Self {
@@ -37,7 +37,7 @@ impl Oom {
 #[derive(Debug, Clone)]
 pub struct CgroupPaths {
     /// The file that lists this process's cgroups: `/proc/self/cgroup`.
-    pub membership: PathBuf,
+    pub proc_cgroup_file: PathBuf,
     /// The cgroup mount point: `/sys/fs/cgroup`.
     pub mount: PathBuf,
 }
@@ -45,7 +45,7 @@ pub struct CgroupPaths {
 impl Default for CgroupPaths {
     fn default() -> Self {
         Self {
-            membership: "/proc/self/cgroup".into(),
+            proc_cgroup_file: "/proc/self/cgroup".into(),
             mount: "/sys/fs/cgroup".into(),
         }
     }
@@ -55,7 +55,7 @@ impl CgroupPaths {
     /// The number of OOM kills in our cgroup so far, or `None` if no counter can be read.
     #[must_use]
     pub fn oom_kills(&self) -> Option<u64> {
-        let membership = fs::read_to_string(&self.membership).ok()?;
+        let membership = fs::read_to_string(&self.proc_cgroup_file).ok()?;
         let (root, path, file) = self.locate(&membership)?;
         // Without a cgroup namespace (the default with v1), `path` is relative to the host, while the mount has our
         // own cgroup at its root. Try both.
@@ -104,10 +104,10 @@ mod tests {
             fs::write(file, text).unwrap();
         }
         let paths = CgroupPaths {
-            membership: dir.path().join("cgroup"),
+            proc_cgroup_file: dir.path().join("cgroup"),
             mount: dir.path().join("sys"),
         };
-        fs::write(&paths.membership, membership).unwrap();
+        fs::write(&paths.proc_cgroup_file, membership).unwrap();
         (dir, paths)
     }
 
@@ -146,7 +146,7 @@ mod tests {
         let (_d, p) = paths("4:memory:/\n", &[("memory/memory.oom_control", old_kernel)]);
         assert_eq!(p.oom_kills(), None);
         let (_d, mut p) = paths("0::/\n", &[("memory.events", EVENTS)]);
-        p.membership = "/nonexistent".into();
+        p.proc_cgroup_file = "/nonexistent".into();
         assert_eq!(p.oom_kills(), None);
     }
 }

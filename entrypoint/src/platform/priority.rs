@@ -10,7 +10,7 @@ pub(crate) const BACKGROUND: i32 = 10;
 
 /// Sets the niceness of the calling thread, which the threads and processes that it starts inherit. Lowering one's own
 /// priority is always permitted, so there is no error to report. Async-signal-safe.
-pub(crate) fn lower(niceness: i32) {
+pub(crate) fn set_thread_niceness(niceness: i32) {
     // SAFETY: the call takes only integers, and a failure has no side effects. On Linux, `who = 0` refers to the
     // calling thread rather than the process (setpriority(2), "C library/kernel differences").
     #[allow(unsafe_code, reason = "the crate nix does not offer this call")]
@@ -34,7 +34,7 @@ mod tests {
     fn only_the_calling_thread_is_affected() {
         let before = niceness();
         let lowered = std::thread::spawn(|| {
-            lower(LOWEST);
+            set_thread_niceness(LOWEST);
             niceness()
         });
         assert_eq!(lowered.join().unwrap(), LOWEST);

@@ -13,7 +13,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::timeout;
 
-use crate::qdrant::process::{self, Environment, Output, Spec};
+use crate::qdrant::process::{self, Environment, Output, SpawnSpec};
 
 /// Precedes the patch names in the `--version` output.
 const PATCHES_PREFIX: &str = "qdrant-ecs patches: ";
@@ -138,7 +138,8 @@ pub struct Build {
     /// The names of this project's patches that the binary contains.
     pub patches: BTreeSet<String>,
     /// A hash over the text of all the binary's patches; `None` for an unpatched Qdrant.
-    pub fingerprint: Option<String>,
+    #[serde(rename = "fingerprint")]
+    pub patches_hash: Option<String>,
 }
 
 impl Build {
@@ -185,7 +186,7 @@ impl Build {
             return Ok(Self {
                 version: version.to_owned(),
                 patches: BTreeSet::new(),
-                fingerprint: None,
+                patches_hash: None,
             });
         };
         let (names, fingerprint) = patched.split_once("; ").ok_or_else(unexpected)?;
@@ -195,7 +196,7 @@ impl Build {
                 .split(',')
                 .map(|name| name.trim().to_owned())
                 .collect(),
-            fingerprint: Some(fingerprint.to_owned()),
+            patches_hash: Some(fingerprint.to_owned()),
         })
     }
 }
@@ -204,8 +205,8 @@ impl Build {
 pub(super) async fn read_version(program: &Path, env: Vec<(OsString, OsString)>) -> Result<Build> {
     let (answer, output) = pipe().map_err(|error| anyhow!("cannot create a pipe: {error:#}"))?;
     let args = vec!["--version".into()];
-    let mut spec = Spec::new(program.to_owned(), args, Environment::Exactly(env));
-    spec.output = Output::To(output.into());
+    let mut spec = SpawnSpec::new(program.to_owned(), args, Environment::Exactly(env));
+    spec.output = Output::Redirected(output.into());
     let timed_out = |_| anyhow!("--version did not finish within {TIMEOUT:?}");
     let child = timeout(TIMEOUT, process::spawn(spec))
         .await
@@ -249,7 +250,7 @@ mod tests {
         for output in ["qdrant 1.19.0\n", "qdrant 1.19.0 (built by hand)"] {
             let build = Build::parse(output).unwrap();
             assert_eq!(
-                (build.version.as_str(), &build.fingerprint),
+                (build.version.as_str(), &build.patches_hash),
                 ("1.19.0", &None)
             );
             assert_eq!(
@@ -265,7 +266,7 @@ mod tests {
             "qdrant 1.19.0 (qdrant-ecs patches: build-marker,no-accidental-founder,whole-snapshots,wide-snapshot-streams; 0a1b)\n",
         )
         .unwrap();
-        assert_eq!(build.fingerprint.as_deref(), Some("0a1b"));
+        assert_eq!(build.patches_hash.as_deref(), Some("0a1b"));
         assert_eq!(build.patches.len(), 4);
         let missing = build.missing_patch_effects();
         assert_eq!(missing.len(), EFFECTS_IF_MISSING.len() - 3);

@@ -4,8 +4,8 @@
 use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
 
-use super::BOOTSTRAP_VARIABLE;
-use crate::config::{Config, as_qdrant_reads};
+use super::ALLOW_BOOTSTRAP_VARIABLE;
+use crate::config::{Config, uppercase_if_qdrant_setting};
 
 /// The private and link-local networks, which bypass the proxy. They contain the tasks and the services of their hosts.
 const PRIVATE: &str = "localhost,127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,169.254.0.0/16,::1,fc00::/7,fe80::/10";
@@ -23,14 +23,14 @@ const PROXIES: [&str; 6] = [
 pub(super) type Variables = Vec<(OsString, OsString)>;
 
 /// Returns the environment for the Qdrant of the task at `address`.
-pub(super) fn of(
+pub(super) fn for_task(
     config: &Config,
     address: IpAddr,
     inherited: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Variables {
     let mut env: Variables = inherited
         .into_iter()
-        .map(|(name, value)| (as_qdrant_reads(name), value))
+        .map(|(name, value)| (uppercase_if_qdrant_setting(name), value))
         .filter(|(name, _)| !is_withheld(name))
         .collect();
     if let Some(direct) = without_proxy(&env, address) {
@@ -57,7 +57,7 @@ pub(super) fn of(
 fn is_withheld(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     name.starts_with("ENTRYPOINT_")
-        || ["QDRANT_URI", "QDRANT_BOOTSTRAP", BOOTSTRAP_VARIABLE].contains(&&*name)
+        || ["QDRANT_URI", "QDRANT_BOOTSTRAP", ALLOW_BOOTSTRAP_VARIABLE].contains(&&*name)
 }
 
 /// Returns the `NO_PROXY` value if a proxy is configured. Qdrant fetches shard snapshots from other tasks and sends
@@ -94,7 +94,7 @@ mod tests {
         let config = Config::from_env(&map).unwrap();
         let inherited = map.iter().map(|(name, value)| (name.into(), value.into()));
         let text = |text: OsString| text.into_string().unwrap();
-        of(&config, "198.18.3.4".parse().unwrap(), inherited)
+        for_task(&config, "198.18.3.4".parse().unwrap(), inherited)
             .into_iter()
             .map(|(name, value)| (text(name), text(value)))
             .collect()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use planner::canary::CanaryName;
-use planner::membership::health::Inspection;
+use planner::membership::health::QdrantHealthDetails;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::records::Layout;
 use qdrant_api::{Client, Cluster, ClusterInfo, NodeInspection};
@@ -103,17 +103,17 @@ impl Inspector {
         self.stale = true;
     }
 
-    pub(super) fn inspection(&self) -> Inspection {
+    pub(super) fn latest_inspection(&self) -> QdrantHealthDetails {
         let latest = self.latest.as_ref();
-        Inspection {
-            pending: self.pending,
+        QdrantHealthDetails {
+            unapplied_raft_entries: self.pending,
             recovery_mode: latest.is_some_and(|latest| latest.recovery_mode),
             layout: latest.map(|latest| latest.layout.clone()),
         }
     }
 
     /// The Active replicas of this node that Qdrant has not loaded.
-    pub(super) fn unloaded(&self) -> BTreeSet<ShardRef> {
+    pub(super) fn unloaded_active_replicas(&self) -> BTreeSet<ShardRef> {
         let latest = self.latest.as_ref();
         latest
             .map(|latest| latest.unloaded.clone())
@@ -121,7 +121,7 @@ impl Inspector {
     }
 
     /// The number of replicas on this node, not counting the canary's.
-    pub(super) fn replicas(&self) -> Option<usize> {
+    pub(super) fn local_replica_count(&self) -> Option<usize> {
         self.latest.as_ref().map(|latest| latest.replicas)
     }
 

@@ -6,11 +6,11 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use planner::backup::restore::decision::{DECISION_KEY, RestoreDecision};
+use planner::backup::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision};
 use planner::names::ShardRef;
 use planner::records::{
-    CLUSTER_IDENTITY_KEY, ClusterIdentity, ControllerOrders, FORMAT, JOB_KEY, ORDERS_KEY,
-    RESTORE_KEY, RestoreJob, RestoreProgress,
+    ADMISSION_AND_DRAIN_KEY, AdmissionAndDrain, CLUSTER_IDENTITY_KEY, ClusterIdentity, FORMAT,
+    RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY, RestoreJob, RestoreProgress,
 };
 use qdrant_api::Client;
 use serde::Serialize;
@@ -25,16 +25,20 @@ pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
     MetadataKey::unversioned(CLUSTER_IDENTITY_KEY);
 /// The controller's current instructions to tasks: which task may join or become ready, and which is being drained.
 /// They share one record, so that only one of each can be active.
-pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
+pub(crate) const ADMISSION_AND_DRAIN: MetadataKey<AdmissionAndDrain> =
+    MetadataKey::versioned(ADMISSION_AND_DRAIN_KEY);
 /// The shards that have lost their last replica.
-pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::unversioned("entrypoint.losses");
+pub(crate) const LOST_SHARDS: MetadataKey<Vec<ShardRef>> =
+    MetadataKey::unversioned("entrypoint.losses");
 /// The progress of a disaster recovery.
-pub(crate) const RESTORE: MetadataKey<RestoreProgress> = MetadataKey::versioned(RESTORE_KEY);
+pub(crate) const DISASTER_RECOVERY_PROGRESS: MetadataKey<RestoreProgress> =
+    MetadataKey::versioned(RESTORE_PROGRESS_KEY);
 /// An operator's decision about a disaster recovery.
-pub(crate) const RESTORE_DECISION: MetadataKey<RestoreDecision> =
-    MetadataKey::request(DECISION_KEY);
+pub(crate) const OPERATOR_RESTORE_DECISION: MetadataKey<OperatorRestoreDecision> =
+    MetadataKey::for_operator_request(DECISION_METADATA_KEY);
 /// The latest manual restore.
-pub(crate) const RESTORE_JOB: MetadataKey<RestoreJob> = MetadataKey::request(JOB_KEY);
+pub(crate) const MANUAL_RESTORE_JOB: MetadataKey<RestoreJob> =
+    MetadataKey::for_operator_request(RESTORE_JOB_METADATA_KEY);
 
 /// Why a key could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +83,7 @@ impl<T> MetadataKey<T> {
     }
 
     /// A key for an operator's request. Unlike other records, an invalid one is safe to delete.
-    pub(crate) const fn request(name: &'static str) -> Self {
+    pub(crate) const fn for_operator_request(name: &'static str) -> Self {
         Self {
             advice: "; delete it, or use an image version that can read it",
             ..Self::versioned(name)
@@ -135,12 +139,12 @@ impl<T: DeserializeOwned + Default> MetadataKey<T> {
 impl<T: Serialize> MetadataKey<T> {
     /// Writes the record, and returns once Raft has committed it or [`COMMIT_TIMEOUT`] has passed.
     pub(crate) async fn write(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
-        self.write_in_time(&client.with_timeout(COMMIT_TIMEOUT), record)
+        self.write_with_client_timeout(&client.with_timeout(COMMIT_TIMEOUT), record)
             .await
     }
 
     /// Like [`Self::write`], but uses the timeout of `client`.
-    pub(crate) async fn write_in_time(
+    pub(crate) async fn write_with_client_timeout(
         &self,
         client: &Client,
         record: &T,
@@ -155,7 +159,7 @@ impl<T: Serialize> MetadataKey<T> {
 
 impl<T: Serialize + PartialEq> MetadataKey<T> {
     /// Writes `current` if it differs from `recorded`, and then updates `recorded`.
-    pub(crate) async fn update(
+    pub(crate) async fn write_if_changed(
         &self,
         client: &Client,
         recorded: &mut T,
@@ -193,11 +197,11 @@ mod tests {
     #[test]
     fn corrupt_or_newer_orders_are_invalid() {
         assert!(matches!(
-            ORDERS.parse(Some(json!({"format": 1}))),
+            ADMISSION_AND_DRAIN.parse(Some(json!({"format": 1}))),
             Ok(Some(_))
         ));
         assert_invalid(
-            &ORDERS,
+            &ADMISSION_AND_DRAIN,
             &[
                 (json!("yes"), "no format"),
                 (json!([]), "no format"),
@@ -216,14 +220,14 @@ mod tests {
         let generation = json!({"number": 2, "token": "two"});
         let record = |format: u32, finished: Value| json!({"format": format, "generation": generation, "finished": finished});
         assert!(
-            RESTORE
+            DISASTER_RECOVERY_PROGRESS
                 .parse(Some(record(1, json!(true))))
                 .unwrap()
                 .unwrap()
                 .finished
         );
         assert_invalid(
-            &RESTORE,
+            &DISASTER_RECOVERY_PROGRESS,
             &[
                 (json!(true), "no format"),
                 (json!([]), "no format"),
@@ -242,7 +246,7 @@ mod tests {
     #[test]
     fn a_corrupt_or_newer_manual_restore_is_invalid() {
         assert_invalid(
-            &RESTORE_JOB,
+            &MANUAL_RESTORE_JOB,
             &[
                 (json!({"format": 2, "who": "knows"}), "format 2"),
                 (json!({"token": "word"}), "no format"),
@@ -256,14 +260,14 @@ mod tests {
     fn only_a_request_advises_its_deletion() {
         let newer = || Some(json!({"format": 2}));
         assert!(
-            RESTORE_JOB
+            MANUAL_RESTORE_JOB
                 .parse(newer())
                 .unwrap_err()
                 .to_string()
                 .contains("delete it")
         );
         assert!(
-            !RESTORE
+            !DISASTER_RECOVERY_PROGRESS
                 .parse(newer())
                 .unwrap_err()
                 .to_string()

@@ -23,26 +23,26 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use planner::membership::mixed_tls::unreachable_peer;
+use planner::membership::mixed_tls::tls_incompatible_peer;
 use planner::observation::Observation;
 use planner::records::ClusterIdentity;
-use planner::restart::{RestartPolicy, Restarts};
+use planner::restart::{QdrantExitTracker, RestartPolicy};
 use qdrant_api::{ApiKey, BaseUrl, Client, ClusterInfo};
 
 use crate::config::Config;
 use crate::events;
 use crate::platform::tls::Tls;
-use crate::qdrant::process::recovery::{self, Recovery};
-use crate::qdrant::process::{Child, Exit, Oom, SpawnError, Stopped};
+use crate::qdrant::process::recovery::{self, RecoveryModeSettings};
+use crate::qdrant::process::{Child, Exit, OomKilled, SpawnError, StopOutcome};
 use crate::qdrant::suspension::Suspension;
 
 use self::inspector::Inspector;
-use self::watch::{CommitProbe, ReadyWatch};
+use self::watch::{CommitProbe, ReadyzPoller};
 
 pub use self::build::Build;
-pub(crate) use self::ports::check as check_ports;
-pub(crate) use self::start::BOOTSTRAP_VARIABLE;
-pub(crate) use self::start::Start;
+pub(crate) use self::ports::check_bindable as check_ports;
+pub(crate) use self::start::ALLOW_BOOTSTRAP_VARIABLE;
+pub(crate) use self::start::StartMode;
 pub(crate) use self::watch::probe_commit;
 
 /// Why the local Qdrant could not be set up or started.
@@ -57,7 +57,7 @@ pub(crate) enum QdrantError {
     #[error(
         "cannot join: the cluster's peers use {theirs} but this peer would use {ours}. TLS between peers cannot be switched on or off until every task runs the patched Qdrant with ENTRYPOINT_MIXED_TLS=true; restore the previous QDRANT__CLUSTER__P2P__ENABLE_TLS and deploy ENTRYPOINT_MIXED_TLS=true first (docs/configuration.md, TLS)"
     )]
-    Mixed {
+    TlsMismatch {
         /// The URI of a peer in the cluster.
         theirs: String,
         /// The URI that this peer would have.
@@ -89,7 +89,7 @@ impl Endpoint {
     fn client(&self, port: u16, timeout: Duration) -> Result<Client, QdrantError> {
         let scheme = scheme(self.secure);
         let at = format!("{scheme}://{}", SocketAddr::new(self.address, port));
-        let tls = self.tls.as_ref().map(Tls::client);
+        let tls = self.tls.as_ref().map(Tls::qdrant_client_config);
         let error =
             |e: Box<dyn std::error::Error + Send + Sync>| QdrantError::Client(at.clone(), e);
         let base: BaseUrl = at.parse().map_err(|e| error(Box::new(e)))?;
@@ -117,11 +117,11 @@ pub(crate) struct Qdrant {
     suspension: Suspension,
     /// Qdrant was started with `--bootstrap`, and has not been seen to join yet.
     joining: bool,
-    restarts: Restarts,
-    joins: Restarts,
+    restarts: QdrantExitTracker,
+    joins: QdrantExitTracker,
     policy: RestartPolicy,
     backoff_until: Option<(Instant, String)>,
-    recovery: Recovery,
+    recovery: RecoveryModeSettings,
     recover_next: Option<OsString>,
     recovering: bool,
     /// The generation began with a restore, so Qdrant must be allowed to recover snapshots from URLs.
@@ -137,7 +137,7 @@ pub(crate) struct Qdrant {
     last: Option<ClusterInfo>,
     /// The commit index and time of the last read that found no admission or drain in the cluster metadata.
     no_orders_at: Option<(u64, Instant)>,
-    ready: ReadyWatch,
+    ready: ReadyzPoller,
     cluster_identity: Option<ClusterIdentity>,
     commit: CommitProbe,
     inspector: Inspector,
@@ -155,8 +155,8 @@ impl Qdrant {
             scheme(config.qdrant.p2p_tls),
             SocketAddr::new(address, config.qdrant.p2p_port)
         );
-        let mut env = env::of(config, address, std::env::vars_os());
-        env.extend(tls.iter().flat_map(Tls::env));
+        let mut env = env::for_task(config, address, std::env::vars_os());
+        env.extend(tls.iter().flat_map(Tls::qdrant_env));
         env.extend(
             config
                 .mixed_tls
@@ -195,15 +195,15 @@ impl Qdrant {
             child: None,
             suspension: Suspension::default(),
             joining: false,
-            restarts: Restarts::default(),
-            joins: Restarts::default(),
+            restarts: QdrantExitTracker::default(),
+            joins: QdrantExitTracker::default(),
             policy: RestartPolicy {
                 min_delay: config.restart_min,
                 max_delay: config.restart_max,
                 stable_after: config.restart_max * 2,
             },
             backoff_until: None,
-            recovery: Recovery::from_env(|name| std::env::var_os(name)),
+            recovery: RecoveryModeSettings::from_env(|name| std::env::var_os(name)),
             recover_next: None,
             recovering: false,
             restoring: false,
@@ -214,7 +214,7 @@ impl Qdrant {
             last_exit: None,
             last: None,
             no_orders_at: None,
-            ready: ReadyWatch::default(),
+            ready: ReadyzPoller::default(),
             cluster_identity: None,
             commit: CommitProbe::default(),
             inspector: Inspector::default(),
@@ -230,7 +230,7 @@ impl Qdrant {
                 event = events::QDRANT_BUILD,
                 version = build.version,
                 patches = build.patches.iter().cloned().collect::<Vec<_>>().join(","),
-                fingerprint = build.fingerprint,
+                fingerprint = build.patches_hash,
                 "{}",
                 build.summary()
             ),
@@ -258,33 +258,34 @@ impl Qdrant {
     }
 
     /// Sets whether the cluster generation began with a restore, which affects the next start of Qdrant.
-    pub(crate) fn expect_restore(&mut self, restoring: bool) {
+    pub(crate) fn set_began_with_restore(&mut self, restoring: bool) {
         self.restoring = restoring;
     }
 
     /// Whether Qdrant can connect to peers both with and without TLS.
-    pub(crate) fn mixes_tls(&self) -> bool {
+    pub(crate) fn supports_mixed_tls(&self) -> bool {
         self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
     /// Whether Qdrant acknowledges a write only after it has reached every replica that Raft lists.
-    pub(crate) fn has_write_fence(&self) -> bool {
+    pub(crate) fn acks_after_all_replicas(&self) -> bool {
         self.has_patch("write-fence")
     }
 
     /// Whether this Qdrant and all reachable members can communicate even if their TLS settings differ.
-    pub(crate) fn may_differ_in_tls(&self) -> bool {
-        self.mixes_tls() && self.unreachable.is_none()
+    pub(crate) fn cluster_supports_mixed_tls(&self) -> bool {
+        self.supports_mixed_tls() && self.unreachable.is_none()
     }
 
     /// Checks the observed members for one whose TLS setting is incompatible with this Qdrant.
-    pub(crate) fn expect_peers(&mut self, observation: &Observation) {
+    pub(crate) fn detect_peer_tls_mismatch(&mut self, observation: &Observation) {
         self.unreachable =
-            unreachable_peer(observation, self.uri(), self.mixes_tls()).map(str::to_owned);
+            tls_incompatible_peer(observation, self.uri(), self.supports_mixed_tls())
+                .map(str::to_owned);
     }
 
     /// Returns the alarm text for a TLS mismatch or a rejected API key.
-    pub(crate) fn alarm(&self) -> Option<String> {
+    pub(crate) fn tls_or_api_key_alarm(&self) -> Option<String> {
         if self.mixed.is_some() {
             return self.mixed.clone();
         }
@@ -295,9 +296,9 @@ impl Qdrant {
     }
 
     /// Records that Qdrant has joined. Later exits count as crashes rather than as failed attempts to join.
-    pub(crate) fn joined(&mut self) {
+    pub(crate) fn mark_joined(&mut self) {
         self.joining = false;
-        self.joins = Restarts::default();
+        self.joins = QdrantExitTracker::default();
     }
 
     /// Whether the binary contains the named patch.
@@ -317,7 +318,7 @@ impl Qdrant {
         self.no_orders_at = None;
         self.key_rejected = None;
         self.mixed = None;
-        self.ready = ReadyWatch::default();
+        self.ready = ReadyzPoller::default();
         self.cluster_identity = None;
         self.commit = CommitProbe::default();
         self.inspector = Inspector::default();
@@ -337,7 +338,7 @@ impl Qdrant {
     async fn end(&mut self) -> Option<Exit> {
         let child = self.child.take()?;
         child.kill();
-        self.suspension.of(None);
+        self.suspension.set_process(None);
         let exit = child.wait().await;
         self.last_exit = Some(exit.clone());
         self.joining = false;
@@ -346,12 +347,12 @@ impl Qdrant {
     }
 
     /// Sends `signal`, then SIGKILL after `grace`. Returns `None` if Qdrant was not running.
-    pub(crate) async fn stop(&mut self, signal: Signal, grace: Duration) -> Option<Stopped> {
+    pub(crate) async fn stop(&mut self, signal: Signal, grace: Duration) -> Option<StopOutcome> {
         let child = self.child.take()?;
         if let Some(exit) = child.exited() {
-            return Some(Stopped {
+            return Some(StopOutcome {
                 exit,
-                forced: false,
+                killed_after_grace_period: false,
             });
         }
         // A suspended Qdrant is killed at once: resuming it for a graceful exit would let it serve requests.
@@ -375,12 +376,12 @@ impl Qdrant {
     }
 
     /// If Qdrant has exited on its own, logs that and schedules the restart.
-    pub(crate) fn notice_exit(&mut self) {
+    pub(crate) fn schedule_restart_if_exited(&mut self) {
         let Some(exit) = self.child.as_ref().and_then(Child::exited) else {
             return;
         };
         self.child = None;
-        self.suspension.of(None);
+        self.suspension.set_process(None);
         let policy = if self.joining {
             RestartPolicy {
                 min_delay: Duration::from_millis(200),
@@ -415,9 +416,9 @@ impl Qdrant {
             tracing::warn!(
                 event = events::QDRANT_EXITED,
                 exit = text,
-                oom = matches!(exit.oom, Oom::Yes),
+                oom = matches!(exit.oom, OomKilled::Yes),
                 crash_loop = restart.crash_loop,
-                restarts = self.restarts.total(),
+                restarts = self.restarts.total_exits(),
                 again_in_ms = delay.as_millis(),
                 "Qdrant exited unexpectedly"
             );
@@ -433,32 +434,32 @@ impl Qdrant {
             .recovery
             .decide(exit, init_file, false, self.recovering)
         {
-            recovery::Decision::Rerun(message) => Some(message.into()),
-            recovery::Decision::Leave(_) => None,
+            recovery::Decision::RestartInRecoveryMode(message) => Some(message.into()),
+            recovery::Decision::NoRecoveryMode(_) => None,
         }
     }
 
     /// Clears the restart history and the cached state after Qdrant's files were deleted or quarantined, since it will
     /// start as a new peer.
-    pub(crate) fn reset(&mut self) {
+    pub(crate) fn reset_for_new_peer(&mut self) {
         self.forget();
-        self.restarts = Restarts::default();
-        self.joins = Restarts::default();
+        self.restarts = QdrantExitTracker::default();
+        self.joins = QdrantExitTracker::default();
     }
 
     /// Lets Qdrant start at once and in its normal mode, because the cause of its exits has been removed.
-    pub(crate) fn end_backoff(&mut self) {
-        self.restarts.end_streak();
+    pub(crate) fn end_restart_backoff(&mut self) {
+        self.restarts.reset_crash_loop();
         (self.backoff_until, self.recover_next) = (None, None);
     }
 
     /// How often Qdrant was restarted after it had exited.
     pub(crate) fn restarts(&self) -> u64 {
-        self.restarts.total()
+        self.restarts.total_exits()
     }
 
     /// Describes the process for `/v1/status`.
-    pub(crate) fn describe(&self) -> serde_json::Value {
+    pub(crate) fn process_status_json(&self) -> serde_json::Value {
         serde_json::json!({
             "pid": self.child.as_ref().map(Child::pid),
             "state": match (&self.child, &self.backoff_until) {
@@ -466,7 +467,7 @@ impl Qdrant {
                 (None, Some(_)) => "resting",
                 (None, None) => "stopped",
             },
-            "restarts": self.restarts.total(),
+            "restarts": self.restarts.total_exits(),
             "build": self.build.as_ref().ok(),
             "lacks": match &self.build {
                 Ok(build) => serde_json::json!(build.missing_patch_effects()),
@@ -479,7 +480,7 @@ impl Qdrant {
 
     /// Returns the last exit if Qdrant is in a crash loop and has not run stably since. Failed attempts to join do not
     /// count.
-    pub(crate) fn crash_loop(&self) -> Option<String> {
+    pub(crate) fn last_exit_if_crash_looping(&self) -> Option<String> {
         let stable = self
             .child
             .as_ref()

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use planner::ids::PeerId;
-use planner::membership::health::Inspection;
+use planner::membership::health::QdrantHealthDetails;
 use planner::names::ShardRef;
 use planner::observation::{Qdrant as View, QdrantProcess as ChildView};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders, DataLabel};
+use planner::records::{AdmissionAndDrain, ClusterIdentity, DataLabel};
 use qdrant_api::{Cluster, ClusterInfo, ConsensusThread};
 
 use super::{Qdrant, metadata};
-use crate::log::to_observed;
+use crate::log::unknown_on_error;
 
 const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 
@@ -24,7 +24,7 @@ impl Qdrant {
         probe_commit: bool,
         restoring: Option<&DataLabel>,
     ) -> ChildView {
-        self.notice_exit();
+        self.schedule_restart_if_exited();
         if self.child.is_none() {
             return match &self.backoff_until {
                 Some((until, why)) if Instant::now() < *until => ChildView::Backoff(why.clone()),
@@ -63,7 +63,7 @@ impl Qdrant {
             }
         };
         let cluster_identity = self.cluster_identity().await;
-        let orders = self.orders(&info).await;
+        let admission_and_drain = self.orders(&info).await;
         let is_restore_finished = match restoring {
             Some(label) => self.restored(label).await,
             None => Observed::Unknown("not checked".to_owned()),
@@ -86,30 +86,29 @@ impl Qdrant {
             cluster_identity,
             can_commit,
             commit_index: info.raft.commit,
-            orders,
+            admission_and_drain,
             is_restore_finished,
         };
         self.last = Some(info);
         ChildView::Running(Observed::Known(view))
     }
 
-    /// The result of the latest health inspection.
-    pub(crate) fn inspection(&self) -> Inspection {
-        self.inspector.inspection()
+    pub(crate) fn latest_health_inspection(&self) -> QdrantHealthDetails {
+        self.inspector.latest_inspection()
     }
 
     /// The local Active replicas that Qdrant has not loaded.
-    pub(crate) fn unloaded(&self) -> BTreeSet<ShardRef> {
-        self.inspector.unloaded()
+    pub(crate) fn unloaded_active_replicas(&self) -> BTreeSet<ShardRef> {
+        self.inspector.unloaded_active_replicas()
     }
 
     /// The number of local replicas; `None` until Qdrant has been inspected.
-    pub(crate) fn replicas(&self) -> Option<usize> {
-        self.inspector.replicas()
+    pub(crate) fn local_replica_count(&self) -> Option<usize> {
+        self.inspector.local_replica_count()
     }
 
     /// Forces an inspection in the next iteration, even if the commit index has not changed.
-    pub(crate) fn inspect_again(&mut self) {
+    pub(crate) fn force_next_inspection(&mut self) {
         self.inspector.invalidate();
     }
 
@@ -122,18 +121,20 @@ impl Qdrant {
             return Observed::Known(Some(cluster_identity.clone()));
         }
         let read = metadata::CLUSTER_IDENTITY.read(&self.client).await;
-        to_observed(read.inspect(|identity| self.cluster_identity.clone_from(identity)))
+        unknown_on_error(read.inspect(|identity| self.cluster_identity.clone_from(identity)))
     }
 
     async fn restored(&self, label: &DataLabel) -> Observed<bool> {
-        let read = metadata::RESTORE.read(&self.client).await;
-        to_observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
+        let read = metadata::DISASTER_RECOVERY_PROGRESS
+            .read(&self.client)
+            .await;
+        unknown_on_error(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
     }
 
     /// Reads the controller's admissions and drains. An empty record is cached while the commit index is unchanged.
     /// Caching starts only after the same index has been seen twice, because Qdrant reports a new index just before it
     /// counts the operation as pending.
-    async fn orders(&mut self, info: &ClusterInfo) -> Observed<ControllerOrders> {
+    async fn orders(&mut self, info: &ClusterInfo) -> Observed<AdmissionAndDrain> {
         let applied =
             |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);
         let unchanged =
@@ -142,11 +143,15 @@ impl Qdrant {
             commit == info.raft.commit && read.elapsed() < NO_ORDERS_TTL
         };
         if unchanged && self.no_orders_at.is_some_and(is_cached) {
-            return Observed::Known(ControllerOrders::default());
+            return Observed::Known(AdmissionAndDrain::default());
         }
-        let orders = to_observed(metadata::ORDERS.read_or_default(&self.client).await);
+        let orders = unknown_on_error(
+            metadata::ADMISSION_AND_DRAIN
+                .read_or_default(&self.client)
+                .await,
+        );
         let empty =
-            |orders: &ControllerOrders| orders.admission.is_none() && orders.drain.is_none();
+            |orders: &AdmissionAndDrain| orders.admission.is_none() && orders.drain.is_none();
         let empty = orders.known().is_some_and(empty);
         self.no_orders_at = (unchanged && empty).then(|| (info.raft.commit, Instant::now()));
         orders

@@ -22,14 +22,14 @@ pub(crate) enum PortError {
     #[error(
         "QDRANT__SERVICE__HOST={host}: this machine has no such address ({why}); unset the variable, or use 0.0.0.0 (or :: if IPv6 is enabled)"
     )]
-    NoAddress { host: IpAddr, why: io::Error },
+    HostAddressNotLocal { host: IpAddr, why: io::Error },
 }
 
 /// Tries to bind each port once. Transient failures, such as a port in use, are ignored.
 ///
 /// # Errors
 /// [`PortError`], whose message says how to fix the configuration.
-pub(crate) fn check(config: &Config) -> Result<(), PortError> {
+pub(crate) fn check_bindable(config: &Config) -> Result<(), PortError> {
     let qdrant = &config.qdrant;
     for (variable, port) in [
         ("QDRANT__SERVICE__HTTP_PORT", qdrant.http_port),
@@ -55,7 +55,7 @@ fn fail_if_permanent(
             port: at.port(),
         }),
         Some(Errno::EADDRNOTAVAIL | Errno::EAFNOSUPPORT) => {
-            Err(PortError::NoAddress { host: at.ip(), why })
+            Err(PortError::HostAddressNotLocal { host: at.ip(), why })
         }
         _ => {
             tracing::debug!("Cannot bind {at} yet: {why}");
@@ -83,8 +83,10 @@ mod tests {
     fn a_foreign_address_is_refused_and_a_port_in_use_is_not() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        check(&at("127.0.0.1", port)).unwrap();
-        let why = check(&at("192.0.2.1", port)).unwrap_err().to_string();
+        check_bindable(&at("127.0.0.1", port)).unwrap();
+        let why = check_bindable(&at("192.0.2.1", port))
+            .unwrap_err()
+            .to_string();
         assert!(
             why.starts_with("QDRANT__SERVICE__HOST=192.0.2.1: "),
             "{why}"

@@ -43,12 +43,12 @@ impl IsolatedPorts {
 }
 
 /// Two free ports that replace the client ports, so that only peers can still find Qdrant.
-pub(super) struct ClosedClientPorts {
+pub(super) struct HiddenClientPorts {
     pub(super) http: u16,
     grpc: u16,
 }
 
-impl ClosedClientPorts {
+impl HiddenClientPorts {
     pub(super) fn find() -> std::io::Result<Self> {
         // Bind all interfaces: Qdrant uses one listen address for peers and clients, and peers cannot reach loopback.
         let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0));

@@ -7,22 +7,22 @@ use std::time::Duration;
 use planner::membership::mixed_tls::agree_on_tls;
 use qdrant_api::{ApiKey, Client};
 
-use super::private_ports::{ClosedClientPorts, IsolatedPorts};
-use super::process::{self, Environment, Output, Spec, recovery};
+use super::private_ports::{HiddenClientPorts, IsolatedPorts};
+use super::process::{self, Environment, Output, SpawnSpec, recovery};
 use super::{Endpoint, Qdrant, QdrantError, env};
 use crate::events;
 
 /// Allows a Qdrant with the `no-accidental-founder` patch to bootstrap a cluster from an empty disk. An unpatched
 /// Qdrant ignores the variable and needs no permission to bootstrap.
-pub(crate) const BOOTSTRAP_VARIABLE: &str = "QDRANT_FOUNDER";
+pub(crate) const ALLOW_BOOTSTRAP_VARIABLE: &str = "QDRANT_FOUNDER";
 
 /// The setting that lets Qdrant recover snapshots from URLs. A restore needs it, because Qdrant downloads the snapshots
 /// from the entrypoint.
-pub(super) const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
+pub(super) const SNAPSHOT_URL_RECOVERY_VARIABLE: &str =
+    "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
 
-/// The mode in which Qdrant is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start<'a> {
+pub(crate) enum StartMode<'a> {
     /// Bootstrap a new cluster as its first peer, from an empty disk.
     Bootstrap,
     /// Restart with the existing data and Raft state.
@@ -30,22 +30,22 @@ pub(crate) enum Start<'a> {
     /// Join the cluster through another peer.
     Join { uri: &'a str },
     /// Reinitialize Raft with this peer as the only voter, keeping the data.
-    Reinit,
+    ReinitAsSoleVoter,
     /// Reinitialize Raft and join through another peer, keeping the peer id and the data.
-    Rejoin { uri: &'a str },
+    ReinitAndRejoin { uri: &'a str },
 }
 
-impl<'a> Start<'a> {
+impl<'a> StartMode<'a> {
     fn bootstrap(self) -> Option<&'a str> {
         match self {
-            Self::Bootstrap | Self::Restart | Self::Reinit => None,
-            Self::Join { uri } | Self::Rejoin { uri } => Some(uri),
+            Self::Bootstrap | Self::Restart | Self::ReinitAsSoleVoter => None,
+            Self::Join { uri } | Self::ReinitAndRejoin { uri } => Some(uri),
         }
     }
 
     /// Whether this mode passes `--reinit`, which makes Qdrant reset its Raft state on every start (docs/qdrant.md).
     fn reinit(self) -> bool {
-        matches!(self, Self::Reinit | Self::Rejoin { .. })
+        matches!(self, Self::ReinitAsSoleVoter | Self::ReinitAndRejoin { .. })
     }
 
     pub(super) fn args(self, uri: &str) -> Vec<OsString> {
@@ -62,13 +62,13 @@ impl<'a> Start<'a> {
 
 impl Qdrant {
     /// Starts Qdrant, unless it would join peers with an incompatible TLS setting.
-    pub(crate) async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
+    pub(crate) async fn start(&mut self, how: StartMode<'_>) -> Result<(), QdrantError> {
         let args = how.args(&self.start.uri);
         let bootstrap = how.bootstrap();
-        let unlike =
-            bootstrap.filter(|uri| !self.mixes_tls() && !agree_on_tls(uri, &self.start.uri));
+        let unlike = bootstrap
+            .filter(|uri| !self.supports_mixed_tls() && !agree_on_tls(uri, &self.start.uri));
         if let Some(theirs) = unlike.or(bootstrap.and(self.unreachable.as_deref())) {
-            let mixed = QdrantError::Mixed {
+            let mixed = QdrantError::TlsMismatch {
                 theirs: theirs.to_owned(),
                 ours: self.start.uri.clone(),
             };
@@ -79,9 +79,9 @@ impl Qdrant {
         let recovering = self.recover_next.take();
         self.recovering = recovering.is_some();
         if let Some(message) = recovering {
-            env.push((recovery::RECOVERY_MODE.into(), message));
+            env.push((recovery::RECOVERY_MODE_VARIABLE.into(), message));
         }
-        let mut spec = Spec::new(self.start.program.clone(), args, Environment::Exactly(env));
+        let mut spec = SpawnSpec::new(self.start.program.clone(), args, Environment::Exactly(env));
         // Qdrant logs directly to the container's output.
         spec.output = Output::Inherited;
         let child = process::spawn(spec).await?;
@@ -95,15 +95,15 @@ impl Qdrant {
         );
         self.joining = bootstrap.is_some();
         self.forget();
-        self.suspension.of(Some(child.clone()));
+        self.suspension.set_process(Some(child.clone()));
         self.child = Some(child);
         Ok(())
     }
 
     /// Returns the environment for a start in mode `how`.
-    pub(super) fn env(&self, how: Start<'_>) -> env::Variables {
-        let bootstraps = (how == Start::Bootstrap).then_some(BOOTSTRAP_VARIABLE);
-        let restores = self.restoring.then_some(URL_RECOVERY);
+    pub(super) fn env(&self, how: StartMode<'_>) -> env::Variables {
+        let bootstraps = (how == StartMode::Bootstrap).then_some(ALLOW_BOOTSTRAP_VARIABLE);
+        let restores = self.restoring.then_some(SNAPSHOT_URL_RECOVERY_VARIABLE);
         let allowed = bootstraps.into_iter().chain(restores);
         let mut env = self.start.env.clone();
         env.extend(allowed.map(|name| (name.into(), "true".into())));
@@ -137,7 +137,7 @@ impl Qdrant {
         &mut self,
         timeout: Duration,
     ) -> Result<(), QdrantError> {
-        let ports = ClosedClientPorts::find().map_err(QdrantError::NoFreePort)?;
+        let ports = HiddenClientPorts::find().map_err(QdrantError::NoFreePort)?;
         self.client = self.endpoint.client(ports.http, timeout)?;
         self.start_with(ports.env()).await
     }
@@ -149,7 +149,7 @@ impl Qdrant {
         let env = std::mem::take(&mut self.start.env);
         self.start.env.clone_from(&env);
         self.start.env.extend(overrides);
-        let started = self.start(Start::Restart).await;
+        let started = self.start(StartMode::Restart).await;
         self.start.env = env;
         started
     }

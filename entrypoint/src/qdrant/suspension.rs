@@ -41,13 +41,12 @@ impl Suspension {
     }
 
     /// Sets the current Qdrant process, or `None` if none is running, and clears the suspended state.
-    pub(crate) fn of(&self, child: Option<Child>) {
+    pub(crate) fn set_process(&self, child: Option<Child>) {
         let mut inner = self.inner();
         inner.child = child;
         self.suspended.send_replace(false);
     }
 
-    /// Whether Qdrant is suspended.
     pub(crate) fn is_suspended(&self) -> bool {
         *self.suspended.borrow()
     }
@@ -60,7 +59,7 @@ impl Suspension {
     }
 
     /// Returns the number of process freezes so far. Call this before reading the freeze durations for a decision, and
-    /// pass the result to [`Self::apply_decision`].
+    /// pass the result to [`Self::suspend_or_resume`].
     pub(crate) fn freeze_count(&self) -> FreezeCount {
         FreezeCount(self.inner().wakes)
     }
@@ -76,7 +75,7 @@ impl Suspension {
     }
 
     /// Suspends or resumes Qdrant. It resumes only if no freeze has occurred since `wakes` was read.
-    pub(crate) fn apply_decision(&self, suspend: bool, wakes: FreezeCount) {
+    pub(crate) fn suspend_or_resume(&self, suspend: bool, wakes: FreezeCount) {
         let inner = self.inner();
         if suspend {
             self.stop(&inner, "its peer may have been removed from the cluster");
@@ -116,7 +115,7 @@ impl Suspension {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::qdrant::process::{Environment, Spec, spawn};
+    use crate::qdrant::process::{Environment, SpawnSpec, spawn};
 
     /// The state letter of a process: `S` sleeping, `T` stopped.
     fn state(pid: u32) -> char {
@@ -137,27 +136,27 @@ mod tests {
     #[tokio::test]
     async fn qdrant_resumes_only_on_a_decision_made_after_the_last_freeze() {
         let args = vec!["60".into()];
-        let spec = Spec::new("sleep".into(), args, Environment::InheritedPlus(Vec::new()));
+        let spec = SpawnSpec::new("sleep".into(), args, Environment::InheritedPlus(Vec::new()));
         let child = spawn(spec).await.unwrap();
         let pid = child.pid();
         let suspension = Suspension::default();
-        suspension.of(Some(child.clone()));
+        suspension.set_process(Some(child.clone()));
         let before = suspension.freeze_count();
         suspension.suspend_after_freeze();
         assert!(suspension.is_suspended());
         becomes(pid, true).await;
         // A decision based on observations from before the freeze.
-        suspension.apply_decision(false, before);
+        suspension.suspend_or_resume(false, before);
         assert!(suspension.is_suspended());
         becomes(pid, true).await;
-        suspension.apply_decision(true, suspension.freeze_count());
+        suspension.suspend_or_resume(true, suspension.freeze_count());
         assert!(suspension.is_suspended());
-        suspension.apply_decision(false, suspension.freeze_count());
+        suspension.suspend_or_resume(false, suspension.freeze_count());
         assert!(!suspension.is_suspended());
         becomes(pid, false).await;
         child.kill();
         child.wait().await;
-        suspension.of(None);
+        suspension.set_process(None);
         suspension.suspend_after_freeze();
         assert!(!suspension.is_suspended(), "there is no process to suspend");
     }

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use planner::observation::QdrantProcess as ChildView;
 use planner::observed::Observed;
 
-use super::start::URL_RECOVERY;
+use super::start::SNAPSHOT_URL_RECOVERY_VARIABLE;
 use super::*;
 
 #[tokio::test]
@@ -22,24 +22,24 @@ async fn a_rejected_api_key_raises_an_alarm_until_it_is_no_longer_rejected() {
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let view = qdrant.query_state(false, None).await;
     assert!(matches!(&view, ChildView::Running(Observed::Unknown(why)) if why.contains("401")));
-    let alarm = qdrant.alarm().unwrap();
+    let alarm = qdrant.tls_or_api_key_alarm().unwrap();
     assert!(alarm.contains("rejects this task's API key"), "{alarm}");
     server.abort();
     assert!(server.await.unwrap_err().is_cancelled());
     qdrant.query_state(false, None).await;
-    assert_eq!(qdrant.alarm(), None);
+    assert_eq!(qdrant.tls_or_api_key_alarm(), None);
 }
 
 #[test]
 fn a_restore_enables_url_recovery_regardless_of_the_users_setting() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
-    let refused = (URL_RECOVERY.into(), "false".into());
+    let refused = (SNAPSHOT_URL_RECOVERY_VARIABLE.into(), "false".into());
     qdrant.start.env.push(refused.clone());
-    assert_eq!(qdrant.env(Start::Restart).last(), Some(&refused));
-    qdrant.expect_restore(true);
-    let allowed = (URL_RECOVERY.into(), "true".into());
-    assert_eq!(qdrant.env(Start::Restart).last(), Some(&allowed));
+    assert_eq!(qdrant.env(StartMode::Restart).last(), Some(&refused));
+    qdrant.set_began_with_restore(true);
+    let allowed = (SNAPSHOT_URL_RECOVERY_VARIABLE.into(), "true".into());
+    assert_eq!(qdrant.env(StartMode::Restart).last(), Some(&allowed));
 }
 
 #[tokio::test]
@@ -47,11 +47,11 @@ async fn joining_peers_with_another_tls_setting_is_refused() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let uri = "https://10.0.0.2:6335";
-    for join in [Start::Join { uri }, Start::Rejoin { uri }] {
+    for join in [StartMode::Join { uri }, StartMode::ReinitAndRejoin { uri }] {
         let why = qdrant.start(join).await.unwrap_err().to_string();
         assert!(why.contains("cannot be switched on or off"), "{why}");
         assert_eq!(why.lines().count(), 1, "{why}");
-        assert_eq!(qdrant.alarm(), Some(why));
+        assert_eq!(qdrant.tls_or_api_key_alarm(), Some(why));
     }
 }
 
@@ -62,11 +62,14 @@ fn only_reinit_and_rejoin_pass_the_reinit_flag() {
     let join = ["--bootstrap", uri];
     let reinit = ["--reinit"];
     for (start, more) in [
-        (Start::Bootstrap, vec![]),
-        (Start::Restart, vec![]),
-        (Start::Join { uri }, join.to_vec()),
-        (Start::Reinit, reinit.to_vec()),
-        (Start::Rejoin { uri }, [&join[..], &reinit].concat()),
+        (StartMode::Bootstrap, vec![]),
+        (StartMode::Restart, vec![]),
+        (StartMode::Join { uri }, join.to_vec()),
+        (StartMode::ReinitAsSoleVoter, reinit.to_vec()),
+        (
+            StartMode::ReinitAndRejoin { uri },
+            [&join[..], &reinit].concat(),
+        ),
     ] {
         assert_eq!(start.args(own[1]), [&own[..], &more].concat(), "{start:?}");
     }

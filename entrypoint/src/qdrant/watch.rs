@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use planner::records::{FORMAT, PROBE_KEY};
+use planner::records::{FORMAT, RAFT_COMMIT_PROBE_KEY};
 use qdrant_api::{Client, Error, Readiness};
 use tokio::task::JoinHandle;
 
@@ -19,11 +19,11 @@ const COMMIT_PAUSE: Duration = Duration::from_secs(5);
 
 /// Polls Qdrant's `/readyz` in the background until it returns 200. A ready Qdrant stays ready (docs/qdrant.md).
 #[derive(Debug, Default)]
-pub(super) struct ReadyWatch {
+pub(super) struct ReadyzPoller {
     polling: Option<JoinHandle<()>>,
 }
 
-impl ReadyWatch {
+impl ReadyzPoller {
     pub(super) fn poll(&mut self, client: &Client) -> bool {
         let polling = self.polling.get_or_insert_with(|| {
             let client = client.with_timeout(READY_TIMEOUT);
@@ -37,7 +37,7 @@ impl ReadyWatch {
     }
 }
 
-impl Drop for ReadyWatch {
+impl Drop for ReadyzPoller {
     fn drop(&mut self) {
         if let Some(polling) = &self.polling {
             polling.abort();
@@ -55,7 +55,7 @@ pub(crate) async fn probe_commit(client: &Client) -> Result<(), Error> {
     let value = serde_json::json!({ "format": FORMAT, "once": once });
     client
         .with_timeout(COMMIT_TIMEOUT)
-        .put_metadata_key(PROBE_KEY, &value, true)
+        .put_metadata_key(RAFT_COMMIT_PROBE_KEY, &value, true)
         .await
 }
 

@@ -2,7 +2,7 @@
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::records::{ControllerOrders, FORMAT};
+use planner::records::{AdmissionAndDrain, FORMAT};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::transfer_method::{TransferMethod as Planned, transfer_method};
@@ -32,7 +32,7 @@ pub(crate) async fn carry_out(
                 aborted => aborted,
             }
         }
-        RepairAction::RestartTransfer { shard, from, to } => {
+        RepairAction::RestartTransferAsStream { shard, from, to } => {
             let route = route(shard.shard, *from, *to);
             let method = TransferMethod::StreamRecords;
             let restarted = client
@@ -48,21 +48,22 @@ pub(crate) async fn carry_out(
                 .drop_replica(&shard.collection.0, shard.shard.0, peer.0, APPLY_SECS)
                 .await
         }
-        RepairAction::RecordLoss { shards, .. } => {
+        RepairAction::RecordLostShards { shards, .. } => {
             // The view lists only the shards that are still lost, so this write removes recovered shards from the loss
             // record.
             let all = view.lost_shards.union(shards).cloned().collect();
-            return Ok(metadata::LOSSES.write(client, &all).await?);
+            return Ok(metadata::LOST_SHARDS.write(client, &all).await?);
         }
         RepairAction::RemoveStoppingPeer { peer } => {
             super::remove_stopping_peer::remove(client, *peer, APPLY_SECS).await
         }
-        RepairAction::RemovePeer { peer } | RepairAction::RemoveLearner { peer } => {
+        RepairAction::RemoveDeadPeer { peer } | RepairAction::RemoveDeadLearner { peer } => {
             client.remove_peer(peer.0, false, APPLY_SECS).await
         }
         // Qdrant requires `force` to remove a peer that has replicas. This peer's shards exist elsewhere or are
         // recorded as lost.
-        RepairAction::RemoveLostPeer { peer } | RepairAction::ForgetUnlisted { peer } => {
+        RepairAction::RemovePeerWithLostShards { peer }
+        | RepairAction::RemoveReplicasOutsideRaft { peer } => {
             client.remove_peer(peer.0, true, APPLY_SECS).await
         }
         RepairAction::Replicate { shard, from, to } => {
@@ -89,32 +90,32 @@ pub(crate) async fn carry_out(
                 .await
         }
         RepairAction::Admit(grant) => {
-            let orders = ControllerOrders {
+            let orders = AdmissionAndDrain {
                 admission: Some(grant.clone()),
-                ..view.service.orders.clone()
+                ..view.service.admission_and_drain.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
         RepairAction::Drain(leaving)
         | RepairAction::LetEcsStop(leaving)
-        | RepairAction::RevokeRelease(leaving) => {
-            let orders = ControllerOrders {
+        | RepairAction::ReprotectDrainedTask(leaving) => {
+            let orders = AdmissionAndDrain {
                 drain: Some(leaving.clone()),
-                ..view.service.orders.clone()
+                ..view.service.admission_and_drain.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
         RepairAction::EndDrain(_) => {
-            let orders = ControllerOrders {
+            let orders = AdmissionAndDrain {
                 drain: None,
-                ..view.service.orders.clone()
+                ..view.service.admission_and_drain.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
         RepairAction::WithdrawAdmission(_) => {
-            let orders = ControllerOrders {
+            let orders = AdmissionAndDrain {
                 admission: None,
-                ..view.service.orders.clone()
+                ..view.service.admission_and_drain.clone()
             };
             return Ok(write_orders(client, orders).await?);
         }
@@ -128,9 +129,9 @@ pub(crate) async fn carry_out(
 }
 
 /// Writes admissions and drains through Raft, so that a controller without quorum cannot grant any.
-async fn write_orders(client: &Client, mut orders: ControllerOrders) -> Result<(), MetadataError> {
+async fn write_orders(client: &Client, mut orders: AdmissionAndDrain) -> Result<(), MetadataError> {
     orders.format = FORMAT;
-    metadata::ORDERS.write(client, &orders).await
+    metadata::ADMISSION_AND_DRAIN.write(client, &orders).await
 }
 
 fn route(shard: ShardId, from: PeerId, to: PeerId) -> Route {
@@ -143,7 +144,7 @@ fn route(shard: ShardId, from: PeerId, to: PeerId) -> Route {
 
 fn method_for(view: &ClusterView, from: PeerId, to: PeerId) -> Option<TransferMethod> {
     match transfer_method(view, from, to) {
-        Planned::Configured => None,
+        Planned::ConfiguredInQdrant => None,
         Planned::StreamRecords => Some(TransferMethod::StreamRecords),
     }
 }

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
-use planner::repair::divergence::{Change, Divergence, DivergenceState};
-use planner::repair::missing_writes::{self, ClockTicks};
+use planner::repair::divergence::{DivergenceChange, DivergenceState, DivergenceTracker};
+use planner::repair::missing_writes::{self, WriteClockTicks};
 use qdrant_api::{Client, Cluster, ClusterInfo};
 
-use super::Findings;
+use super::ComparisonFindings;
 use crate::events;
-use crate::qdrant::other_qdrant::{peer_port_of, qdrant_of};
-use crate::runtime::leader::{LeaderJob, Leadership, Next};
+use crate::qdrant::other_qdrant::{internal_client_for_peer, rest_client_for_peer};
+use crate::runtime::leader::{LeaderJob, Leadership, NextStep};
 
 /// The delay between two requests for write clocks or estimated point counts. A node serves both from memory.
 const PAUSE: Duration = Duration::from_millis(25);
 /// The shorter interval between comparisons after a repair and while a difference is unconfirmed. Until the next
 /// comparison, the controller may pick a replica that is missing writes as a transfer source.
-pub(super) const SHORT_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// In an idle cluster, the first [`UNDELAYED_COLLECTIONS`] collections are compared without a delay, and each further one after this
 /// delay.
 pub(super) const DELAY_PER_COLLECTION: Duration = Duration::from_secs(5);
@@ -34,14 +34,14 @@ pub(crate) struct ClockComparer {
     client: Client,
     interval: Duration,
     pause: Duration,
-    findings: Findings,
+    findings: ComparisonFindings,
     leadership: Leadership,
     /// Whether Qdrant retries an interrupted write by itself (patch `ordered-writes`).
     ordered_writes: bool,
-    divergence: Divergence,
+    divergence: DivergenceTracker,
     /// The replicas that had fewer points than another one in the last comparison.
     short: BTreeMap<ShardRef, BTreeSet<PeerId>>,
-    /// The number of upcoming comparisons that use the shorter interval, [`SHORT_INTERVAL`].
+    /// The number of upcoming comparisons that use the shorter interval, [`RECHECK_INTERVAL`].
     soon: u32,
 }
 
@@ -51,7 +51,7 @@ impl ClockComparer {
         client: Client,
         interval: Duration,
         ordered_writes: bool,
-        findings: Findings,
+        findings: ComparisonFindings,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -61,30 +61,32 @@ impl ClockComparer {
             findings,
             leadership,
             ordered_writes,
-            divergence: Divergence::default(),
+            divergence: DivergenceTracker::default(),
             short: BTreeMap::new(),
             soon: RUNS_TO_DETECT,
         }
     }
 
-    fn next(&self) -> Next {
-        Next::After(match self.soon > 0 || self.divergence.is_undecided() {
-            true => SHORT_INTERVAL.min(self.interval),
-            false => self.interval,
-        })
+    fn next(&self) -> NextStep {
+        NextStep::AfterDelay(
+            match self.soon > 0 || self.divergence.needs_more_comparisons() {
+                true => RECHECK_INTERVAL.min(self.interval),
+                false => self.interval,
+            },
+        )
     }
 
     async fn compare(&mut self) {
         let (Ok(Cluster::Enabled(info)), Ok(names)) =
             (self.client.cluster().await, self.client.collections().await)
         else {
-            self.divergence.interrupted(|_| true);
+            self.divergence.restart_comparison(|_| true);
             return;
         };
         for (compared, name) in names.iter().enumerate() {
             if compared >= UNDELAYED_COLLECTIONS
                 && self.soon == 0
-                && !self.divergence.is_undecided()
+                && !self.divergence.needs_more_comparisons()
             {
                 tokio::time::sleep(DELAY_PER_COLLECTION).await;
             }
@@ -98,7 +100,7 @@ impl ClockComparer {
                     .controller
                     .is_fully_replicated
             {
-                self.divergence.interrupted(|_| true);
+                self.divergence.restart_comparison(|_| true);
                 self.soon = RUNS_TO_DETECT;
                 return;
             }
@@ -108,12 +110,12 @@ impl ClockComparer {
                 .borrow()
                 .signals
                 .restore
-                .loading
+                .loading_collections
                 .clone();
             if loading.iter().any(|loading| loading.0 == *name) {
                 // The collection is being restored, so its replicas are expected to differ.
                 let in_collection = |shard: &ShardRef| shard.collection.0 == *name;
-                self.divergence.interrupted(in_collection);
+                self.divergence.restart_comparison(in_collection);
                 continue;
             }
             self.collection(name, &info).await;
@@ -128,7 +130,7 @@ impl ClockComparer {
     async fn collection(&mut self, name: &str, info: &ClusterInfo) {
         let Ok(cluster) = self.client.collection_cluster(name).await else {
             let in_collection = |shard: &ShardRef| shard.collection.0 == *name;
-            return self.divergence.interrupted(in_collection);
+            return self.divergence.restart_comparison(in_collection);
         };
         let idle = !cluster.is_resharding()
             && cluster.transfers.is_empty()
@@ -153,21 +155,21 @@ impl ClockComparer {
                 // The same replicas may stay short although their content is equal, because counts are estimates.
                 let known = self.short.remove(&shard).unwrap_or_default();
                 if !short.is_subset(&known) {
-                    self.findings.suspect(&shard);
+                    self.findings.request_urgent_comparison(&shard);
                 }
                 self.short
                     .extend((!short.is_empty()).then(|| (shard.clone(), short)));
             }
-            if let Some(change) = self.divergence.record(&shard, ticks) {
+            if let Some(change) = self.divergence.record_comparison(&shard, ticks) {
                 if change.new_state == DivergenceState::Suspect {
-                    self.findings.suspect(&shard);
+                    self.findings.request_urgent_comparison(&shard);
                 }
                 log_change(&change);
                 self.publish();
             }
             if let Some(behind) = self.divergence.replicas_behind(&shard) {
                 let marks = missing_writes::marks_for_lagging(behind, holders.len());
-                self.findings.mark(&shard, marks);
+                self.findings.report_to_controller(&shard, marks);
             }
         }
         let exists =
@@ -181,12 +183,12 @@ impl ClockComparer {
         shard: &ShardRef,
         info: &ClusterInfo,
         holders: &BTreeSet<PeerId>,
-    ) -> Option<BTreeMap<PeerId, ClockTicks>> {
+    ) -> Option<BTreeMap<PeerId, WriteClockTicks>> {
         let mut all = BTreeMap::new();
         for peer in holders {
             tokio::time::sleep(self.pause).await;
-            let client = peer_port_of(&self.client, info, *peer).ok()?;
-            all.insert(*peer, ticks_of(&client, shard).await.ok()?);
+            let client = internal_client_for_peer(&self.client, info, *peer).ok()?;
+            all.insert(*peer, read_replica_clock_ticks(&client, shard).await.ok()?);
         }
         Some(match self.ordered_writes {
             true => missing_writes::without_interrupted_writes(all),
@@ -205,7 +207,7 @@ impl ClockComparer {
         for counts in &mut rounds {
             for peer in holders {
                 tokio::time::sleep(self.pause).await;
-                let client = qdrant_of(&self.client, info, *peer).ok()?;
+                let client = rest_client_for_peer(&self.client, info, *peer).ok()?;
                 let count = client.count_copy(&shard.collection.0, shard.shard.0, false);
                 counts.insert(*peer, count.await.ok()?);
             }
@@ -213,41 +215,42 @@ impl ClockComparer {
                 return Some(BTreeSet::new());
             }
         }
-        Some(missing_writes::short_of_points(&rounds))
+        Some(missing_writes::replicas_with_fewer_points(&rounds))
     }
 
     fn publish(&self) {
         let of = |state| {
-            let shards = self.divergence.of(state);
+            let shards = self.divergence.shards_in_state(state);
             shards
                 .map(|(shard, difference)| (shard.clone(), difference.to_string()))
                 .collect()
         };
         self.findings
-            .clocks(of(DivergenceState::Suspect), of(DivergenceState::Diverged));
+            .set_clock_differences(of(DivergenceState::Suspect), of(DivergenceState::Diverged));
     }
 }
 
 impl LeaderJob for ClockComparer {
-    fn begin(&mut self) -> Next {
+    fn begin(&mut self) -> NextStep {
         self.next()
     }
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         self.compare().await;
         self.next()
     }
 
     fn end(&mut self) {
-        self.findings.clocks(BTreeMap::new(), BTreeMap::new());
+        self.findings
+            .set_clock_differences(BTreeMap::new(), BTreeMap::new());
     }
 }
 
 /// Reads the clock ticks of one replica. `client` connects to the internal port of the replica's peer.
-pub(super) async fn ticks_of(
+pub(super) async fn read_replica_clock_ticks(
     client: &Client,
     shard: &ShardRef,
-) -> Result<ClockTicks, qdrant_api::Error> {
+) -> Result<WriteClockTicks, qdrant_api::Error> {
     let clocks = client
         .recovery_point(&shard.collection.0, shard.shard.0)
         .await?;
@@ -257,7 +260,7 @@ pub(super) async fn ticks_of(
     Ok(ticks.collect())
 }
 
-fn log_change(change: &Change) {
+fn log_change(change: &DivergenceChange) {
     match change.new_state {
         DivergenceState::Equal => tracing::info!(event = events::DIVERGENCE_OVER, "{change}"),
         DivergenceState::Suspect => tracing::warn!(event = events::DIVERGENCE_SUSPECT, "{change}"),

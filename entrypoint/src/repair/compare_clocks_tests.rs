@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
-use planner::repair::missing_writes::{ComparedReplicas, MissingData};
+use planner::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -122,15 +122,15 @@ pub(crate) fn leader_context() -> LeaderContext {
     };
     LeaderContext {
         local_peer: ourselves,
-        peers: BTreeMap::new(),
+        other_peers: BTreeMap::new(),
         waiting_tasks: Default::default(),
         desired_revision: None,
-        deployment: None,
-        from_ecs: false,
-        at_capacity: false,
-        restoring: false,
+        primary_deployment_id: None,
+        is_desired_state_from_ecs: false,
+        is_at_ecs_task_limit: false,
+        may_be_restoring: false,
         desired_tasks: 3,
-        at: std::time::Instant::now(),
+        observed_at: std::time::Instant::now(),
         fresh_for: Duration::from_secs(60),
     }
 }
@@ -158,7 +158,7 @@ impl Fixture {
             client,
             Duration::from_secs(1),
             false,
-            Findings::new(shared_state),
+            ComparisonFindings::new(shared_state),
             leadership,
         );
         comparer.pause = Duration::ZERO;
@@ -182,11 +182,11 @@ impl Fixture {
             .borrow()
             .status
             .comparison
-            .divergence
+            .differing_shards_json
             .clone()
     }
 
-    fn marks(&self) -> Vec<ComparedReplicas> {
+    fn marks(&self) -> Vec<ReplicaComparisonResult> {
         self.shared_status
             .borrow()
             .signals
@@ -214,7 +214,7 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
     assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
     assert_eq!(
         fixture.marks(),
-        [[(PeerId(3), Some(MissingData::Writes))].into()]
+        [[(PeerId(3), Some(MissingData::MissedWrites))].into()]
     );
     let found = fixture.compare_times(2).await;
     assert_eq!(found["diverged"][0], suspect["suspect"][0]);
@@ -224,7 +224,7 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
             .borrow()
             .status
             .comparison
-            .diverged
+            .confirmed_diverged_shards
             .len(),
         1
     );
@@ -236,7 +236,7 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
             .borrow()
             .status
             .comparison
-            .diverged
+            .confirmed_diverged_shards
             .len(),
         0
     );
@@ -252,7 +252,7 @@ fn shard() -> ShardRef {
 #[tokio::test]
 async fn a_write_that_only_one_replica_has_marks_none_and_has_the_content_compared() {
     let mut fixture = Fixture::new(2).await;
-    let suspicion = fixture.comparer.findings.suspicion(&shard());
+    let suspicion = fixture.comparer.findings.watch_urgent_requests(&shard());
     fixture.update(|mock| mock.ticks[2] = 60);
     fixture.compare_times(6).await;
     assert_eq!(fixture.marks(), []);
@@ -262,7 +262,7 @@ async fn a_write_that_only_one_replica_has_marks_none_and_has_the_content_compar
 #[tokio::test]
 async fn a_replica_with_fewer_points_has_the_content_compared_once() {
     let mut fixture = Fixture::new(6).await;
-    let mut suspicion = fixture.comparer.findings.suspicion(&shard());
+    let mut suspicion = fixture.comparer.findings.watch_urgent_requests(&shard());
     for (counts, is_suspect) in [
         ([5, 5, 5], false),
         ([5, 4, 5], true),
@@ -280,10 +280,13 @@ async fn a_replica_with_fewer_points_has_the_content_compared_once() {
 #[tokio::test]
 async fn a_suspicion_withdraws_a_result_that_the_controller_has_not_seen() {
     let fixture = Fixture::new(7).await;
-    let (findings, marked) = (&fixture.comparer.findings, Some(MissingData::Unclear));
-    findings.mark(&shard(), [(PeerId(1), None), (PeerId(2), None)].into());
-    findings.mark(&shard(), [(PeerId(2), marked)].into());
-    findings.suspect(&shard());
+    let (findings, marked) = (
+        &fixture.comparer.findings,
+        Some(MissingData::OutvotedOnSomePoints),
+    );
+    findings.report_to_controller(&shard(), [(PeerId(1), None), (PeerId(2), None)].into());
+    findings.report_to_controller(&shard(), [(PeerId(2), marked)].into());
+    findings.request_urgent_comparison(&shard());
     assert_eq!(fixture.marks(), [[(PeerId(2), marked)].into()]);
 }
 

@@ -7,7 +7,7 @@ use planner::names::ShardRef;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::extra_replicas::{self, ExtraReplicas};
-use planner::repair::missing_writes::ComparedReplicas;
+use planner::repair::missing_writes::ReplicaComparisonResult;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
@@ -67,22 +67,22 @@ impl ExtraReplicaRecord {
     /// Updates the extra replica counts from the comparison results and the current replicas, and adds them to `view`.
     pub(crate) fn observe(
         &mut self,
-        found: &BTreeMap<ShardRef, ComparedReplicas>,
+        found: &BTreeMap<ShardRef, ReplicaComparisonResult>,
         view: &mut ClusterView,
     ) {
         extra_replicas::observe(&mut self.replicas, found, view);
-        self.mark(view);
+        self.annotate_view(view);
     }
 
     /// Forgets which replicas were found equal, because they may have diverged during a gap in observation.
-    pub(crate) fn interrupted(&mut self) {
+    pub(crate) fn forget_equal_replicas(&mut self) {
         for extra in self.replicas.values_mut() {
             *extra = extra_replicas::ExtraReplicaCount::of(extra.replicas);
         }
     }
 
     /// Adds the extra replica counts to `view`, for the planner and the precondition checks.
-    pub(crate) fn mark(&self, view: &mut ClusterView) {
+    pub(crate) fn annotate_view(&self, view: &mut ClusterView) {
         view.service.extra_replicas.clone_from(&self.replicas);
     }
 
@@ -100,7 +100,8 @@ impl ExtraReplicaRecord {
             shard: shard.clone(),
             replicas: extra.replicas,
         });
-        KEY.update(client, &mut self.recorded, now.collect()).await
+        KEY.write_if_changed(client, &mut self.recorded, now.collect())
+            .await
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use planner::names::ShardRef;
-use planner::repair::missing_writes::ComparedReplicas;
+use planner::repair::missing_writes::ReplicaComparisonResult;
 use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 
@@ -17,7 +17,7 @@ pub(super) type Differences = BTreeMap<ShardRef, String>;
 
 /// The differences between replicas that the clock comparison and the content comparison have found.
 #[derive(Clone)]
-pub(crate) struct Findings {
+pub(crate) struct ComparisonFindings {
     pub(super) shared_state: channel::Sender<SharedState>,
     current: Arc<Mutex<Current>>,
 }
@@ -31,7 +31,7 @@ struct Current {
     suspicions: BTreeMap<ShardRef, channel::Sender<()>>,
 }
 
-impl Findings {
+impl ComparisonFindings {
     pub(crate) fn new(shared_state: channel::Sender<SharedState>) -> Self {
         Self {
             shared_state,
@@ -40,12 +40,12 @@ impl Findings {
     }
 
     /// Replaces the findings of the clock comparison.
-    pub(super) fn clocks(&self, suspect: Differences, behind: Differences) {
+    pub(super) fn set_clock_differences(&self, suspect: Differences, behind: Differences) {
         self.update(|current| (current.suspect, current.behind) = (suspect, behind));
     }
 
     /// Sets or clears the known content difference between a shard's replicas, and logs any change.
-    pub(super) fn content(&self, shard: &ShardRef, difference: Option<String>) {
+    pub(super) fn set_content_difference(&self, shard: &ShardRef, difference: Option<String>) {
         self.update(|current| match difference {
             Some(text) if current.content.get(shard) == Some(&text) => {}
             Some(text) => {
@@ -66,7 +66,7 @@ impl Findings {
     }
 
     /// Reports to the controller which replicas of a shard are missing data, or that all are equal.
-    pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedReplicas) {
+    pub(super) fn report_to_controller(&self, shard: &ShardRef, marks: ReplicaComparisonResult) {
         self.shared_state.send_if_modified(|shared_state| {
             shared_state.signals.comparisons.push(shard, marks);
             false
@@ -75,9 +75,12 @@ impl Findings {
 
     /// Makes the content comparison of a shard begin again, at once and ahead of other shards. What it has found equal
     /// so far no longer counts.
-    pub(super) fn suspect(&self, shard: &ShardRef) {
+    pub(super) fn request_urgent_comparison(&self, shard: &ShardRef) {
         self.shared_state.send_if_modified(|shared_state| {
-            shared_state.signals.comparisons.withdraw_equal(shard);
+            shared_state
+                .signals
+                .comparisons
+                .withdraw_equal_results(shard);
             false
         });
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,15 +89,15 @@ impl Findings {
         }
     }
 
-    /// Returns a channel that changes with each call of [`Self::suspect`] for this shard.
-    pub(super) fn suspicion(&self, shard: &ShardRef) -> channel::Receiver<()> {
+    /// Returns a channel that changes with each call of [`Self::request_urgent_comparison`] for this shard.
+    pub(super) fn watch_urgent_requests(&self, shard: &ShardRef) -> channel::Receiver<()> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let suspicion = current.suspicions.entry(shard.clone()).or_default();
         suspicion.subscribe()
     }
 
     /// Forgets the shards that this task no longer compares.
-    pub(super) fn retain(&self, is_compared: impl Fn(&ShardRef) -> bool) {
+    pub(super) fn retain_shards(&self, is_compared: impl Fn(&ShardRef) -> bool) {
         self.update(|current| {
             current.content.retain(|shard, _| is_compared(shard));
             current.suspicions.retain(|shard, _| is_compared(shard));
@@ -122,10 +125,10 @@ impl Findings {
             false => json!({ "suspect": suspect, "diverged": diverged }),
         };
         self.shared_state.send_if_modified(|shared_state| {
-            let changed = shared_state.status.comparison.divergence != divergence;
+            let changed = shared_state.status.comparison.differing_shards_json != divergence;
             (
-                shared_state.status.comparison.divergence,
-                shared_state.status.comparison.diverged,
+                shared_state.status.comparison.differing_shards_json,
+                shared_state.status.comparison.confirmed_diverged_shards,
             ) = (divergence, diverged);
             changed
         });

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::repair::PlannedAction;
-use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::action::{RepairAction, RepairReason};
 use planner::repair::cluster_view::{Collection, Peer};
 
 /// How long the controller may read only the changing collections before it must read all collections again.
@@ -21,16 +21,17 @@ const MAX_DURATION: Duration = Duration::from_secs(10);
 
 /// The collections that were last changed, and when the controller began to read only those.
 #[derive(Debug, Default)]
-pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
+pub(super) struct CollectionReadFilter(Option<(BTreeSet<CollectionName>, Instant)>);
 
-impl Focus {
+impl CollectionReadFilter {
     /// Limits reads to the collections that `changes` affect. `collections` is the cluster's collection count.
     pub(super) fn limit_to(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
-        let affected = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
-            (RepairAction::DropReplica { shard, .. }, Purpose::HolderDead | Purpose::Stopping) => {
-                Some(shard.collection.clone())
-            }
-            _ => adds_replica(planned).cloned(),
+        let affected = |planned: &PlannedAction| match (&planned.action, &planned.reason) {
+            (
+                RepairAction::DropReplica { shard, .. },
+                RepairReason::ReplicaOnDeadPeer | RepairReason::Stopping,
+            ) => Some(shard.collection.clone()),
+            _ => collection_gaining_replica(planned).cloned(),
         };
         let names: Option<_> = changes.iter().map(affected).collect();
         let since = self.0.take().map_or(now, |(_, since)| since);
@@ -40,28 +41,31 @@ impl Focus {
     }
 
     /// Ends the restriction on reads if it has expired or the controller is not `busy`. Returns whether it ended.
-    pub(super) fn should_end(&mut self, now: Instant, busy: bool) -> bool {
+    pub(super) fn end_if_expired_or_idle(&mut self, now: Instant, busy: bool) -> bool {
         self.0
             .take_if(|(_, since)| !busy || now - *since > MAX_DURATION)
             .is_some()
     }
 
     /// Returns the collections to which reads are restricted, or `None` if all must be read.
-    pub(super) fn names(&self) -> Option<&BTreeSet<CollectionName>> {
+    pub(super) fn collections_to_read(&self) -> Option<&BTreeSet<CollectionName>> {
         self.0.as_ref().map(|(names, _)| names)
     }
 }
 
 /// Returns the collection to which `planned` adds a replica. A move counts, because Qdrant removes the source only once
 /// the target is Active.
-pub(super) fn adds_replica(planned: &PlannedAction) -> Option<&CollectionName> {
-    let (shard, ..) = planned.action.transfer()?;
+pub(super) fn collection_gaining_replica(planned: &PlannedAction) -> Option<&CollectionName> {
+    let (shard, ..) = planned.action.transfer_to_start()?;
     Some(&shard.collection)
 }
 
 /// Whether only the controller changes the collection's replicas: no transfer is running, and Qdrant has no replica
 /// that it could recover.
-pub(super) fn is_stable(collection: &Collection, peers: &BTreeMap<PeerId, Peer>) -> bool {
+pub(super) fn changes_only_by_controller(
+    collection: &Collection,
+    peers: &BTreeMap<PeerId, Peer>,
+) -> bool {
     let is_dead = |peer| peers.get(peer).is_some_and(|peer| peer.liveness.is_dead());
     let mut replicas = collection.shards.values().flat_map(|shard| &shard.replicas);
     collection.transfers.is_empty()
@@ -84,19 +88,19 @@ mod tests {
         }
     }
 
-    fn replicate(purpose: Purpose) -> PlannedAction {
+    fn replicate(reason: RepairReason) -> PlannedAction {
         let action = RepairAction::Replicate {
             shard: shard(),
             from: PeerId(1),
             to: PeerId(2),
         };
-        PlannedAction { action, purpose }
+        PlannedAction { action, reason }
     }
 
     #[test]
     fn a_change_that_depends_on_more_than_its_collection_needs_a_full_read() {
         let (from, to) = (PeerId(1), PeerId(2));
-        let planned = |action, purpose| PlannedAction { action, purpose };
+        let planned = |action, reason| PlannedAction { action, reason };
         let drop = || RepairAction::DropReplica {
             shard: shard(),
             peer: from,
@@ -107,26 +111,34 @@ mod tests {
             to,
         };
         for (change, focused) in [
-            (planned(relocate, Purpose::Draining), true),
-            (planned(drop(), Purpose::HolderDead), true),
-            (planned(drop(), Purpose::Stopping), true),
-            (planned(drop(), Purpose::Draining), false),
-            (planned(drop(), Purpose::ExtraReplica), false),
+            (planned(relocate, RepairReason::Draining), true),
+            (planned(drop(), RepairReason::ReplicaOnDeadPeer), true),
+            (planned(drop(), RepairReason::Stopping), true),
+            (planned(drop(), RepairReason::Draining), false),
+            (planned(drop(), RepairReason::ExtraReplica), false),
             (
-                planned(RepairAction::RemovePeer { peer: from }, Purpose::PeerDead),
+                planned(
+                    RepairAction::RemoveDeadPeer { peer: from },
+                    RepairReason::PeerDead,
+                ),
                 false,
             ),
         ] {
             let (mut focus, changes) = (
-                Focus::default(),
-                [replicate(Purpose::OneLivingReplica), change],
+                CollectionReadFilter::default(),
+                [replicate(RepairReason::OneLivingReplica), change],
             );
             focus.limit_to(&changes[..1], MAX_READ_INDIVIDUALLY, Instant::now());
-            assert_eq!(focus.names(), None);
+            assert_eq!(focus.collections_to_read(), None);
             focus.limit_to(&changes[..1], MAX_READ_INDIVIDUALLY + 1, Instant::now());
-            assert_eq!(focus.names(), Some(&["c".into()].into()));
+            assert_eq!(focus.collections_to_read(), Some(&["c".into()].into()));
             focus.limit_to(&changes, MAX_READ_INDIVIDUALLY + 1, Instant::now());
-            assert_eq!(focus.names().is_some(), focused, "{}", changes[1]);
+            assert_eq!(
+                focus.collections_to_read().is_some(),
+                focused,
+                "{}",
+                changes[1]
+            );
         }
     }
 
@@ -154,7 +166,7 @@ mod tests {
             ));
             let peers = [(PeerId(2), peer.clone())].into();
             assert_eq!(
-                is_stable(&collection, &peers),
+                changes_only_by_controller(&collection, &peers),
                 stable,
                 "{state} {transfers}"
             );
@@ -163,22 +175,22 @@ mod tests {
 
     #[test]
     fn the_focus_ends_when_idle_and_further_replicas_do_not_extend_it() {
-        let (mut focus, began) = (Focus::default(), Instant::now());
+        let (mut focus, began) = (CollectionReadFilter::default(), Instant::now());
         for now in [began, began + MAX_DURATION] {
             focus.limit_to(
-                &[replicate(Purpose::OneLivingReplica)],
+                &[replicate(RepairReason::OneLivingReplica)],
                 MAX_READ_INDIVIDUALLY + 1,
                 now,
             );
-            assert!(!focus.should_end(now, true));
+            assert!(!focus.end_if_expired_or_idle(now, true));
         }
-        assert!(focus.should_end(began + MAX_DURATION + Duration::from_secs(1), true));
+        assert!(focus.end_if_expired_or_idle(began + MAX_DURATION + Duration::from_secs(1), true));
         focus.limit_to(
-            &[replicate(Purpose::OneLivingReplica)],
+            &[replicate(RepairReason::OneLivingReplica)],
             MAX_READ_INDIVIDUALLY + 1,
             began,
         );
-        assert!(focus.should_end(began, false));
-        assert_eq!(focus.names(), None);
+        assert!(focus.end_if_expired_or_idle(began, false));
+        assert_eq!(focus.collections_to_read(), None);
     }
 }

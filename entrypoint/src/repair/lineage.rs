@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::lineage::{Lineage, LineageTracker, Lineages};
-use planner::repair::missing_writes::ComparedReplicas;
+use planner::repair::lineage::{CopyLineagesByShard, LineageTracker, ReplicaCopyLineage};
+use planner::repair::missing_writes::ReplicaComparisonResult;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
@@ -34,12 +34,12 @@ impl LineageRecord {
     /// Loads the lineages that previous leaders have stored.
     pub(super) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = KEY.read_or_default(client).await?;
-        let mut lineages = Lineages::new();
+        let mut lineages = CopyLineagesByShard::new();
         for entry in &recorded {
             for (collection, shards) in &entry.shards {
                 for shard in shards.iter().copied() {
                     let collection = collection.clone();
-                    let lineage = Lineage {
+                    let lineage = ReplicaCopyLineage {
                         copied_groups: entry.families.clone(),
                         of_unknown_origin: entry.unknown.clone(),
                     };
@@ -56,12 +56,12 @@ impl LineageRecord {
     /// Accounts for the results of comparisons and for `view`. Returns the shards whose comparison must begin again.
     pub(super) fn observe(
         &mut self,
-        found: &BTreeMap<ShardRef, ComparedReplicas>,
+        found: &BTreeMap<ShardRef, ReplicaComparisonResult>,
         view: &ClusterView,
     ) -> Vec<ShardRef> {
         for (shard, replicas) in found {
             if !replicas.is_empty() && replicas.values().all(Option::is_none) {
-                self.tracker.verified(shard);
+                self.tracker.record_replicas_equal(shard);
             }
         }
         self.tracker.observe(view)
@@ -69,11 +69,11 @@ impl LineageRecord {
 
     /// Accounts for a transfer, before it is requested.
     pub(super) fn record_transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
-        self.tracker.transfer(shard, from, to);
+        self.tracker.record_planned_transfer(shard, from, to);
     }
 
     /// Adds the lineages to `view`.
-    pub(super) fn mark(&self, view: &mut ClusterView) {
+    pub(super) fn annotate_view(&self, view: &mut ClusterView) {
         view.service.lineages.clone_from(self.tracker.lineages());
     }
 
@@ -90,7 +90,7 @@ impl LineageRecord {
             unknown: lineage.of_unknown_origin.clone(),
             shards,
         });
-        KEY.update(client, &mut self.recorded, entries.collect())
+        KEY.write_if_changed(client, &mut self.recorded, entries.collect())
             .await
     }
 }
@@ -125,11 +125,11 @@ mod tests {
         assert_eq!(next.tracker.lineages(), record.tracker.lineages());
         let found = [
             (shard(0), [(PeerId(1), None)].into()),
-            (shard(1), ComparedReplicas::new()),
+            (shard(1), ReplicaComparisonResult::new()),
         ];
         let mut unreadable = view(Observed::Unknown("it hangs".to_owned()));
         next.observe(&found.into(), &unreadable);
-        next.mark(&mut unreadable);
+        next.annotate_view(&mut unreadable);
         assert!(unreadable.service.lineages.keys().eq([&shard(1)]));
     }
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 use planner::ids::PeerId;
 use serde::{Deserialize, Serialize};
 
-use crate::platform::vitals::{Process, disk_space};
+use crate::platform::vitals::{ProcessUsage, disk_space};
 
 /// The control port route that returns [`LocalSizes`].
 pub(crate) const ROUTE: &str = "/v1/replica-sizes";
@@ -29,35 +29,40 @@ pub(super) type ShardBytes = BTreeMap<String, BTreeMap<u32, u64>>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SizesRequest {
     /// The peer that the caller expects at this address.
-    pub peer: PeerId,
+    #[serde(rename = "peer")]
+    pub expected_peer: PeerId,
 }
 
 /// One task's replicas and resources, in bytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LocalSizes {
-    pub(super) replicas: ShardBytes,
+    #[serde(rename = "replicas")]
+    pub(super) replica_bytes: ShardBytes,
     /// Measured after the replicas, so that it accounts for all of them.
     pub(super) disk_free: Option<u64>,
     /// Qdrant's resident memory that is not backed by files.
-    pub(super) memory: Option<u64>,
+    #[serde(rename = "memory")]
+    pub(super) qdrant_anonymous_memory: Option<u64>,
 }
 
 /// Measures the replicas in Qdrant's `storage` directory. `pid` is Qdrant's process id. Blocks on file I/O.
 pub(crate) fn measure(storage: &Path, pid: Option<u64>) -> io::Result<LocalSizes> {
-    let mut replicas = ShardBytes::new();
+    let mut replica_bytes = ShardBytes::new();
     for collection in entries(&storage.join("collections"))? {
         for shard in entries(&collection.path())? {
             if let Ok(id) = shard.file_name().to_string_lossy().parse() {
                 let name = collection.file_name().to_string_lossy().into_owned();
                 let bytes = allocated(&shard.path(), &NOT_TRANSFERRED)?;
-                replicas.entry(name).or_default().insert(id, bytes);
+                replica_bytes.entry(name).or_default().insert(id, bytes);
             }
         }
     }
     Ok(LocalSizes {
-        replicas,
+        replica_bytes,
         disk_free: disk_space(storage).map(|disk| disk.free),
-        memory: pid.and_then(Process::observe).and_then(|it| it.anonymous),
+        qdrant_anonymous_memory: pid
+            .and_then(ProcessUsage::observe)
+            .and_then(|it| it.anonymous_memory_bytes),
     })
 }
 
@@ -102,7 +107,12 @@ mod tests {
     #[test]
     fn a_replica_has_the_allocated_size_of_the_files_that_a_transfer_copies() {
         let storage = tempfile::tempdir().unwrap();
-        assert!(measure(storage.path(), None).unwrap().replicas.is_empty());
+        assert!(
+            measure(storage.path(), None)
+                .unwrap()
+                .replica_bytes
+                .is_empty()
+        );
         let write = |path: &str, length: usize| {
             let path = storage.path().join("collections/c").join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -118,11 +128,11 @@ mod tests {
         sparse.sync_all().unwrap();
 
         let sizes = measure(storage.path(), Some(std::process::id().into())).unwrap();
-        let shards = Vec::from_iter(&sizes.replicas["c"]);
+        let shards = Vec::from_iter(&sizes.replica_bytes["c"]);
         let [(7, bytes)] = shards[..] else {
             panic!("{shards:?}");
         };
         assert!((1 << 20..2 << 20).contains(bytes), "{bytes}");
-        assert!(sizes.disk_free.is_some() && sizes.memory > Some(0));
+        assert!(sizes.disk_free.is_some() && sizes.qdrant_anonymous_memory > Some(0));
     }
 }

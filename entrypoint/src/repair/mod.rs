@@ -31,7 +31,7 @@ use planner::alarms::ActiveAlarm;
 use planner::ids::{PeerId, TaskId};
 use planner::names::CollectionName;
 use planner::observed::Observed;
-use planner::repair::alarms::RepairAlarms;
+use planner::repair::alarms::RepairAlarmTracker;
 use planner::repair::cluster_view::{ClusterView, Collection, Peer};
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
@@ -44,21 +44,21 @@ use crate::events;
 use crate::log::error_chain;
 use crate::platform::discovery::Prober;
 use crate::qdrant::probe_commit;
-use crate::runtime::cluster::PlannedCluster;
+use crate::runtime::cluster::ClusterAtPlanning;
 use crate::runtime::cluster::{count_replicas, observe_cluster};
-use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
+use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep};
 use crate::runtime::signals::ControllerSignals;
 use crate::runtime::status::ControllerStatus;
 
 pub(crate) use self::compare_clocks::ClockComparer;
 use self::extra_replicas::ExtraReplicaRecord;
-pub(crate) use self::findings::Findings;
-use self::focus::Focus;
+pub(crate) use self::findings::ComparisonFindings;
+use self::focus::CollectionReadFilter;
 use self::lineage::LineageRecord;
-pub(crate) use self::peer_liveness::{PeerObservations, PeerWatch};
-use self::shard_sizes::Sizes;
+pub(crate) use self::peer_liveness::{PeerLivenessTracker, PeerObservations};
+use self::shard_sizes::ReplicaSizeCache;
 pub(crate) use self::stale_records::StaleRecordRemover;
-use self::user_recoveries::UserRecoveries;
+use self::user_recoveries::UserSnapshotRecoveries;
 use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
 use crate::runtime::cluster::observe_cluster::ClusterReadError;
 use crate::runtime::cluster::timers::Timers;
@@ -75,10 +75,10 @@ pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
     mode: RepairMode,
-    findings: Findings,
+    findings: ComparisonFindings,
     leadership: Leadership,
     memory: ControllerMemory,
-    concerns: RepairAlarms,
+    concerns: RepairAlarmTracker,
     timers: Timers,
     /// The replicas that are missing data, loaded from the cluster metadata at the start of each term.
     incomplete: Option<IncompleteReplicaRecord>,
@@ -86,9 +86,9 @@ pub(crate) struct Controller {
     extra: Option<ExtraReplicaRecord>,
     /// Which replicas were copied from each other, loaded from the cluster metadata at the start of each term.
     lineage: Option<LineageRecord>,
-    sizes: Sizes,
-    recoveries: UserRecoveries,
-    focus: Focus,
+    sizes: ReplicaSizeCache,
+    recoveries: UserSnapshotRecoveries,
+    focus: CollectionReadFilter,
     last: Option<Instant>,
     /// The time of the previous iteration, if it failed to observe the cluster.
     last_failed: Option<Instant>,
@@ -103,7 +103,7 @@ impl Controller {
         prober: Prober,
         settings: ControllerSettings,
         mode: RepairMode,
-        findings: Findings,
+        findings: ComparisonFindings,
         leadership: Leadership,
     ) -> Self {
         Self {
@@ -113,14 +113,14 @@ impl Controller {
             findings,
             leadership,
             memory: ControllerMemory::default(),
-            concerns: RepairAlarms::default(),
+            concerns: RepairAlarmTracker::default(),
             timers: Timers::default(),
             incomplete: None,
             extra: None,
             lineage: None,
-            sizes: Sizes::new(prober),
-            recoveries: UserRecoveries::default(),
-            focus: Focus::default(),
+            sizes: ReplicaSizeCache::new(prober),
+            recoveries: UserSnapshotRecoveries::default(),
+            focus: CollectionReadFilter::default(),
             last: None,
             last_failed: None,
             dead_peers: Vec::new(),
@@ -142,14 +142,17 @@ impl Controller {
             step = Duration::ZERO;
             self.timers = Timers::default();
             if let Some(extra) = &mut self.extra {
-                extra.interrupted();
+                extra.forget_equal_replicas();
             }
         }
-        if self.focus.should_end(now, self.memory.is_busy()) {
-            self.timers.cache = Default::default();
+        if self
+            .focus
+            .end_if_expired_or_idle(now, self.memory.has_unfinished_action())
+        {
+            self.timers.cluster_cache = Default::default();
         }
-        if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
-            extra.interrupted();
+        if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.collections_to_read()) {
+            extra.forget_equal_replicas();
         }
         let surveyed = self.read_cluster(context, step, false).await;
         let surveyed = match surveyed {
@@ -169,7 +172,7 @@ impl Controller {
             Err(error) => {
                 self.last.get_or_insert(now);
                 let before = self.last_failed.replace(now).unwrap_or(now);
-                self.concerns.observe_unreadable(now - before);
+                self.concerns.observe_unreadable_cluster(now - before);
                 self.show(
                     shown_plan::when_cluster_unreadable(&error_chain(&error)),
                     false,
@@ -180,7 +183,7 @@ impl Controller {
             }
         };
         self.log_peer_changes(&view);
-        view.service.defers_rebalancing = context.restoring && !self.moves_before_loads();
+        view.service.defers_rebalancing = context.may_be_restoring && !self.moves_before_loads();
         self.memory.observe(&self.settings, step, &view);
         let plan = match self.plan_more_transfers(&mut view) {
             Some(plan) => plan,
@@ -188,7 +191,7 @@ impl Controller {
         };
         let orders = match self.mode {
             RepairMode::DryRun => Some(self.orders(&mut view).await),
-            RepairMode::Act => None,
+            RepairMode::Execute => None,
         };
         let unready = self.unready(&mut view).await;
         let plans: Vec<&RepairPlan> = [&plan].into_iter().chain(&orders).collect();
@@ -196,33 +199,36 @@ impl Controller {
             .observe(&self.settings, step, &view, &self.memory, &plans);
         let collections = view.readable_collections().count();
         self.publish_plan(&plan, view);
-        self.findings
-            .shared_state
-            .send_modify(|shared_state| shared_state.status.details.task_allowed_unready = unready);
+        self.findings.shared_state.send_modify(|shared_state| {
+            shared_state.status.details.hung_task_allowed_unready = unready
+        });
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
             // Poll faster only during the controller's own transfers, so that the next one starts promptly.
             // A restricted read may hide further work, so a full one follows it without waiting.
-            let busy = self.memory.is_busy() || self.focus.names().is_some();
+            let busy =
+                self.memory.has_unfinished_action() || self.focus.collections_to_read().is_some();
             return busy.then(|| self.busy_delay());
         }
         self.focus.limit_to(&plan.actions, collections, now);
-        self.act(&plan.actions, leadership).await;
+        self.recheck_and_execute(&plan.actions, leadership).await;
         let mut actions = plan.actions.iter().map(|planned| &planned.action);
-        Some(match actions.any(|action| action.transfer().is_some()) {
-            true => self.busy_delay(),
-            false => NEXT,
-        })
+        Some(
+            match actions.any(|action| action.transfer_to_start().is_some()) {
+                true => self.busy_delay(),
+                false => NEXT,
+            },
+        )
     }
 
     fn busy_delay(&self) -> Duration {
-        self.focus.names().map_or(BUSY, |_| FOCUSED)
+        self.focus.collections_to_read().map_or(BUSY, |_| FOCUSED)
     }
 
     /// Plans the next actions. If there are any, makes a test write and looks for snapshot recoveries first.
     async fn plan(&mut self, view: &mut ClusterView) -> RepairPlan {
         let mut plan = repair::plan_repairs(&self.settings, &self.memory, view);
-        if plan.withheld.is_some() && self.mode == RepairMode::Act {
+        if plan.blocked_action.is_some() && self.mode == RepairMode::Execute {
             // Only a test write proves that Raft can commit. Make one only when an action depends on the result.
             view.can_commit = self.probe().await;
             plan = repair::plan_repairs(&self.settings, &self.memory, view);
@@ -232,7 +238,7 @@ impl Controller {
                 .any(|planned| !planned.action.is_admission_or_drain())
             {
                 self.recoveries.observe(&self.client, view).await;
-                self.recoveries.mark(view);
+                self.recoveries.annotate_view(view);
                 plan = repair::plan_repairs(&self.settings, &self.memory, view);
             }
         }
@@ -243,17 +249,23 @@ impl Controller {
     /// at most one heartbeat old. That query makes every node describe every collection, which costs more than a small
     /// transfer. Returns `None` if the plan needs new ones.
     fn plan_more_transfers(&self, view: &mut ClusterView) -> Option<RepairPlan> {
-        let covered = |name| self.recoveries.covers(name, self.settings.max_view_age);
-        if !self.focus.names()?.iter().all(covered) {
+        let covered = |name| {
+            self.recoveries
+                .has_fresh_result_for(name, self.settings.max_peer_status_age)
+        };
+        if !self.focus.collections_to_read()?.iter().all(covered) {
             return None;
         }
         // The query for recoveries only ever follows a committed test write.
         let unchecked = std::mem::replace(&mut view.can_commit, Observed::Known(true));
-        self.recoveries.mark(view);
+        self.recoveries.annotate_view(view);
         let plan = repair::plan_repairs(&self.settings, &self.memory, view);
-        let mut added = plan.actions.iter().map(focus::adds_replica);
+        let mut added = plan.actions.iter().map(focus::collection_gaining_replica);
         if added.all(|name| {
-            name.is_some_and(|name| self.recoveries.covers(name, self.settings.max_view_age))
+            name.is_some_and(|name| {
+                self.recoveries
+                    .has_fresh_result_for(name, self.settings.max_peer_status_age)
+            })
         }) {
             return Some(plan);
         }
@@ -277,13 +289,14 @@ impl Controller {
             .incomplete
             .as_ref()
             .is_none_or(IncompleteReplicaRecord::is_empty);
-        let focus = self.focus.names();
-        let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
+        let focus = self.focus.collections_to_read();
+        let focus = focus.filter(|_| complete && !context.other_peers.values().any(hung));
         let reuse = |name: &CollectionName, collection: &Collection| {
             focus.is_some_and(|names| !names.contains(name))
-                && (recheck || focus::is_stable(collection, &context.peers))
+                && (recheck || focus::changes_only_by_controller(collection, &context.other_peers))
         };
-        observe_cluster::read_cluster_with(&self.client, context, &self.timers, step, &reuse).await
+        observe_cluster::read_cluster_reusing(&self.client, context, &self.timers, step, &reuse)
+            .await
     }
 
     /// Returns the task that may report itself as not ready because its Qdrant is hung.
@@ -295,17 +308,17 @@ impl Controller {
         if view.can_commit != Observed::Known(true) {
             view.can_commit = self.probe().await;
         }
-        repair::may_be_unready(&self.settings, view)
+        repair::task_allowed_to_be_unready(&self.settings, view)
     }
 
     /// Plans only admissions, which a dry run still grants so that new tasks can join.
     async fn orders(&self, view: &mut ClusterView) -> RepairPlan {
-        let plan = repair::plan_permissions(&self.settings, &self.memory, view);
-        if plan.withheld.is_none() {
+        let plan = repair::plan_admissions_only(&self.settings, &self.memory, view);
+        if plan.blocked_action.is_none() {
             return plan;
         }
         view.can_commit = self.probe().await;
-        repair::plan_permissions(&self.settings, &self.memory, view)
+        repair::plan_admissions_only(&self.settings, &self.memory, view)
     }
 
     /// Adds the state that Qdrant does not report to `view`: the collection being restored, incomplete, copied and
@@ -326,7 +339,7 @@ impl Controller {
             None => LineageRecord::read(&self.client).await?,
         };
         for shard in lineage.observe(&found, &view) {
-            self.findings.suspect(&shard);
+            self.findings.request_urgent_comparison(&shard);
         }
         if let Err(error) = lineage.write(&self.client).await {
             let what = "Failed to record which replicas were copied";
@@ -336,7 +349,7 @@ impl Controller {
                 error_chain(&error)
             );
         }
-        lineage.mark(&mut view);
+        lineage.annotate_view(&mut view);
         self.lineage = Some(lineage);
         let mut incomplete = match self.incomplete.take() {
             Some(known) => known,
@@ -351,7 +364,7 @@ impl Controller {
                 error_chain(&error)
             );
         }
-        incomplete.mark(&mut view);
+        incomplete.annotate_view(&mut view);
         self.incomplete = Some(incomplete);
         let mut extra = match self.extra.take() {
             Some(known) => known,
@@ -373,14 +386,14 @@ impl Controller {
 
     fn exclude_restoring(&self, view: &mut ClusterView) {
         let shared_state = self.findings.shared_state.borrow();
-        for name in &shared_state.signals.restore.loading {
-            view.mark_restoring(name);
+        for name in &shared_state.signals.restore.loading_collections {
+            view.flag_collection_restoring(name);
         }
     }
 
     fn moves_before_loads(&self) -> bool {
         let shared_state = self.findings.shared_state.borrow();
-        shared_state.signals.restore.allows_moves
+        shared_state.signals.restore.allows_rebalancing
     }
 
     /// Records in `view` whether a backup depends on the current replicas.
@@ -391,7 +404,7 @@ impl Controller {
             .borrow()
             .signals
             .backup
-            .holds_replicas;
+            .postpones_optional_moves;
     }
 
     async fn probe(&self) -> Observed<bool> {
@@ -443,7 +456,7 @@ impl Controller {
         let summary = shown_plan::log_summary(plan);
         if summary != self.last_logged {
             let with_plan =
-                !shown_plan::is_routine(plan) || tracing::enabled!(tracing::Level::DEBUG);
+                !shown_plan::has_no_wait_reasons(plan) || tracing::enabled!(tracing::Level::DEBUG);
             tracing::info!(
                 event = events::REPAIR_PLAN,
                 plan = with_plan.then(|| page.to_string()),
@@ -451,15 +464,16 @@ impl Controller {
             );
             self.last_logged = summary;
         }
-        let cluster = PlannedCluster {
-            replicas: count_replicas::count(&view),
+        let cluster = ClusterAtPlanning {
+            replica_counts: count_replicas::count(&view),
             view,
             report: plan.report.clone(),
-            at: Timestamp::now(),
+            read_at: Timestamp::now(),
         };
         // A removed node quarantines its data once it sees `complete` (no replica is missing), so set that flag only
         // after reading all collections.
-        let complete = plan.report.is_complete() && self.focus.names().is_none();
+        let complete =
+            plan.report.is_fully_replicated() && self.focus.collections_to_read().is_none();
         self.show(page, plan.actions.is_empty(), complete, Some(cluster));
     }
 
@@ -468,7 +482,7 @@ impl Controller {
         page: serde_json::Value,
         idle: bool,
         complete: bool,
-        cluster: Option<PlannedCluster>,
+        cluster: Option<ClusterAtPlanning>,
     ) {
         let concerns = self.concerns.alarms(&self.settings);
         let cluster = cluster.map(Arc::new);
@@ -481,7 +495,7 @@ impl Controller {
             };
             shared_state.status.controller.plan = page;
             shared_state.status.controller.is_fully_replicated = complete;
-            shared_state.status.details.task_allowed_unready = None;
+            shared_state.status.details.hung_task_allowed_unready = None;
             shared_state.status.controller.alarms = concerns
                 .iter()
                 .map(|concern| ActiveAlarm::new(concern.name(), concern))
@@ -492,14 +506,14 @@ impl Controller {
 }
 
 impl LeaderJob for Controller {
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         let leadership = self.leadership.clone();
         let Some(leader) = leadership.borrow().clone() else {
-            return Next::OnUpdate;
+            return NextStep::AfterNextIteration;
         };
         self.round(&leader, &leadership)
             .await
-            .map_or(Next::OnUpdate, Next::After)
+            .map_or(NextStep::AfterNextIteration, NextStep::AfterDelay)
     }
 
     fn end(&mut self) {
@@ -508,7 +522,7 @@ impl LeaderJob for Controller {
                 plan: shown_plan::after_leadership_lost(),
                 ..ControllerStatus::default()
             };
-            shared_state.status.details.task_allowed_unready = None;
+            shared_state.status.details.hung_task_allowed_unready = None;
             shared_state.signals.controller = ControllerSignals::default();
             shared_state.signals.comparisons.drain();
         });

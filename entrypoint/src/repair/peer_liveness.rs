@@ -14,14 +14,14 @@ use planner::repair::liveness_tracker::{
     DnsListing, LivenessTracker, PeerObservation, ProbeResult,
 };
 use planner::repair::settings::ControllerSettings;
-use planner::settings::DNS_LIMIT;
+use planner::settings::MAX_ADDRESSES_PER_DNS_RESPONSE;
 use qdrant_api::ClusterInfo;
 
-use crate::platform::discovery::host_of;
+use crate::platform::discovery::ip_of_peer_uri;
 
 /// The liveness state of the peers of one generation.
 #[derive(Debug)]
-pub(crate) struct PeerWatch {
+pub(crate) struct PeerLivenessTracker {
     settings: ControllerSettings,
     tracker: LivenessTracker,
     /// What each peer last reported about itself.
@@ -42,17 +42,17 @@ struct Known {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerObservations<'a> {
     /// The time since the previous iteration; `None` if this process was frozen in between.
-    pub elapsed: Option<Duration>,
+    pub since_last_iteration: Option<Duration>,
     /// The local task's generation.
     pub generation: &'a GenerationId,
     /// The local Qdrant's cluster status, which lists the peers.
     pub cluster_info: &'a ClusterInfo,
     pub observation: &'a Observation,
     /// Whether this iteration read the member records from the store.
-    pub heartbeats: bool,
+    pub has_read_heartbeats: bool,
 }
 
-impl PeerWatch {
+impl PeerLivenessTracker {
     pub(crate) fn new(settings: ControllerSettings) -> Self {
         Self {
             settings,
@@ -75,7 +75,7 @@ impl PeerWatch {
         }
         let observations: BTreeMap<PeerId, PeerObservation> = uris
             .iter()
-            .map(|(peer, uri)| (*peer, observe_peer(&look, *peer, host_of(uri))))
+            .map(|(peer, uri)| (*peer, observe_peer(&look, *peer, ip_of_peer_uri(uri))))
             .collect();
         for report in reports(look.observation) {
             if let Some(peer) = report.peer_id
@@ -95,10 +95,12 @@ impl PeerWatch {
         self.known.retain(|peer, _| uris.contains_key(peer));
         self.heard = observations
             .iter()
-            .filter(|(_, seen)| seen.entrypoint == ProbeResult::Responds)
+            .filter(|(_, seen)| seen.entrypoint_probe == ProbeResult::Responds)
             .map(|(peer, _)| *peer)
             .collect();
-        let step = look.elapsed.filter(|_| !std::mem::take(&mut self.blind));
+        let step = look
+            .since_last_iteration
+            .filter(|_| !std::mem::take(&mut self.blind));
         self.tracker.observe(&self.settings, step, &observations);
         uris.into_iter()
             .map(|(peer, uri)| (peer, self.peer(peer, uri)))
@@ -106,14 +108,14 @@ impl PeerWatch {
     }
 
     /// Records an iteration in which the peers could not be observed, which interrupts the liveness timers.
-    pub(crate) fn interrupt(&mut self) {
+    pub(crate) fn record_observation_gap(&mut self) {
         self.heard.clear();
         self.blind = true;
     }
 
     /// Returns the time until the next timeout of an unreachable peer expires.
-    pub(crate) fn due(&self) -> Option<Duration> {
-        self.tracker.due(&self.settings)
+    pub(crate) fn time_until_next_timeout(&self) -> Option<Duration> {
+        self.tracker.time_to_next_dead_timeout(&self.settings)
     }
 
     /// Returns the peers that responded to the last probe.
@@ -137,8 +139,8 @@ impl PeerWatch {
 }
 
 fn reports(observation: &Observation) -> impl Iterator<Item = &NodeReport> {
-    observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, .. } => Some(report.as_ref()),
+    observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported { report, .. } => Some(report.as_ref()),
         _ => None,
     })
 }
@@ -148,14 +150,18 @@ fn observe_peer(
     peer: PeerId,
     address: Option<IpAddr>,
 ) -> PeerObservation {
-    let (qdrant, entrypoint, address_taken) = probe_result(look.observation, peer, address);
+    let (qdrant_probe, entrypoint_probe, address_taken) =
+        probe_result(look.observation, peer, address);
     PeerObservation {
-        qdrant,
-        entrypoint,
-        heartbeat: match (&look.observation.store, look.heartbeats) {
+        qdrant_probe,
+        entrypoint_probe,
+        heartbeat_counter: match (&look.observation.store, look.has_read_heartbeats) {
             (Observed::Known(store), true) => {
-                let record = store.members.values().find(|m| m.peer_id == Some(peer));
-                Observed::Known(record.map(|record| record.heartbeat))
+                let record = store
+                    .heartbeat_records
+                    .values()
+                    .find(|m| m.peer_id == Some(peer));
+                Observed::Known(record.map(|record| record.counter))
             }
             (Observed::Known(_), false) => {
                 Observed::Unknown("heartbeats were not read in this iteration".to_owned())
@@ -166,7 +172,7 @@ fn observe_peer(
             (Dns::Resolved(listed), Some(address)) => Observed::Known(match listed {
                 listed if listed.contains(&address) => DnsListing::Listed,
                 listed => DnsListing::Absent {
-                    complete: listed.len() < DNS_LIMIT,
+                    complete: listed.len() < MAX_ADDRESSES_PER_DNS_RESPONSE,
                 },
             }),
             (Dns::Failed(why), _) => Observed::Unknown(why.clone()),
@@ -193,27 +199,27 @@ fn probe_result(
         let answer = answer(why.to_owned());
         (answer.clone(), answer, Observed::Unknown(why.to_owned()))
     };
-    let unclear = |why| both(ProbeResult::NotProbed, why);
+    let unclear = |why| both(ProbeResult::FailedLocally, why);
     let Some(address) = address else {
         return unclear("Qdrant does not list an address for the peer yet");
     };
-    match observation.peers.get(&address) {
+    match observation.probes.get(&address) {
         None => unclear("the peer was not probed"),
-        Some(Probe::NotProbed(why)) => unclear(why),
-        Some(Probe::Inconclusive(why)) => both(ProbeResult::Unreadable, why),
+        Some(Probe::FailedLocally(why)) => unclear(why),
+        Some(Probe::Inconclusive(why)) => both(ProbeResult::UnusableResponse, why),
         Some(Probe::Unreachable) => (
             ProbeResult::Unreachable,
             ProbeResult::Unreachable,
             Observed::Known(false),
         ),
-        Some(Probe::Task { report, .. }) if report.peer_id == Some(peer) => {
+        Some(Probe::Reported { report, .. }) if report.peer_id == Some(peer) => {
             let qdrant = match report.is_serving {
                 true => ProbeResult::Responds,
                 false => ProbeResult::Unreachable,
             };
             (qdrant, ProbeResult::Responds, Observed::Known(false))
         }
-        Some(Probe::Task { .. }) => (
+        Some(Probe::Reported { .. }) => (
             ProbeResult::Unreachable,
             ProbeResult::Unreachable,
             Observed::Known(true),

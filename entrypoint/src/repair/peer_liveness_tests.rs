@@ -2,8 +2,8 @@ use planner::repair::liveness::Liveness;
 use std::collections::BTreeSet;
 
 use planner::observation::{Disk, QdrantProcess, Store};
-use planner::records::{FORMAT, MemberRecord};
-use planner::repair::liveness::{DeathEvidence, UnsureReason};
+use planner::records::{FORMAT, HeartbeatRecord};
+use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason};
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn address(n: u8) -> IpAddr {
 fn generation() -> GenerationId {
     GenerationId {
         number: 1,
-        token: "one".into(),
+        claim_token: "one".into(),
     }
 }
 
@@ -49,11 +49,11 @@ fn report(n: u8) -> NodeReport {
         task: format!("task-{n}").as_str().into(),
         state: NodeState::Member,
         generation: Some(generation()),
-        quarantined: false,
-        uri: format!("http://10.0.0.{n}:6335"),
+        has_quarantined_data: false,
+        peer_uri: format!("http://10.0.0.{n}:6335"),
         is_leader: false,
-        verified: true,
-        peers: BTreeSet::new(),
+        is_membership_verified: true,
+        raft_peers: BTreeSet::new(),
         peer_id: Some(PeerId(n.into())),
         is_serving: true,
         zone: Some(format!("zone-{n}")),
@@ -65,21 +65,21 @@ fn report(n: u8) -> NodeReport {
 }
 
 fn task(report: NodeReport) -> Probe {
-    Probe::Task {
+    Probe::Reported {
         report: Box::new(report),
         cluster_identity: None,
         orders: None,
     }
 }
 
-fn record(n: u8, heartbeat: u64) -> MemberRecord {
-    MemberRecord {
+fn record(n: u8, counter: u64) -> HeartbeatRecord {
+    HeartbeatRecord {
         format: FORMAT,
-        heartbeat,
+        counter,
         state: NodeState::Member,
         address: address(n),
         generation: Some(generation()),
-        quarantined: false,
+        has_quarantined_data: false,
         peer_id: Some(PeerId(n.into())),
         zone: None,
         revision: None,
@@ -92,18 +92,18 @@ fn healthy() -> Observation {
     Observation {
         disk: Disk::EMPTY,
         store: Observed::Known(Store {
-            members: members.collect(),
+            heartbeat_records: members.collect(),
             ..Store::default()
         }),
         dns: Dns::Resolved((1..=3).map(address).collect()),
-        peers: (2..=3).map(|n| (address(n), task(report(n)))).collect(),
+        probes: (2..=3).map(|n| (address(n), task(report(n)))).collect(),
         qdrant_process: QdrantProcess::Stopped,
-        crash_loop: None,
+        crash_loop_last_exit: None,
     }
 }
 
 struct Fixture {
-    watch: PeerWatch,
+    watch: PeerLivenessTracker,
     seen: Observation,
     heartbeats: bool,
 }
@@ -111,7 +111,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let mut fixture = Self {
-            watch: PeerWatch::new(ControllerSettings::default()),
+            watch: PeerLivenessTracker::new(ControllerSettings::default()),
             seen: healthy(),
             heartbeats: true,
         };
@@ -121,11 +121,11 @@ impl Fixture {
 
     fn look(&mut self) -> BTreeMap<PeerId, Peer> {
         self.watch.observe(PeerObservations {
-            elapsed: Some(STEP),
+            since_last_iteration: Some(STEP),
             generation: &generation(),
             cluster_info: &listed(),
             observation: &self.seen,
-            heartbeats: self.heartbeats,
+            has_read_heartbeats: self.heartbeats,
         })
     }
 
@@ -146,9 +146,9 @@ fn witnesses(peer: &Peer) -> BTreeSet<DeathEvidence> {
     }
 }
 
-fn unsure_reason(peer: &Peer) -> UnsureReason {
+fn unsure_reason(peer: &Peer) -> DeathUnconfirmedReason {
     match &peer.liveness {
-        Liveness::Unsure { why, .. } => why.clone(),
+        Liveness::SuspectedDead { why, .. } => why.clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -173,7 +173,7 @@ fn a_responding_peer_is_alive_and_reports_its_zone() {
 #[test]
 fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Unreachable);
+    fixture.seen.probes.insert(address(3), Probe::Unreachable);
     let peer = fixture.wait();
     assert_eq!(witnesses(&peer), [DeathEvidence::HeartbeatStopped].into());
     assert_eq!(peer.zone, Some("zone-3".into()));
@@ -183,12 +183,18 @@ fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
 #[test]
 fn unread_heartbeats_are_not_evidence_of_death() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Unreachable);
+    fixture.seen.probes.insert(address(3), Probe::Unreachable);
     fixture.heartbeats = false;
-    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoEvidence);
+    assert_eq!(
+        unsure_reason(&fixture.wait()),
+        DeathUnconfirmedReason::NoConfirmingSignal
+    );
     fixture.seen.store = Observed::Unknown("it hangs".to_owned());
     fixture.heartbeats = true;
-    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoEvidence);
+    assert_eq!(
+        unsure_reason(&fixture.wait()),
+        DeathUnconfirmedReason::NoConfirmingSignal
+    );
     // Absence from DNS alone proves that an unreachable peer is dead.
     fixture.seen.dns = Dns::Resolved((1..=2).map(address).collect());
     assert_eq!(witnesses(&fixture.wait()), [DeathEvidence::NotInDns].into());
@@ -198,7 +204,7 @@ fn unread_heartbeats_are_not_evidence_of_death() {
 fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
     let mut fixture = Fixture::new();
     fixture.seen.store = Observed::Unknown("it hangs".to_owned());
-    fixture.seen.peers.insert(
+    fixture.seen.probes.insert(
         address(3),
         task(NodeReport {
             peer_id: None,
@@ -208,41 +214,44 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
     );
     assert_eq!(
         witnesses(&fixture.wait()),
-        [DeathEvidence::AddressTaken].into()
+        [DeathEvidence::AddressTakenByOtherTask].into()
     );
     let stranger = Probe::Inconclusive("it refuses our API key".to_owned());
-    fixture.seen.peers.insert(address(3), stranger);
+    fixture.seen.probes.insert(address(3), stranger);
     assert!(matches!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::Unreadable(_)
+        DeathUnconfirmedReason::UnusableResponse(_)
     ));
-    let failed = Probe::NotProbed("no free port".to_owned());
-    fixture.seen.peers.insert(address(3), failed);
+    let failed = Probe::FailedLocally("no free port".to_owned());
+    fixture.seen.probes.insert(address(3), failed);
     assert!(matches!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::NotProbed(_)
+        DeathUnconfirmedReason::ProbeFailedLocally(_)
     ));
-    fixture.seen.peers.remove(&address(3));
+    fixture.seen.probes.remove(&address(3));
     assert!(matches!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::NotProbed(_)
+        DeathUnconfirmedReason::ProbeFailedLocally(_)
     ));
 }
 
 #[test]
 fn a_peer_that_another_member_can_reach_is_not_dead() {
     let mut fixture = Fixture::new();
-    fixture.seen.peers.insert(address(3), Probe::Unreachable);
+    fixture.seen.probes.insert(address(3), Probe::Unreachable);
     let mut witness = report(2);
     witness.reachable_peers = [PeerId(3)].into();
-    fixture.seen.peers.insert(address(2), task(witness.clone()));
+    fixture
+        .seen
+        .probes
+        .insert(address(2), task(witness.clone()));
     assert_eq!(
         unsure_reason(&fixture.wait()),
-        UnsureReason::ReachableFrom(PeerId(2))
+        DeathUnconfirmedReason::ReachableFromOtherMember(PeerId(2))
     );
     // A member of another generation does not count as a witness of the peer's death.
     witness.generation = None;
-    fixture.seen.peers.insert(address(2), task(witness));
+    fixture.seen.probes.insert(address(2), task(witness));
     witnesses(&fixture.wait());
 }
 
@@ -251,6 +260,6 @@ fn a_hung_qdrant_with_a_responding_entrypoint_is_not_dead() {
     let mut fixture = Fixture::new();
     let mut hung = report(3);
     hung.is_serving = false;
-    fixture.seen.peers.insert(address(3), task(hung));
+    fixture.seen.probes.insert(address(3), task(hung));
     assert!(matches!(fixture.wait().liveness, Liveness::Hung { .. }));
 }

@@ -20,19 +20,25 @@ const BATCH_SIZE: usize = 16;
 
 impl Controller {
     /// Reads the cluster again, then executes the changes whose preconditions still hold.
-    pub(super) async fn act(&mut self, changes: &[PlannedAction], leadership: &Leadership) {
+    pub(super) async fn recheck_and_execute(
+        &mut self,
+        changes: &[PlannedAction],
+        leadership: &Leadership,
+    ) {
         let destructive = changes
             .iter()
             .any(|planned| planned.action.is_irreversible());
         // Record the copies first, because another task may be the leader by the time a transfer finishes.
-        let transfers = changes.iter().filter_map(|it| it.action.transfer());
+        let transfers = changes
+            .iter()
+            .filter_map(|it| it.action.transfer_to_start());
         let transfers: Vec<_> = transfers.collect();
         if let Some(lineage) = &mut self.lineage
             && !transfers.is_empty()
         {
             for (shard, from, to) in transfers {
                 lineage.record_transfer(shard, from, to);
-                self.findings.suspect(shard);
+                self.findings.request_urgent_comparison(shard);
             }
             if let Err(error) = lineage.write(&self.client).await {
                 let what = "Skipping transfers, because their sources cannot be recorded";
@@ -66,22 +72,22 @@ impl Controller {
             .iter()
             .any(|planned| !planned.action.is_admission_or_drain())
         {
-            self.recoveries.mark(&mut view);
+            self.recoveries.annotate_view(&mut view);
         }
         if let Some(incomplete) = &self.incomplete {
-            incomplete.mark(&mut view);
+            incomplete.annotate_view(&mut view);
         }
         if let Some(lineage) = &self.lineage {
-            lineage.mark(&mut view);
+            lineage.annotate_view(&mut view);
         }
         if let Some(extra) = &mut self.extra {
-            if self.focus.names().is_some() {
+            if self.focus.collections_to_read().is_some() {
                 // An extra replica may be dropped only after a full read.
-                extra.interrupted();
+                extra.forget_equal_replicas();
             }
-            extra.mark(&mut view);
+            extra.annotate_view(&mut view);
         }
-        self.sizes.mark(&mut view);
+        self.sizes.annotate_view(&mut view);
         // A test write has committed: in this iteration, or within a heartbeat if the changes only add replicas.
         view.can_commit = Observed::Known(true);
         self.carry_out(changes, view, destructive, leadership).await;
@@ -107,12 +113,12 @@ impl Controller {
                 <= if first {
                     context.fresh_for
                 } else {
-                    self.settings.max_view_age
+                    self.settings.max_peer_status_age
                 }
         {
             observe_cluster::add_peers(&mut view, &context);
             observe_cluster::add_peers(&mut after, &context);
-            self.sizes.mark_disks(&mut after);
+            self.sizes.apply_measured_free_space(&mut after);
             self.mark_backup(&mut after);
             let batch_size = if destructive && first { 1 } else { BATCH_SIZE };
             let mut permitted = Vec::new();
@@ -187,7 +193,7 @@ impl Controller {
     async fn newest(&self, destructive: bool, leadership: &Leadership) -> Option<LeaderContext> {
         let mut leadership = leadership.clone();
         let context = leadership.borrow_and_update().clone()?;
-        if !destructive || context.at.elapsed() <= self.settings.max_view_age {
+        if !destructive || context.observed_at.elapsed() <= self.settings.max_peer_status_age {
             return Some(context);
         }
         leadership.changed().await.ok()?;
@@ -200,7 +206,7 @@ fn event_name(action: &RepairAction) -> &'static str {
     match action {
         RepairAction::Admit(_) => events::GRANT_GIVEN,
         RepairAction::WithdrawAdmission(_) => events::GRANT_WITHDRAWN,
-        RepairAction::Drain(_) | RepairAction::RevokeRelease(_) => events::DRAIN_BEGUN,
+        RepairAction::Drain(_) | RepairAction::ReprotectDrainedTask(_) => events::DRAIN_BEGUN,
         RepairAction::LetEcsStop(_) => events::PEER_RELEASED,
         RepairAction::EndDrain(_) => events::DRAIN_ENDED,
         _ => events::REPAIR_ACTION,
@@ -214,7 +220,7 @@ mod tests {
 
     use planner::ids::PeerId;
     use planner::names::{CollectionName, ShardId, ShardRef};
-    use planner::repair::action::Purpose;
+    use planner::repair::action::RepairReason;
     use planner::repair::cluster_view::Peer;
     use planner::repair::liveness::{DeathEvidence, Liveness};
     use planner::repair::settings::ControllerSettings;
@@ -243,7 +249,7 @@ mod tests {
             liveness,
             ..context.local_peer.clone()
         };
-        context.peers.insert(DEAD, dead.clone());
+        context.other_peers.insert(DEAD, dead.clone());
         let (sender, leadership) = channel::channel(Some(context));
         let requested = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&requested);
@@ -275,20 +281,20 @@ mod tests {
                 },
                 peer: DEAD,
             },
-            purpose: Purpose::HolderDead,
+            reason: RepairReason::ReplicaOnDeadPeer,
         });
-        let max_view_age = Duration::from_secs(60);
-        let client = Client::new(base, None, max_view_age).unwrap();
+        let max_peer_status_age = Duration::from_secs(60);
+        let client = Client::new(base, None, max_peer_status_age).unwrap();
         let settings = ControllerSettings {
-            max_view_age,
+            max_peer_status_age,
             ..ControllerSettings::default()
         };
         let mut controller = Controller::new(
             client,
             super::super::shard_sizes::tests::prober(1),
             settings,
-            RepairMode::Act,
-            crate::repair::Findings::new(channel::channel(shared_status()).0),
+            RepairMode::Execute,
+            crate::repair::ComparisonFindings::new(channel::channel(shared_status()).0),
             leadership.clone(),
         );
         controller.carry_out(&drops, view, true, &leadership).await;
@@ -299,7 +305,7 @@ mod tests {
     async fn each_batch_is_checked_against_the_latest_peer_information() {
         assert_eq!(dropped(|_| {}).await, 3);
         let returns = |context: &mut LeaderContext| {
-            context.peers.get_mut(&DEAD).unwrap().liveness = Liveness::Alive
+            context.other_peers.get_mut(&DEAD).unwrap().liveness = Liveness::Alive
         };
         assert_eq!(dropped(returns).await, 1);
         assert_eq!(

@@ -6,7 +6,7 @@ use planner::ids::{PeerId, TaskId};
 use planner::names::Zone;
 use planner::observation::{Observation, Probe};
 use planner::records::{NodeDetails, NodeReport};
-use planner::repair::cluster_view::WaitingTask;
+use planner::repair::cluster_view::NonMemberTask;
 
 /// Returns the node reports of this service's reachable tasks.
 pub(crate) fn node_reports<'a>(
@@ -14,10 +14,10 @@ pub(crate) fn node_reports<'a>(
     service: &'a str,
 ) -> impl Iterator<Item = &'a NodeReport> {
     observation
-        .peers
+        .probes
         .values()
         .filter_map(move |probe| match probe {
-            Probe::Task { report, .. } if report.service == service => Some(report.as_ref()),
+            Probe::Reported { report, .. } if report.service == service => Some(report.as_ref()),
             _ => None,
         })
 }
@@ -27,11 +27,11 @@ pub(crate) fn waiting_tasks(
     observation: &Observation,
     service: &str,
     listed: &BTreeSet<PeerId>,
-) -> BTreeMap<TaskId, WaitingTask> {
+) -> BTreeMap<TaskId, NonMemberTask> {
     node_reports(observation, service)
         .filter(|report| report.peer_id.is_none_or(|peer| !listed.contains(&peer)))
         .map(|report| {
-            let waiting = WaitingTask {
+            let waiting = NonMemberTask {
                 state: report.state,
                 zone: report.zone.clone().map(Zone),
                 peer_id: report.peer_id,
@@ -47,13 +47,11 @@ pub(crate) struct DesiredState {
     /// The desired task definition as `family:revision`, if known.
     pub revision: Option<String>,
     /// The desired task count, if known.
-    pub tasks: Option<u32>,
-    /// Whether the desired state comes from the ECS API.
-    pub from_ecs: bool,
+    pub task_count: Option<u32>,
+    pub is_from_ecs_api: bool,
     /// Whether ECS has no room to start a task of the desired revision until another task stops.
-    pub at_capacity: bool,
-    /// The id of the primary deployment.
-    pub deployment: Option<String>,
+    pub is_at_ecs_task_limit: bool,
+    pub primary_deployment_id: Option<String>,
 }
 
 /// Returns the service's desired state as the ECS API reported it to this task or, failing that, to another task.
@@ -68,7 +66,7 @@ pub(crate) fn desired_state<'a>(
         .map(|report| (&report.task, &report.details))
         .collect();
     all.push((task, details));
-    all.sort_by_key(|(task, details)| (details.created, *task));
+    all.sort_by_key(|(task, details)| (details.task_created_unix_ms, *task));
     let from_ecs = details.desired_service.as_ref();
     let from_ecs = from_ecs.or_else(|| {
         all.iter()
@@ -78,40 +76,42 @@ pub(crate) fn desired_state<'a>(
     if let Some(from_ecs) = from_ecs {
         return DesiredState {
             revision: Some(from_ecs.revision.clone()),
-            tasks: Some(from_ecs.tasks),
-            from_ecs: true,
-            at_capacity: from_ecs.is_at_capacity,
-            deployment: from_ecs.deployments.as_ref().map(|ids| ids.primary.clone()),
+            task_count: Some(from_ecs.task_count),
+            is_from_ecs_api: true,
+            is_at_ecs_task_limit: from_ecs.is_blocked_by_maximum_percent,
+            primary_deployment_id: from_ecs.deployments.as_ref().map(|ids| ids.primary.clone()),
         };
     }
     // Do not fall back to the newest task's revision: it may be the one whose deployment failed.
     if let Some(tasks) = all
         .iter()
         .rev()
-        .find_map(|(_, details)| details.desired_count_only)
+        .find_map(|(_, details)| details.desired_count_without_revision)
     {
         return DesiredState {
             revision: None,
-            tasks: Some(tasks),
-            from_ecs: true,
-            at_capacity: false,
-            deployment: None,
+            task_count: Some(tasks),
+            is_from_ecs_api: true,
+            is_at_ecs_task_limit: false,
+            primary_deployment_id: None,
         };
     }
     match all.last() {
-        Some((_, newest)) if newest.created.is_some() => DesiredState {
+        Some((_, newest)) if newest.task_created_unix_ms.is_some() => DesiredState {
             revision: newest.revision.clone(),
-            tasks: newest.cluster_size.or(details.cluster_size),
-            from_ecs: false,
-            at_capacity: false,
-            deployment: None,
+            task_count: newest
+                .configured_cluster_size
+                .or(details.configured_cluster_size),
+            is_from_ecs_api: false,
+            is_at_ecs_task_limit: false,
+            primary_deployment_id: None,
         },
         _ => DesiredState {
             revision: None,
-            tasks: details.cluster_size,
-            from_ecs: false,
-            at_capacity: false,
-            deployment: None,
+            task_count: details.configured_cluster_size,
+            is_from_ecs_api: false,
+            is_at_ecs_task_limit: false,
+            primary_deployment_id: None,
         },
     }
 }
@@ -119,13 +119,13 @@ pub(crate) fn desired_state<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use planner::records::DesiredService;
+    use planner::records::DesiredServiceState;
 
-    fn details(revision: &str, created: Option<u64>, size: u32) -> NodeDetails {
+    fn details(revision: &str, task_created_unix_ms: Option<u64>, size: u32) -> NodeDetails {
         NodeDetails {
             revision: Some(revision.to_owned()),
-            created,
-            cluster_size: Some(size),
+            task_created_unix_ms,
+            configured_cluster_size: Some(size),
             ..NodeDetails::default()
         }
     }
@@ -140,11 +140,11 @@ mod tests {
                 task: (*task).into(),
                 state: planner::records::NodeState::Empty,
                 generation: None,
-                quarantined: false,
-                uri: String::new(),
+                has_quarantined_data: false,
+                peer_uri: String::new(),
                 is_leader: false,
-                verified: false,
-                peers: BTreeSet::new(),
+                is_membership_verified: false,
+                raft_peers: BTreeSet::new(),
                 peer_id: None,
                 is_serving: false,
                 zone: None,
@@ -157,13 +157,13 @@ mod tests {
         desired_state(&"ourselves".into(), own, reports.iter())
     }
 
-    fn wants(revision: Option<&str>, tasks: u32, from_ecs: bool) -> DesiredState {
+    fn wants(revision: Option<&str>, tasks: u32, is_from_ecs_api: bool) -> DesiredState {
         DesiredState {
             revision: revision.map(str::to_owned),
-            tasks: Some(tasks),
-            from_ecs,
-            at_capacity: false,
-            deployment: None,
+            task_count: Some(tasks),
+            is_from_ecs_api,
+            is_at_ecs_task_limit: false,
+            primary_deployment_id: None,
         }
     }
 
@@ -190,12 +190,12 @@ mod tests {
     fn the_ecs_api_takes_precedence_over_the_newest_task() {
         let mut own = details("app:7", Some(10), 6);
         let mut newer = details("app:8", Some(20), 3);
-        let told = |revision: &str, tasks| {
+        let told = |revision: &str, task_count| {
             let revision = revision.to_owned();
-            Some(DesiredService {
+            Some(DesiredServiceState {
                 revision,
-                tasks,
-                is_at_capacity: false,
+                task_count,
+                is_blocked_by_maximum_percent: false,
                 keeps_unready_tasks: false,
                 deployments: None,
             })

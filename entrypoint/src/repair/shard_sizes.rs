@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::local_sizes::{self, LocalSizes, ShardBytes, SizesRequest};
-use crate::platform::discovery::{Prober, host_of};
+use crate::platform::discovery::{Prober, ip_of_peer_uri};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long after a request the controller waits for sizes. A slow task must not delay pending repairs for long.
@@ -80,7 +80,7 @@ struct Measurement {
 
 /// The latest replica sizes. A failed request keeps the previous ones.
 #[derive(Debug)]
-pub(crate) struct Sizes {
+pub(crate) struct ReplicaSizeCache {
     prober: Prober,
     running: JoinSet<(Source, Duration, Result<Reply>)>,
     requests: BTreeMap<Source, Request>,
@@ -91,7 +91,7 @@ pub(crate) struct Sizes {
     estimates: ShardBytes,
 }
 
-impl Sizes {
+impl ReplicaSizeCache {
     pub(crate) fn new(prober: Prober) -> Self {
         Self {
             prober,
@@ -123,12 +123,12 @@ impl Sizes {
                 self.request_telemetry(client);
             }
         }
-        self.mark(view);
+        self.annotate_view(view);
     }
 
     /// Adds the replicas' sizes to `view`, with the free disk space that accounts for them.
-    pub(crate) fn mark(&self, view: &mut ClusterView) {
-        self.mark_disks(view);
+    pub(crate) fn annotate_view(&self, view: &mut ClusterView) {
+        self.apply_measured_free_space(view);
         let Observed::Known(all) = &mut view.collections else {
             return;
         };
@@ -140,8 +140,8 @@ impl Sizes {
                 let (mut largest, mut memory) = (None, None::<u64>);
                 for (peer, replica) in &mut shard.replicas {
                     let measured = self.measured.get(peer);
-                    replica.bytes = measured.and_then(|it| it.bytes(name, *id, replica));
-                    if let Some(bytes) = replica.bytes.filter(|_| replica.is_active()) {
+                    replica.disk_bytes = measured.and_then(|it| it.bytes(name, *id, replica));
+                    if let Some(bytes) = replica.disk_bytes.filter(|_| replica.is_active()) {
                         largest = largest.max(Some(bytes));
                         // Searches and optimizers inflate a task's memory, so the lowest estimate is the best.
                         let share = measured.and_then(|it| it.memory_share(bytes));
@@ -150,9 +150,9 @@ impl Sizes {
                 }
                 for (peer, replica) in &mut shard.replicas {
                     if replica.is_active() {
-                        replica.memory = memory;
+                        replica.estimated_memory_bytes = memory;
                         if self.unmeasured.contains(peer) {
-                            replica.bytes = largest.or_else(|| self.estimate(name, *id));
+                            replica.disk_bytes = largest.or_else(|| self.estimate(name, *id));
                         }
                     }
                 }
@@ -162,7 +162,7 @@ impl Sizes {
 
     /// Replaces the free disk space from the node reports, which may predate a transfer, with the measured one. A
     /// report that has changed since the measurement still counts if it is lower.
-    pub(crate) fn mark_disks(&self, view: &mut ClusterView) {
+    pub(crate) fn apply_measured_free_space(&self, view: &mut ClusterView) {
         for (id, peer) in &mut view.peers {
             if let Some(measured) = self.measured.get(id)
                 && let Some(free) = measured.sizes.disk_free
@@ -318,7 +318,11 @@ impl Measurement {
         reported_free: Option<u64>,
     ) -> Self {
         Self {
-            total: sizes.replicas.values().flat_map(BTreeMap::values).sum(),
+            total: sizes
+                .replica_bytes
+                .values()
+                .flat_map(BTreeMap::values)
+                .sum(),
             sizes,
             active,
             reported_free,
@@ -329,13 +333,13 @@ impl Measurement {
     /// size from the free disk space.
     fn bytes(&self, name: &CollectionName, id: ShardId, replica: &Replica) -> Option<u64> {
         let was_active = self.active.get(name).is_some_and(|ids| ids.contains(&id));
-        let bytes = self.sizes.replicas.get(&name.0)?.get(&id.0).copied();
+        let bytes = self.sizes.replica_bytes.get(&name.0)?.get(&id.0).copied();
         bytes.filter(|_| was_active || !replica.is_active())
     }
 
     /// Estimates a replica's memory by dividing Qdrant's among the task's replicas in proportion to their size.
     fn memory_share(&self, bytes: u64) -> Option<u64> {
-        let share = u128::from(self.sizes.memory?) * u128::from(bytes);
+        let share = u128::from(self.sizes.qdrant_anonymous_memory?) * u128::from(bytes);
         u64::try_from(share.checked_div(self.total.into())?).ok()
     }
 }
@@ -383,9 +387,9 @@ fn active_replicas(
 }
 
 /// Requests a task's sizes; `None` if its image is too old to measure them.
-async fn request(prober: &Prober, peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
-    let host = host_of(uri).context("the peer's address is unknown")?;
-    let body = serde_json::to_vec(&SizesRequest { peer })?;
+async fn request(prober: &Prober, expected_peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
+    let host = ip_of_peer_uri(uri).context("the peer's address is unknown")?;
+    let body = serde_json::to_vec(&SizesRequest { expected_peer })?;
     let response = prober.post(host, local_sizes::ROUTE, body, REQUEST_TIMEOUT);
     let response = response.await?;
     let code = response.code();

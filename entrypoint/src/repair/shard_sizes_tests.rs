@@ -24,7 +24,7 @@ pub(crate) fn prober(control: u16) -> Prober {
 type Tasks = Arc<Mutex<(BTreeMap<u64, (StatusCode, Value)>, usize)>>;
 
 struct Fixture {
-    sizes: Sizes,
+    sizes: ReplicaSizeCache,
     client: Client,
     tasks: Tasks,
     view: ClusterView,
@@ -41,7 +41,7 @@ impl Fixture {
         let measure = move |Json(request): Json<SizesRequest>| async move {
             let mut mock = mock.lock().unwrap();
             mock.1 += 1;
-            let (status, body) = mock.0[&request.peer.0].clone();
+            let (status, body) = mock.0[&request.expected_peer.0].clone();
             (status, Json(body))
         };
         let telemetry = || async {
@@ -65,7 +65,7 @@ impl Fixture {
         peer.details.resources.disk_free = Some(1000);
         view.peers = [(PeerId(1), peer.clone()), (PeerId(2), peer)].into();
         Self {
-            sizes: Sizes::new(prober(address.port())),
+            sizes: ReplicaSizeCache::new(prober(address.port())),
             client: Client::new(format!("http://{address}").parse().unwrap(), None, WAIT).unwrap(),
             tasks,
             view,
@@ -112,7 +112,7 @@ fn seen(view: &ClusterView, peer: u64) -> [Option<u64>; 3] {
     let shard = &view.collection(&"c".into()).unwrap().shards[&ShardId(0)];
     let replica = &shard.replicas[&PeerId(peer)];
     let free = view.peers[&PeerId(peer)].details.resources.disk_free;
-    [replica.bytes, replica.memory, free]
+    [replica.disk_bytes, replica.estimated_memory_bytes, free]
 }
 
 #[tokio::test]

@@ -34,17 +34,17 @@ pub(crate) fn when_cluster_unreadable(why: &str) -> Value {
 fn reasons_to_wait(plan: &RepairPlan) -> impl Iterator<Item = &WaitReason> {
     // The test write to Raft is made only when there is work to do. An idle controller therefore does not list "commit
     // status unknown" as a reason to wait.
-    plan.waiting_on.iter().filter(|why| {
-        plan.withheld.is_some()
+    plan.wait_reasons.iter().filter(|why| {
+        plan.blocked_action.is_some()
             || !matches!(
                 why,
-                WaitReason::AllChangesBlocked(Refusal::CommitUnknown(_))
+                WaitReason::AllChangesBlocked(Refusal::RaftCommitStatusUnknown(_))
             )
     })
 }
 
 /// Whether the controller has no reason to wait, in which case the one-line summary is all that an operator needs.
-pub(crate) fn is_routine(plan: &RepairPlan) -> bool {
+pub(crate) fn has_no_wait_reasons(plan: &RepairPlan) -> bool {
     reasons_to_wait(plan).next().is_none()
 }
 
@@ -55,26 +55,26 @@ pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode)
         "steward": true,
         "dry_run": mode == RepairMode::DryRun,
         "actions": plan.actions.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "withheld": plan.withheld.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
+        "withheld": plan.blocked_action.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
         "waiting_on": reasons_to_wait(plan).map(ToString::to_string).collect::<Vec<_>>(),
         "peers": {
             "alive": report.alive_peers,
             "hung": report.hung_peers,
-            "unsure": report.unsure_peers,
+            "unsure": report.suspected_dead_peers,
             "gone": report.dead_peers,
             "learners": report.learners,
         },
         "orders": {
-            "grant": service.orders.admission,
-            "leaving": service.orders.drain,
+            "grant": service.admission_and_drain.admission,
+            "leaving": service.admission_and_drain.drain,
         },
-        "outside": service.waiting_tasks.iter().map(|(task, waiting)| {
+        "outside": service.non_member_tasks.iter().map(|(task, waiting)| {
             json!({ "task": task, "state": waiting.state, "revision": waiting.details.revision })
         }).collect::<Vec<_>>(),
         "wanted_revision": service.desired_revision,
         "shards": {
             "all": report.shards,
-            "whole": report.complete_shards,
+            "whole": report.shards_with_desired_replicas,
             "with_one_living_copy": report.single_replica_shards,
             "crowded_in_a_zone": report.zone_imbalanced_shards,
             "without_a_living_copy": report.unavailable_shards.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -86,14 +86,14 @@ pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode)
 /// Returns a one-line summary that is logged when it changes, and therefore contains no durations.
 pub(crate) fn log_summary(plan: &RepairPlan) -> String {
     let report = &plan.report;
-    let next = match (plan.actions.first(), &plan.withheld) {
+    let next = match (plan.actions.first(), &plan.blocked_action) {
         (Some(planned), _) => planned.to_string(),
         (None, Some((planned, why))) => format!("{planned} is withheld: {why}"),
         (None, None) => "nothing to do".to_owned(),
     };
     format!(
         "Repair plan: {next}; {} peers alive, {} dead; {} of {} shards complete",
-        report.alive_peers, report.dead_peers, report.complete_shards, report.shards
+        report.alive_peers, report.dead_peers, report.shards_with_desired_replicas, report.shards
     )
 }
 
@@ -119,8 +119,8 @@ mod tests {
             client,
             prober,
             settings,
-            RepairMode::Act,
-            crate::repair::Findings::new(sender),
+            RepairMode::Execute,
+            crate::repair::ComparisonFindings::new(sender),
             leadership,
         )
         .end();

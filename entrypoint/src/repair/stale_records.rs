@@ -10,19 +10,22 @@ use std::time::{Duration, Instant};
 
 use planner::ids::{PeerId, TaskId};
 use planner::membership::stale_records::{
-    GRACE_PERIOD, HeartbeatWatch, RemovalEvidence, may_remove_record, may_stop_task,
+    DeadTaskEvidence, HeartbeatAgeTracker, RETENTION_IN_LOSS_TIMEOUTS, may_remove_record,
+    may_stop_task,
 };
 use planner::observed::Observed;
-use planner::records::MemberRecord;
+use planner::records::HeartbeatRecord;
 use qdrant_api::{Client, Cluster};
 
 use crate::config::RepairMode;
 use crate::events;
-use crate::log::{error_chain, to_observed};
+use crate::log::{error_chain, unknown_on_error};
 use crate::platform::aws::service_api::EcsApi;
-use crate::platform::discovery::{Prober, Trust, host_of, without_cluster_identity};
+use crate::platform::discovery::{
+    AddressTrust, Prober, ip_of_peer_uri, planner_probe_without_identity,
+};
 use crate::qdrant::{metadata, probe_commit};
-use crate::runtime::leader::{LeaderJob, Next};
+use crate::runtime::leader::{LeaderJob, NextStep};
 use crate::runtime::pause;
 use crate::store::records::StoreRecords;
 
@@ -39,7 +42,7 @@ pub(crate) struct StaleRecordRemover {
     stopped: BTreeSet<TaskId>,
     mode: RepairMode,
     loss_timeout: Duration,
-    heartbeats: HeartbeatWatch,
+    heartbeats: HeartbeatAgeTracker,
     last: Option<Instant>,
     kept: BTreeMap<TaskId, String>,
 }
@@ -62,7 +65,7 @@ impl StaleRecordRemover {
             stopped: BTreeSet::new(),
             mode,
             loss_timeout,
-            heartbeats: HeartbeatWatch::default(),
+            heartbeats: HeartbeatAgeTracker::default(),
             last: None,
             kept: BTreeMap::new(),
         }
@@ -82,20 +85,22 @@ impl StaleRecordRemover {
         let step = step.filter(|step| *step <= self.every() * 2);
         let (store, own) = self.store_records.read_all().await;
         self.heartbeats.observe(step, &store, own);
-        let mut stale = self.heartbeats.unchanged_for(self.loss_timeout, usize::MAX);
+        let mut stale = self
+            .heartbeats
+            .oldest_unchanged_records(self.loss_timeout, usize::MAX);
         let is_stale = |task: &TaskId| stale.iter().any(|(at, ..)| at == task);
         self.kept.retain(|task, _| is_stale(task));
         self.stopped.retain(is_stale);
-        let expired = self.loss_timeout * GRACE_PERIOD;
+        let expired = self.loss_timeout * RETENTION_IN_LOSS_TIMEOUTS;
         stale.retain(|(task, _, stale_for)| *stale_for >= expired || self.ecs_for(task).is_some());
         stale.truncate(MAX_PER_SWEEP);
         if stale.is_empty()
-            || self.mode != RepairMode::Act
+            || self.mode != RepairMode::Execute
             || pause::may_be_paused(&self.client).await
         {
             return;
         }
-        let commits = to_observed(probe_commit(&self.client).await.map(|()| true));
+        let commits = unknown_on_error(probe_commit(&self.client).await.map(|()| true));
         for (task, record, stale_for) in stale {
             self.consider(&task, &record, stale_for, &commits).await;
         }
@@ -110,19 +115,20 @@ impl StaleRecordRemover {
     async fn consider(
         &mut self,
         task: &TaskId,
-        record: &MemberRecord,
+        record: &HeartbeatRecord,
         still: Duration,
         can_commit: &Observed<bool>,
     ) {
         let trust = trust_in(&self.client, record.address).await;
-        let there = without_cluster_identity(self.prober.probe(record.address, trust).await);
+        let there = planner_probe_without_identity(self.prober.probe(record.address, trust).await);
         let listed = listed(&self.client).await;
-        let cluster_identity = to_observed(metadata::CLUSTER_IDENTITY.read(&self.client).await);
-        let losses = metadata::LOSSES.read_or_default(&self.client).await;
-        let losses = to_observed(losses.map(BTreeSet::from_iter));
+        let cluster_identity =
+            unknown_on_error(metadata::CLUSTER_IDENTITY.read(&self.client).await);
+        let losses = metadata::LOST_SHARDS.read_or_default(&self.client).await;
+        let losses = unknown_on_error(losses.map(BTreeSet::from_iter));
         let (store, _) = self.store_records.read_all().await;
-        let evidence = RemovalEvidence {
-            record,
+        let evidence = DeadTaskEvidence {
+            heartbeat_record: record,
             unchanged_for: still,
             store: &store,
             cluster_identity: &cluster_identity,
@@ -142,7 +148,7 @@ impl StaleRecordRemover {
                     format!("Not stopping unreachable task {task}: {why:#}"),
                 ),
             }
-            if still < self.loss_timeout * GRACE_PERIOD {
+            if still < self.loss_timeout * RETENTION_IN_LOSS_TIMEOUTS {
                 return;
             }
         }
@@ -153,7 +159,7 @@ impl StaleRecordRemover {
             );
             return;
         }
-        match self.store_records.forget(task).await {
+        match self.store_records.remove_member_record(task).await {
             Ok(()) => tracing::info!(
                 event = events::MEMBER_FORGOTTEN,
                 task = task.to_string(),
@@ -182,13 +188,13 @@ impl StaleRecordRemover {
 }
 
 impl LeaderJob for StaleRecordRemover {
-    fn begin(&mut self) -> Next {
-        Next::After(self.every())
+    fn begin(&mut self) -> NextStep {
+        NextStep::AfterDelay(self.every())
     }
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         self.sweep().await;
-        Next::After(self.every())
+        NextStep::AfterDelay(self.every())
     }
 }
 
@@ -212,17 +218,17 @@ async fn stop(ecs: EcsApi, task: TaskId, stale_for: Duration) -> anyhow::Result<
 
 /// Decides whether the API key may be sent when probing the address in a stale member record. It may only if a Raft
 /// peer now has that address; the peer's response then proves that the task in the record is gone.
-async fn trust_in(client: &Client, address: IpAddr) -> Trust {
+async fn trust_in(client: &Client, address: IpAddr) -> AddressTrust {
     let Ok(Cluster::Enabled(info)) = client.cluster().await else {
-        return Trust::RecordOnly;
+        return AddressTrust::StoreRecordOnly;
     };
     let mut hosts = info
         .peers
         .values()
-        .filter_map(|uri| host_of(uri.address()?));
+        .filter_map(|uri| ip_of_peer_uri(uri.address()?));
     match hosts.any(|host| host == address) {
-        true => Trust::Confirmed,
-        false => Trust::RecordOnly,
+        true => AddressTrust::Confirmed,
+        false => AddressTrust::StoreRecordOnly,
     }
 }
 

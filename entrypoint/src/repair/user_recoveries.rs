@@ -13,28 +13,28 @@ use planner::names::CollectionName;
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::Client;
 
-use crate::platform::discovery::host_of;
+use crate::platform::discovery::ip_of_peer_uri;
 use crate::qdrant::other_qdrant;
 
 /// The result of the last query for recoveries.
 #[derive(Debug, Default)]
-pub(super) struct UserRecoveries {
+pub(super) struct UserSnapshotRecoveries {
     /// The number of running recoveries per collection, as each peer last reported it.
     running: BTreeMap<PeerId, BTreeMap<CollectionName, usize>>,
     /// When the query ended, and the collections that existed when it began.
     requested: Option<(Instant, BTreeSet<CollectionName>)>,
 }
 
-impl UserRecoveries {
+impl UserSnapshotRecoveries {
     /// Queries every live peer for running recoveries. If a query fails, the peer's previous result is kept, because
     /// repairs must not depend on telemetry. `client` connects to the local Qdrant.
     pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
         self.running.retain(|peer, _| view.is_alive(*peer));
         let serving = view.peers.iter().filter(|(peer, _)| view.is_alive(**peer));
         let answers = serving.map(|(peer, state)| async move {
-            let qdrant = match host_of(&state.uri) {
+            let qdrant = match ip_of_peer_uri(&state.uri) {
                 _ if *peer == view.local_peer => Ok(client.clone()),
-                Some(host) => other_qdrant::at(client, host),
+                Some(host) => other_qdrant::rest_client_at(client, host),
                 None => Err(anyhow::anyhow!("the peer's address is unknown")),
             };
             let running = async { anyhow::Ok(qdrant?.snapshot_recoveries().await?) };
@@ -62,16 +62,16 @@ impl UserRecoveries {
     }
 
     /// Whether the last query is at most `max_age` old and covered this collection.
-    pub(super) fn covers(&self, name: &CollectionName, max_age: Duration) -> bool {
+    pub(super) fn has_fresh_result_for(&self, name: &CollectionName, max_age: Duration) -> bool {
         let requested = self.requested.as_ref();
         requested.is_some_and(|(at, names)| at.elapsed() <= max_age && names.contains(name))
     }
 
     /// Marks the collections with running recoveries in `view`.
-    pub(super) fn mark(&self, view: &mut ClusterView) {
+    pub(super) fn annotate_view(&self, view: &mut ClusterView) {
         for (peer, running) in &self.running {
             for (name, count) in running {
-                view.mark_recoveries(name, *peer, *count);
+                view.flag_snapshot_recoveries(name, *peer, *count);
             }
         }
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     /// Queries a Qdrant that reports one running recovery of the collection.
-    async fn observed(view: &ClusterView) -> UserRecoveries {
+    async fn observed(view: &ClusterView) -> UserSnapshotRecoveries {
         let snapshots = json!([{"id": "c", "running_snapshot_recovery": 1}]);
         let collections = json!({"number_of_collections": 1, "snapshots": snapshots});
         let answer = axum::Json(
@@ -115,7 +115,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = listener.local_addr().unwrap().try_into().unwrap();
         tokio::spawn(async move { axum::serve(listener, qdrant).await });
-        let mut recoveries = UserRecoveries::default();
+        let mut recoveries = UserSnapshotRecoveries::default();
         recoveries
             .observe(&Client::new(base, None, MINUTE).unwrap(), view)
             .await;
@@ -127,9 +127,15 @@ mod tests {
         let transfer = r#"{"shard_id":0,"from":2,"to":1,"sync":true}"#;
         for (transfers, by_user) in [("", true), (transfer, false)] {
             let mut later = cluster("");
-            observed(&cluster(transfers)).await.mark(&mut later);
+            observed(&cluster(transfers))
+                .await
+                .annotate_view(&mut later);
             assert_eq!(
-                later.collection(&"c".into()).unwrap().busy_with.is_some(),
+                later
+                    .collection(&"c".into())
+                    .unwrap()
+                    .running_operation
+                    .is_some(),
                 by_user
             );
         }
@@ -137,10 +143,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_query_covers_no_new_collection_and_expires() {
-        assert!(!UserRecoveries::default().covers(&"c".into(), MINUTE));
+        assert!(!UserSnapshotRecoveries::default().has_fresh_result_for(&"c".into(), MINUTE));
         let recoveries = observed(&cluster("")).await;
-        assert!(recoveries.covers(&"c".into(), MINUTE));
-        assert!(!recoveries.covers(&"new".into(), MINUTE));
-        assert!(!recoveries.covers(&"c".into(), Duration::ZERO));
+        assert!(recoveries.has_fresh_result_for(&"c".into(), MINUTE));
+        assert!(!recoveries.has_fresh_result_for(&"new".into(), MINUTE));
+        assert!(!recoveries.has_fresh_result_for(&"c".into(), Duration::ZERO));
     }
 }

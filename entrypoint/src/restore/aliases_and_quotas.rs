@@ -10,10 +10,10 @@ use qdrant_api::{Alias, AliasChange};
 use super::APPLY_SECS;
 use super::context::RestoreContext;
 use super::outcome::{StepResult, transient};
-use crate::backup::cluster_settings::are_set;
+use crate::backup::cluster_settings::has_custom_quotas;
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
-use crate::qdrant::other_qdrant::qdrant_of;
+use crate::qdrant::other_qdrant::rest_client_for_peer;
 
 /// Restores the cluster's quotas, unless the tasks already configure their own. This runs last, because quotas could
 /// reject the restored data.
@@ -21,16 +21,16 @@ pub(super) async fn restore_quotas(
     context: &RestoreContext,
     manifest: &BackupManifest,
 ) -> StepResult<()> {
-    let settings = context.backup_store.settings(manifest).await;
+    let settings = context.backup_store.read_cluster_settings(manifest).await;
     let Some(quotas) = settings.map_err(|error| transient(&error))?.quotas else {
         return Ok(());
     };
     // Check every peer: a Qdrant version without quota support would stop permanently when it applies this Raft entry.
-    let info = context.info().await?;
+    let info = context.cluster_info().await?;
     for peer in info.peers.keys() {
-        let qdrant = qdrant_of(&context.client, &info, PeerId(*peer))?;
+        let qdrant = rest_client_for_peer(&context.client, &info, PeerId(*peer))?;
         match qdrant.with_timeout(COMMIT_TIMEOUT).quotas().await {
-            Ok(present) if are_set(&present) => return Ok(()),
+            Ok(present) if has_custom_quotas(&present) => return Ok(()),
             Ok(_) => {}
             Err(error) if error.is_not_found() => {
                 tracing::warn!(
@@ -60,7 +60,7 @@ pub(super) async fn restore_aliases(
             collection_name: target.0,
         })
     };
-    let changes: Vec<_> = fallback::aliases(record, manifests)
+    let changes: Vec<_> = fallback::aliases_to_restore(record, manifests)
         .into_iter()
         .map(create)
         .collect();

@@ -9,12 +9,12 @@ use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
+use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::CollectionIdentity;
 use tokio::sync::Semaphore;
 
-use super::coalesce::Coalesced;
+use super::coalesce::CoalescedRead;
 use super::collection::{CollectionRestore, has_job_token};
 use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
@@ -34,44 +34,51 @@ fn concurrency() -> usize {
 
 /// A collection in a backup, and the name under which it is restored.
 #[derive(Clone, Copy)]
-pub(super) struct Source<'a> {
+pub(super) struct CollectionToRestore<'a> {
     pub(super) manifest: &'a BackupManifest,
-    pub(super) entry: &'a CollectionEntry,
-    pub(super) name: &'a CollectionName,
+    pub(super) manifest_entry: &'a ManifestCollection,
+    pub(super) target_name: &'a CollectionName,
 }
 
-impl Source<'_> {
+impl CollectionToRestore<'_> {
     /// The path under which each task's control port serves `file`.
-    pub(super) fn path(&self, context: &RestoreContext, file: &FileEntry) -> String {
-        context.served_at(serve_file::path(
+    pub(super) fn file_url_path(
+        &self,
+        context: &RestoreContext,
+        file: &ManifestSnapshotEntry,
+    ) -> String {
+        context.file_url_path(serve_file::url_path(
             self.manifest.backup,
-            self.entry.index,
+            self.manifest_entry.directory_index,
             file.shard,
-            file.peer,
+            file.source_peer,
         ))
     }
 
     fn bytes(&self) -> u64 {
-        self.entry.files.iter().map(|file| file.bytes).sum()
+        self.manifest_entry
+            .files
+            .iter()
+            .map(|file| file.bytes)
+            .sum()
     }
 }
 
 /// State shared by the collections of one batch.
 pub(super) struct Batch<'a> {
-    pub(super) sources: &'a [Source<'a>],
+    pub(super) collections: &'a [CollectionToRestore<'a>],
     pub(super) progress: Progress<'a>,
-    pub(super) creations: Semaphore,
+    pub(super) collection_creation_slots: Semaphore,
     /// The collection identities. Like `survey`, they are read for all collections at once, so repeating the read for
     /// each replica would take quadratic time.
-    pub(super) identities: Coalesced<BTreeMap<String, CollectionIdentity>>,
-    pub(super) survey: Coalesced<ClusterView>,
-    /// The voters that were already dead when the batch began.
-    pub(super) dead_voters: BTreeSet<PeerId>,
+    pub(super) collection_identities: CoalescedRead<BTreeMap<String, CollectionIdentity>>,
+    pub(super) cluster_view: CoalescedRead<ClusterView>,
+    pub(super) dead_voters_at_start: BTreeSet<PeerId>,
     loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
 }
 
 impl Batch<'_> {
-    pub(super) fn load_slots(&self, peer: PeerId) -> Arc<Semaphore> {
+    pub(super) fn replica_load_slots(&self, peer: PeerId) -> Arc<Semaphore> {
         let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || Arc::new(Semaphore::new(concurrency()));
         loads.entry(peer).or_insert_with(new).clone()
@@ -80,44 +87,49 @@ impl Batch<'_> {
 
 /// The collections of a batch that already exist.
 #[derive(Default)]
-pub(super) struct Existing {
+pub(super) struct ExistingBatchCollections {
     /// The partly restored collections whose restore can be resumed, with their uuids.
     resumable: BTreeMap<CollectionName, String>,
     /// The collections that cannot be resumed. The caller deletes them before the batch starts, if that is safe.
-    pub(super) leftovers: Vec<CollectionName>,
+    pub(super) not_resumable: Vec<CollectionName>,
 }
 
-/// The result of restoring a batch of collections.
-pub(super) struct Outcome<R> {
+pub(super) struct BatchOutcome<R> {
     /// The updated restore record, which has not been written yet. `None` if there is nothing to update.
-    pub(super) record: Option<R>,
+    pub(super) record_to_write: Option<R>,
     pub(super) failures: Vec<(CollectionName, StepError)>,
 }
 
 impl<R: RestoreRecord> Restore<'_, R> {
-    pub(super) async fn existing(&self, sources: &[Source<'_>]) -> StepResult<Existing> {
-        let (context, mut existing) = (self.context, Existing::default());
-        let identities = context.identities().await?;
+    pub(super) async fn find_existing_collections(
+        &self,
+        sources: &[CollectionToRestore<'_>],
+    ) -> StepResult<ExistingBatchCollections> {
+        let (context, mut existing) = (self.context, ExistingBatchCollections::default());
+        let identities = context.collection_identities().await?;
         if !sources
             .iter()
-            .any(|source| identities.contains_key(&source.name.0))
+            .any(|source| identities.contains_key(&source.target_name.0))
         {
             return Ok(existing);
         }
-        let view = context.read_cluster(&self.scope).await?;
+        let view = context.read_cluster(&self.store_and_generation).await?;
         for source in sources {
-            let Some(identity) = identities.get(&source.name.0) else {
+            let Some(identity) = identities.get(&source.target_name.0) else {
                 continue;
             };
             let uuid = identity.uuid.as_ref();
             let uuid = uuid.filter(|uuid| {
-                has_job_token(identity, self.record.mark()) && !context.is_unusable(uuid)
+                has_job_token(identity, self.record.mark())
+                    && !context.is_marked_not_resumable(uuid)
             });
             match uuid {
                 Some(uuid) if self.may_resume(&view, source, uuid).await? => {
-                    existing.resumable.insert(source.name.clone(), uuid.clone());
+                    existing
+                        .resumable
+                        .insert(source.target_name.clone(), uuid.clone());
                 }
-                _ => existing.leftovers.push(source.name.clone()),
+                _ => existing.not_resumable.push(source.target_name.clone()),
             }
         }
         Ok(existing)
@@ -126,22 +138,22 @@ impl<R: RestoreRecord> Restore<'_, R> {
     async fn may_resume(
         &self,
         view: &ClusterView,
-        source: &Source<'_>,
+        source: &CollectionToRestore<'_>,
         uuid: &str,
     ) -> StepResult<bool> {
-        let name = source.name;
+        let name = source.target_name;
         let collection = view.collections.known().and_then(|all| all.get(name));
         let Some(Observed::Known(collection)) = collection else {
             return Err(StepError::Transient(format!(
                 "cannot read the replicas of {name}"
             )));
         };
-        let reports = self.context.load_reports(view, uuid).await?;
-        let files = source.entry.files.iter();
+        let reports = self.context.replica_load_states(view, uuid).await?;
+        let files = source.manifest_entry.files.iter();
         let files = files
-            .map(|file| (file.shard, source.path(self.context, file)))
+            .map(|file| (file.shard, source.file_url_path(self.context, file)))
             .collect();
-        let verdict = replicas::may_resume(view, collection, &files, &reports);
+        let verdict = replicas::may_resume_collection(view, collection, &files, &reports);
         if let Err(why) = &verdict {
             tracing::debug!("Cannot resume the restore of {name}: {why}");
         }
@@ -150,13 +162,16 @@ impl<R: RestoreRecord> Restore<'_, R> {
 
     /// Fails while a replica of the collection is being loaded. A restore calls this before it deletes a collection.
     pub(super) async fn ensure_not_loading(&self, name: &CollectionName) -> StepResult<()> {
-        let identity = self.context.identities().await?.remove(&name.0);
+        let identity = self.context.collection_identities().await?.remove(&name.0);
         let Some(uuid) = identity.and_then(|identity| identity.uuid) else {
             return Ok(());
         };
-        let view = self.context.read_cluster(&self.scope).await?;
-        let reports = self.context.load_reports(&view, &uuid).await?;
-        replicas::may_interrupt(&view, &reports).map_err(|why| {
+        let view = self
+            .context
+            .read_cluster(&self.store_and_generation)
+            .await?;
+        let reports = self.context.replica_load_states(&view, &uuid).await?;
+        replicas::may_delete_partly_restored(&view, &reports).map_err(|why| {
             StepError::Transient(format!("waiting to delete collection {name}: {why}"))
         })
     }
@@ -165,84 +180,95 @@ impl<R: RestoreRecord> Restore<'_, R> {
     /// collection, and also returns whether that collection's backup is now abandoned.
     pub(super) async fn record_outcome(
         &self,
-        Outcome { record, failures }: Outcome<R>,
+        BatchOutcome {
+            record_to_write,
+            failures,
+        }: BatchOutcome<R>,
         after_corruption: impl FnOnce(&R, BackupId, &CollectionName, &str) -> (R, bool),
     ) -> StepResult<()> {
         let mut first_failure = None;
         for (name, failure) in failures {
-            if let StepError::Corrupt(backup, why) = failure {
-                let after =
-                    after_corruption(record.as_ref().unwrap_or(&self.record), backup, &name, &why);
-                return self.count_failure(after, backup, why).await;
+            if let StepError::BackupCorrupt(backup, why) = failure {
+                let after = after_corruption(
+                    record_to_write.as_ref().unwrap_or(&self.record),
+                    backup,
+                    &name,
+                    &why,
+                );
+                return self.record_corruption_and_fail(after, backup, why).await;
             }
             first_failure = first_failure.or(Some(failure));
         }
-        let Some(record) = record else {
+        let Some(record_to_write) = record_to_write else {
             return first_failure.map_or(Ok(()), Err);
         };
         // The restore has made progress, so only log a failure instead of raising the alarm. The next step retries it.
         if let Some(failure) = first_failure {
             tracing::warn!(event = events::RESTORE_WAITS, "{}", failure.into_message());
         }
-        retry_briefly(|| self.write(&record)).await
+        retry_briefly(|| self.write_record(&record_to_write)).await
     }
 
-    /// Restores the collections in `sources`. Each must either be resumable according to `existing`, or not exist yet.
+    /// Restores the collections in `collections`. Each must either be resumable according to `existing`, or not exist yet.
     pub(super) async fn restore_batch(
         &self,
-        sources: &[Source<'_>],
-        existing: &Existing,
-    ) -> Outcome<R> {
+        collections: &[CollectionToRestore<'_>],
+        existing: &ExistingBatchCollections,
+    ) -> BatchOutcome<R> {
         let batch = Batch {
-            sources,
+            collections,
             progress: Progress::new(
                 self.context,
-                self.bytes_outside(sources, true),
-                self.bytes_outside(sources, false),
+                self.bytes_outside(collections, true),
+                self.bytes_outside(collections, false),
             ),
-            creations: Semaphore::new(concurrency()),
-            identities: Coalesced::default(),
-            survey: Coalesced::default(),
-            dead_voters: self.context.dead_voters(),
+            collection_creation_slots: Semaphore::new(concurrency()),
+            collection_identities: CoalescedRead::default(),
+            cluster_view: CoalescedRead::default(),
+            dead_voters_at_start: self.context.dead_voters(),
             loads: Mutex::default(),
         };
-        let restores = sources.iter().map(|source| {
+        let restores = collections.iter().map(|source| {
             let restore = CollectionRestore {
                 context: self.context,
-                scope: &self.scope,
-                baseline: &self.baseline,
+                store_and_generation: &self.store_and_generation,
+                record_at_step_start: &self.record_at_step_start,
                 batch: &batch,
                 source: *source,
                 job_token: self.record.mark(),
-                resumed: existing.resumable.get(source.name).map(String::as_str),
+                uuid_to_resume: existing
+                    .resumable
+                    .get(source.target_name)
+                    .map(String::as_str),
             };
             async move {
                 let result = restore.run().await;
-                restore.batch.progress.leave_phase(source.name);
+                restore.batch.progress.leave_phase(source.target_name);
                 result
             }
         });
         let results = tokio::select! {
             results = join_all(restores) => results,
-            never = batch.progress.count_bytes() => match never {},
+            never = batch.progress.track_loaded_bytes() => match never {},
         };
-        let mut outcome = Outcome {
-            record: None,
+        let mut outcome = BatchOutcome {
+            record_to_write: None,
             failures: Vec::new(),
         };
-        for (source, result) in sources.iter().zip(results) {
+        for (source, result) in collections.iter().zip(results) {
             match result {
                 Ok(uuid) => {
-                    let before: &R = outcome.record.as_ref().unwrap_or(&self.record);
-                    outcome.record = Some(before.after_restoring(source.name, uuid));
-                    let (name, backup) = (source.name, source.manifest.backup);
+                    let before: &R = outcome.record_to_write.as_ref().unwrap_or(&self.record);
+                    outcome.record_to_write =
+                        Some(before.after_restoring(source.target_name, uuid));
+                    let (name, backup) = (source.target_name, source.manifest.backup);
                     tracing::info!(
                         event = events::RESTORE_COLLECTION,
                         bytes = source.bytes(),
                         "Restored {name} from backup {backup}"
                     );
                 }
-                Err(failed) => outcome.failures.push((source.name.clone(), failed)),
+                Err(failed) => outcome.failures.push((source.target_name.clone(), failed)),
             }
         }
         outcome
@@ -250,9 +276,12 @@ impl<R: RestoreRecord> Restore<'_, R> {
 
     /// The total size of the collections outside this batch that are restored (`done`), or are still to restore. Counts
     /// only those in the manifest of the batch's first collection.
-    fn bytes_outside(&self, sources: &[Source<'_>], done: bool) -> u64 {
+    fn bytes_outside(&self, sources: &[CollectionToRestore<'_>], done: bool) -> u64 {
         let restored = self.record.restored();
-        let now: BTreeSet<_> = sources.iter().map(|source| &source.entry.name).collect();
+        let now: BTreeSet<_> = sources
+            .iter()
+            .map(|source| &source.manifest_entry.name)
+            .collect();
         let entries = sources
             .iter()
             .take(1)

@@ -9,15 +9,15 @@ use super::outcome::StepResult;
 
 /// Coalesces concurrent reads: callers that arrive during a read share the result of the next one. The result always
 /// comes from a read that began after the call, so it is never staler than a separate read would be.
-pub(super) struct Coalesced<T>(Mutex<Option<(Instant, StepResult<Arc<T>>)>>);
+pub(super) struct CoalescedRead<T>(Mutex<Option<(Instant, StepResult<Arc<T>>)>>);
 
-impl<T> Default for Coalesced<T> {
+impl<T> Default for CoalescedRead<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T> Coalesced<T> {
+impl<T> CoalescedRead<T> {
     pub(super) async fn get(
         &self,
         read: impl Future<Output = StepResult<T>>,
@@ -44,7 +44,7 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_only_reads_that_began_after_they_called() {
-        let (shared, reads) = (Coalesced::default(), Cell::new(0));
+        let (shared, reads) = (CoalescedRead::default(), Cell::new(0));
         let get = || {
             shared.get(async {
                 let number = reads.replace(reads.get() + 1);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use planner::backup::restore::disaster_recovery::{self, ReplicaHolders};
 use planner::backup::restore::replicas;
-use planner::backup::restore::shard_keys::{self, KeyStep};
+use planner::backup::restore::shard_keys::{self, ShardKeyStep};
 use planner::ids::{PeerId, Token};
 use planner::names::{CollectionName, ShardId};
 use planner::records::JOB_TOKEN_FIELD;
@@ -16,9 +16,9 @@ use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
 
 use super::APPLY_SECS;
-use super::batch::{Batch, Source};
-use super::context::{ClusterScope, RecordAtStepStart, RestoreContext};
-use super::outcome::{StepError, StepResult, creation_error, qdrant_error, transient};
+use super::batch::{Batch, CollectionToRestore};
+use super::context::{RecordAtStepStart, RestoreContext, StoreAndGeneration};
+use super::outcome::{StepError, StepResult, collection_creation_error, qdrant_error, transient};
 use super::progress::Phase;
 use super::retry::{retry_briefly, retry_for};
 use crate::backup::describe_collection::api_shard_key;
@@ -33,15 +33,15 @@ pub(super) const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The restore of one collection.
 pub(super) struct CollectionRestore<'a> {
     pub(super) context: &'a RestoreContext,
-    pub(super) scope: &'a ClusterScope,
+    pub(super) store_and_generation: &'a StoreAndGeneration,
     /// The restore record as read at the start of this step. The step is aborted if the stored record changes.
-    pub(super) baseline: &'a RecordAtStepStart,
+    pub(super) record_at_step_start: &'a RecordAtStepStart,
     pub(super) batch: &'a Batch<'a>,
-    pub(super) source: Source<'a>,
+    pub(super) source: CollectionToRestore<'a>,
     /// A token in the collection's metadata that distinguishes it from a client's collection of the same name.
     pub(super) job_token: Option<&'a Token>,
     /// The uuid of the partly restored collection to resume. If `None`, the collection must not exist yet.
-    pub(super) resumed: Option<&'a str>,
+    pub(super) uuid_to_resume: Option<&'a str>,
 }
 
 /// Whether the restore token in the collection's metadata equals `mark`. `None` matches a collection without a token.
@@ -56,25 +56,25 @@ pub(super) fn has_job_token(collection: &CollectionIdentity, mark: Option<&Token
 impl CollectionRestore<'_> {
     /// Restores the collection and returns its uuid.
     pub(super) async fn run(&self) -> StepResult<String> {
-        let Source {
+        let CollectionToRestore {
             manifest,
-            entry,
-            name,
+            manifest_entry,
+            target_name,
         } = self.source;
         let backup = manifest.backup;
-        let enter = |phase| self.batch.progress.enter_phase(name, backup, phase);
-        let description = entry.description.as_ref().ok_or_else(|| {
+        let enter = |phase| self.batch.progress.enter_phase(target_name, backup, phase);
+        let description = manifest_entry.description.as_ref().ok_or_else(|| {
             StepError::Transient(format!(
                 "backup {backup} has no configuration for {}",
-                entry.name
+                manifest_entry.name
             ))
         })?;
         let config = Recreation::of(&description.config);
-        let mut config =
-            config.map_err(|why| StepError::Transient(format!("{name}: {}", error_chain(&why))))?;
+        let mut config = config
+            .map_err(|why| StepError::Transient(format!("{target_name}: {}", error_chain(&why))))?;
         // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
         config.mark(JOB_TOKEN_FIELD, self.job_token.map(|mark| mark.0.as_str()));
-        let uuid = match self.resumed {
+        let uuid = match self.uuid_to_resume {
             Some(uuid) => {
                 // An earlier step may have finished restoring this collection and applied its strict mode, so reset the
                 // strict mode to the setting used at creation.
@@ -90,10 +90,10 @@ impl CollectionRestore<'_> {
                 uuid.to_owned()
             }
             None => {
-                enter(Phase::Creating);
+                enter(Phase::CreatingCollection);
                 let _slot = self
                     .batch
-                    .creations
+                    .collection_creation_slots
                     .acquire()
                     .await
                     .map_err(|error| transient(&error))?;
@@ -103,58 +103,68 @@ impl CollectionRestore<'_> {
             }
         };
         self.report_ignored_settings(description).await;
-        enter(Phase::Placing);
+        enter(Phase::PlacingReplicas);
         let holders = self.placed().await?;
-        let _exempt = RepairExemption::new(&self.context.shared_state, name);
-        enter(Phase::Loading);
+        let _exempt = RepairExemption::new(&self.context.shared_state, target_name);
+        enter(Phase::LoadingReplicas);
         self.load_replicas(&holders, &uuid).await?;
-        enter(Phase::Comparing);
-        self.compare(&holders, &uuid).await?;
+        enter(Phase::ComparingReplicas);
+        self.check_loaded_replicas(&holders, &uuid).await?;
         // Apply strict mode last, because it could reject the requests above.
         retry_for(PLACEMENT_TIMEOUT, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
     }
 
     /// Makes the next step delete the collection instead of resuming it.
-    pub(super) fn start_over(&self, uuid: &str, why: &str) -> StepError {
-        self.context.mark_unusable(uuid);
+    pub(super) fn mark_not_resumable(&self, uuid: &str, why: &str) -> StepError {
+        self.context.mark_not_resumable(uuid);
         StepError::Transient(format!(
             "restarting the restore of {} from the beginning: {why}",
-            self.source.name
+            self.source.target_name
         ))
     }
 
     pub(super) async fn read_cluster(&self) -> StepResult<Arc<ClusterView>> {
         self.batch
-            .survey
-            .get(self.context.read_cluster(self.scope))
+            .cluster_view
+            .get(self.context.read_cluster(self.store_and_generation))
             .await
     }
 
     async fn identity(&self) -> StepResult<Option<CollectionIdentity>> {
-        let all = self.batch.identities.get(self.context.identities()).await?;
-        Ok(all.get(&self.source.name.0).cloned())
+        let all = self
+            .batch
+            .collection_identities
+            .get(self.context.collection_identities())
+            .await?;
+        Ok(all.get(&self.source.target_name.0).cloned())
     }
 
     async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> StepResult<()> {
         self.check_ours(uuid).await?;
-        let (name, client) = (self.source.name, &self.context.client);
+        let (name, client) = (self.source.target_name, &self.context.client);
         let applied = client.limit_collection(&name.0, config, APPLY_SECS);
         applied.await.map_err(|error| qdrant_error(name, &error))
     }
 
     /// Creates the empty collection and returns its uuid.
     async fn create(&self, config: &Recreation) -> StepResult<String> {
-        let (name, client) = (self.source.name, &self.context.client);
-        retry_briefly(|| self.context.ensure_current(self.baseline)).await?;
+        let (name, client) = (self.source.target_name, &self.context.client);
+        retry_briefly(|| {
+            self.context
+                .ensure_same_term_and_record(self.record_at_step_start)
+        })
+        .await?;
         let created = client.create_collection_from(&name.0, config, APPLY_SECS);
         created
             .await
-            .map_err(|error| creation_error(name, &error))?;
+            .map_err(|error| collection_creation_error(name, &error))?;
         let identity = retry_briefly(|| self.identity()).await?;
         // The name was unused when it was checked, so unless the leader has changed since, this is the collection that
         // was just created.
-        self.context.ensure_current(self.baseline).await?;
+        self.context
+            .ensure_same_term_and_record(self.record_at_step_start)
+            .await?;
         let ours = identity.filter(|identity| has_job_token(identity, self.job_token));
         ours.and_then(|identity| identity.uuid).ok_or_else(|| {
             StepError::Transient(format!(
@@ -170,7 +180,7 @@ impl CollectionRestore<'_> {
         if settings.is_empty() {
             return;
         }
-        let (name, client) = (self.source.name, &self.context.client);
+        let (name, client) = (self.source.target_name, &self.context.client);
         let cause = match client.describe_collection(&name.0).await {
             Ok(created) => {
                 settings
@@ -190,19 +200,21 @@ impl CollectionRestore<'_> {
 
     /// Checks that the record and the Raft term are unchanged and that the collection still has this uuid; a former
     /// controller or a client may have replaced it. Transient errors are retried.
-    pub(super) async fn ensure_ours(&self, uuid: &str) -> StepResult<()> {
+    pub(super) async fn ensure_still_owns_collection(&self, uuid: &str) -> StepResult<()> {
         retry_briefly(|| self.check_ours(uuid)).await
     }
 
     async fn check_ours(&self, uuid: &str) -> StepResult<()> {
         let found = self.identity().await?.and_then(|identity| identity.uuid);
         if found.as_deref() != Some(uuid) {
-            let name = self.source.name;
-            return Err(StepError::Superseded(format!(
+            let name = self.source.target_name;
+            return Err(StepError::StateChangedConcurrently(format!(
                 "{name} was deleted or replaced during its restore"
             )));
         }
-        self.context.ensure_current(self.baseline).await
+        self.context
+            .ensure_same_term_and_record(self.record_at_step_start)
+            .await
     }
 
     async fn create_keys_and_indexes(
@@ -210,18 +222,18 @@ impl CollectionRestore<'_> {
         description: &CollectionDescription,
         uuid: &str,
     ) -> StepResult<()> {
-        let (name, client) = (self.source.name, &self.context.client);
+        let (name, client) = (self.source.target_name, &self.context.client);
         if description.sharding == Sharding::Custom {
             self.create_shard_keys(description, uuid).await?;
         }
-        for (field, index) in &description.indexes {
+        for (field, index) in &description.payload_indexes {
             let index: PayloadIndex = serde_json::from_value(index.clone())
                 .map_err(|why| StepError::Transient(format!("index {field} of {name}: {why}")))?;
-            self.ensure_ours(uuid).await?;
+            self.ensure_still_owns_collection(uuid).await?;
             let created = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)
                 .await;
-            created.map_err(|error| creation_error(name, &error))?;
+            created.map_err(|error| collection_creation_error(name, &error))?;
         }
         Ok(())
     }
@@ -232,28 +244,28 @@ impl CollectionRestore<'_> {
         description: &CollectionDescription,
         uuid: &str,
     ) -> StepResult<()> {
-        let (name, client) = (self.source.name, &self.context.client);
-        let order = shard_keys::keys_in_order(&description.shard_keys).map_err(|key| {
-            StepError::Refused(format!(
+        let (name, client) = (self.source.target_name, &self.context.client);
+        let order = shard_keys::steps_to_recreate_shard_keys(&description.shard_keys).map_err(|key| {
+            StepError::CollectionConfigRejected(format!(
                 "the shards of {name} with the key {key:?} do not have consecutive ids, so Qdrant cannot recreate them"
             ))
         })?;
         let settings = self
             .context
             .backup_store
-            .settings(self.source.manifest)
+            .read_cluster_settings(self.source.manifest)
             .await;
         let more = settings
             .map_err(|error| transient(&error))?
-            .replicas
-            .remove(&self.source.entry.name)
+            .replica_counts_above_factor
+            .remove(&self.source.manifest_entry.name)
             .unwrap_or_default();
         // Suspend repair, which would replicate the temporary shards that are created only to skip unused shard ids.
         let _exempt = RepairExemption::new(&self.context.shared_state, name);
         for step in &order {
-            self.ensure_ours(uuid).await?;
+            self.ensure_still_owns_collection(uuid).await?;
             let (key, shards, replicas) = match step {
-                KeyStep::Create(key, shards) => {
+                ShardKeyStep::CreateOriginalKey(key, shards) => {
                     let own = description.shard_keys.iter().filter(|(_, of)| *of == key);
                     (
                         key,
@@ -263,8 +275,8 @@ impl CollectionRestore<'_> {
                             .flatten(),
                     )
                 }
-                KeyStep::Filler(key, shards) => (key, *shards, Some(1)),
-                KeyStep::Delete(key) => {
+                ShardKeyStep::CreateTemporaryKey(key, shards) => (key, *shards, Some(1)),
+                ShardKeyStep::DeleteTemporaryKey(key) => {
                     let gone = client
                         .delete_shard_key(&name.0, &api_shard_key(key), APPLY_SECS)
                         .await;
@@ -281,7 +293,7 @@ impl CollectionRestore<'_> {
                     APPLY_SECS,
                 )
                 .await;
-            made.map_err(|error| creation_error(name, &error))?;
+            made.map_err(|error| collection_creation_error(name, &error))?;
         }
         let placed = client.collection_cluster(&name.0).await;
         let got = placed.map_err(|error| transient(&error))?.shard_keys();
@@ -300,7 +312,11 @@ impl CollectionRestore<'_> {
 
     /// Waits until the controller has placed all replicas, because a replica must not move while it is loaded.
     async fn placed(&self) -> StepResult<ReplicaHolders> {
-        let Source { name, entry, .. } = self.source;
+        let CollectionToRestore {
+            target_name,
+            manifest_entry,
+            ..
+        } = self.source;
         let began = Instant::now();
         let (mut placement, mut last_move) = (Vec::new(), began);
         let mut before: Option<(ReplicaHolders, Instant)> = None;
@@ -313,10 +329,14 @@ impl CollectionRestore<'_> {
                     (placement, last_move) = (now, observed_at);
                 }
                 // Repair does not remove peers once loading has begun, so wait here until it has removed the dead ones.
-                if self.resumed.is_some() {
+                if self.uuid_to_resume.is_some() {
                     replicas::dead_peers_are_removed(&view)?;
                 }
-                Ok(disaster_recovery::replicas_are_placed(&view, name, entry)?)
+                Ok(disaster_recovery::replica_holders_once_placed(
+                    &view,
+                    target_name,
+                    manifest_entry,
+                )?)
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let is_queued = self.waits_for_moves(last_move.elapsed());
@@ -334,32 +354,32 @@ impl CollectionRestore<'_> {
             };
             if last_move.elapsed() > PLACEMENT_TIMEOUT {
                 return Err(StepError::Transient(format!(
-                    "replica placement for {name} has not finished: {why}"
+                    "replica placement for {target_name} has not finished: {why}"
                 )));
             }
             if is_queued || self.context.repair_is_active() {
                 before = None;
             }
-            self.context.next_iteration().await?;
+            self.context.wait_for_next_reconcile().await?;
         }
     }
 
     /// Whether repair may still move this collection's empty replicas once its current transfer has ended.
     fn waits_for_moves(&self, since_last_move: Duration) -> bool {
-        let files = self.source.entry.files.iter();
+        let files = self.source.manifest_entry.files.iter();
         let largest = files.map(|file| file.bytes).max().unwrap_or(0);
         let shared_state = self.context.shared_state.borrow();
         let planned_from = shared_state.signals.controller.cluster.as_deref();
-        self.resumed.is_none()
+        self.uuid_to_resume.is_none()
             && planned_from.is_some_and(|cluster| {
-                replicas::waits_for_moves(&cluster.view, largest, since_last_move)
+                replicas::should_wait_for_replica_moves(&cluster.view, largest, since_last_move)
             })
     }
 
     fn batch_placement(&self, view: &ClusterView) -> Vec<(ShardId, PeerId)> {
-        let collections = self.batch.sources.iter();
-        let collections =
-            collections.filter_map(|source| view.collections.known()?.get(source.name)?.known());
+        let collections = self.batch.collections.iter();
+        let collections = collections
+            .filter_map(|source| view.collections.known()?.get(source.target_name)?.known());
         let shards = collections.flat_map(|collection| &collection.shards);
         shards
             .flat_map(|(id, shard)| shard.replicas.keys().map(|peer| (*id, *peer)))
@@ -373,7 +393,11 @@ struct RepairExemption<'a>(&'a channel::Sender<SharedState>, &'a CollectionName)
 impl<'a> RepairExemption<'a> {
     fn new(shared_state: &'a channel::Sender<SharedState>, name: &'a CollectionName) -> Self {
         shared_state.send_if_modified(|shared_state| {
-            shared_state.signals.restore.loading.insert(name.clone())
+            shared_state
+                .signals
+                .restore
+                .loading_collections
+                .insert(name.clone())
         });
         Self(shared_state, name)
     }
@@ -381,7 +405,12 @@ impl<'a> RepairExemption<'a> {
 
 impl Drop for RepairExemption<'_> {
     fn drop(&mut self) {
-        self.0
-            .send_if_modified(|shared_state| shared_state.signals.restore.loading.remove(self.1));
+        self.0.send_if_modified(|shared_state| {
+            shared_state
+                .signals
+                .restore
+                .loading_collections
+                .remove(self.1)
+        });
     }
 }

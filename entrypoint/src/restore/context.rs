@@ -10,8 +10,8 @@ use planner::backup::restore::replicas;
 use planner::ids::{GenerationId, PeerId, StoreId, Token};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
-use planner::release::UNKNOWN;
+use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
+use planner::release::UNKNOWN_VERSION;
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionIdentity};
 use serde::Serialize;
@@ -38,25 +38,25 @@ pub(super) struct RestoreContext {
     /// The client for the local Qdrant.
     pub(super) client: Client,
     pub(super) backup_store: BackupStore,
-    pub(super) sources: RestoreSources,
+    pub(super) source_stores: RestoreSources,
     /// The token of the restore job, if `backup_store` is another cluster's store.
-    pub(super) other_store_job: Option<Token>,
+    pub(super) other_store_job_token: Option<Token>,
     pub(super) shared_state: channel::Sender<SharedState>,
     pub(super) leadership: Leadership,
     /// The control port, on which every task serves backup files.
-    pub(super) port: u16,
+    pub(super) control_port: u16,
     /// The API key for the control ports.
-    pub(super) key: Option<Secret>,
+    pub(super) api_key: Option<Secret>,
     /// Calls the control ports of the tasks.
     pub(super) prober: Prober,
     /// The uuids of half-restored collections that must not be resumed.
-    pub(super) unusable: Arc<Mutex<BTreeSet<String>>>,
+    pub(super) non_resumable_uuids: Arc<Mutex<BTreeSet<String>>>,
     /// A message that precedes every activity, so that a client that polls the status cannot miss it.
-    pub(super) notice: Arc<Mutex<Option<String>>>,
+    pub(super) activity_prefix: Arc<Mutex<Option<String>>>,
 }
 
 /// Identifies this cluster and its current generation.
-pub(super) struct ClusterScope {
+pub(super) struct StoreAndGeneration {
     pub(super) store: StoreId,
     pub(super) generation: GenerationId,
 }
@@ -98,35 +98,44 @@ impl RecordAtStepStart {
 }
 
 impl RestoreContext {
-    pub(super) fn scope(&self) -> Result<ClusterScope> {
+    pub(super) fn store_and_generation(&self) -> Result<StoreAndGeneration> {
         let (store, generation) = cluster_view::store_and_generation(&self.shared_state)?;
-        Ok(ClusterScope { store, generation })
+        Ok(StoreAndGeneration { store, generation })
     }
 
-    pub(super) fn mark_unusable(&self, uuid: &str) {
-        let mut unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn mark_not_resumable(&self, uuid: &str) {
+        let mut unusable = self
+            .non_resumable_uuids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         unusable.insert(uuid.to_owned());
     }
 
-    pub(super) fn is_unusable(&self, uuid: &str) -> bool {
-        let unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn is_marked_not_resumable(&self, uuid: &str) -> bool {
+        let unusable = self
+            .non_resumable_uuids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         unusable.contains(uuid)
     }
 
     /// The oldest Qdrant version among the tasks. All replicas load the same file, so every version must support it.
-    pub(super) fn oldest_qdrant(&self) -> String {
+    pub(super) fn oldest_qdrant_version(&self) -> String {
         let shared_state = self.shared_state.borrow();
         shared_state
             .status
-            .oldest_qdrant
+            .oldest_qdrant_version
             .known()
-            .map_or(UNKNOWN, String::as_str)
+            .map_or(UNKNOWN_VERSION, String::as_str)
             .to_owned()
     }
 
     /// Checks that this task has been the leader since `before` was read and that the record is unchanged. Call it
     /// before every change, so that the step never overwrites what an operator or another controller has written.
-    pub(super) async fn ensure_current(&self, before: &RecordAtStepStart) -> StepResult<()> {
+    pub(super) async fn ensure_same_term_and_record(
+        &self,
+        before: &RecordAtStepStart,
+    ) -> StepResult<()> {
         self.ensure_record_equals(before, &before.value).await
     }
 
@@ -138,7 +147,7 @@ impl RestoreContext {
         let now = info(&self.client).await?;
         if now.raft.term > before.term {
             let why = "a Raft election interrupted the restore step";
-            return Err(StepError::Superseded(why.to_owned()));
+            return Err(StepError::StateChangedConcurrently(why.to_owned()));
         }
         if !now.leads_itself() {
             return Err(StepError::Transient(
@@ -151,22 +160,22 @@ impl RestoreContext {
             == *value
         {
             true => Ok(()),
-            false => Err(StepError::Superseded(
+            false => Err(StepError::StateChangedConcurrently(
                 "the restore record changed during the step".to_owned(),
             )),
         }
     }
 
     /// Writes a record to the cluster metadata. This goes through Raft, so a stale leader cannot advance the restore.
-    pub(super) async fn write(
+    pub(super) async fn write_record(
         &self,
         before: &RecordAtStepStart,
         after: &impl Serialize,
     ) -> StepResult<()> {
         let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
-        match self.ensure_current(before).await {
+        match self.ensure_same_term_and_record(before).await {
             // An earlier attempt succeeded, but its response was lost.
-            Err(StepError::Superseded(_))
+            Err(StepError::StateChangedConcurrently(_))
                 if self
                     .ensure_record_equals(before, &Some(value.clone()))
                     .await
@@ -184,7 +193,9 @@ impl RestoreContext {
 
     /// Returns the uuid and metadata of each collection. A test write through Raft first ensures that the local Qdrant
     /// has applied all committed entries; that write fails on a stale leader.
-    pub(super) async fn identities(&self) -> StepResult<BTreeMap<String, CollectionIdentity>> {
+    pub(super) async fn collection_identities(
+        &self,
+    ) -> StepResult<BTreeMap<String, CollectionIdentity>> {
         probe_commit(&self.client)
             .await
             .map_err(|error| transient(&error))?;
@@ -193,18 +204,18 @@ impl RestoreContext {
         all.map_err(|error| transient(&error))
     }
 
-    pub(super) async fn uuids(&self) -> StepResult<CollectionUuids> {
-        let all = self.identities().await?.into_iter();
+    pub(super) async fn collection_uuids(&self) -> StepResult<CollectionUuids> {
+        let all = self.collection_identities().await?.into_iter();
         let known = all.filter_map(|(name, identity)| Some((CollectionName(name), identity.uuid?)));
         Ok(known.collect())
     }
 
-    pub(super) async fn info(&self) -> StepResult<ClusterInfo> {
+    pub(super) async fn cluster_info(&self) -> StepResult<ClusterInfo> {
         info(&self.client).await
     }
 
     /// Observes the current state of the cluster.
-    pub(super) async fn read_cluster(&self, scope: &ClusterScope) -> StepResult<ClusterView> {
+    pub(super) async fn read_cluster(&self, scope: &StoreAndGeneration) -> StepResult<ClusterView> {
         let generation = &scope.generation;
         Ok(cluster_view::read_cluster(
             &self.client,
@@ -220,12 +231,12 @@ impl RestoreContext {
         let leadership = self.leadership.borrow();
         leadership
             .as_ref()
-            .map(|leader| replicas::dead_voters(&leader.peers))
+            .map(|leader| replicas::dead_voters(&leader.other_peers))
             .unwrap_or_default()
     }
 
     /// Waits for the next iteration of the reconcile loop, which brings new observations.
-    pub(super) async fn next_iteration(&self) -> StepResult<()> {
+    pub(super) async fn wait_for_next_reconcile(&self) -> StepResult<()> {
         let mut leadership = self.leadership.clone();
         leadership.borrow_and_update();
         match leadership.changed().await {
@@ -248,7 +259,7 @@ impl RestoreContext {
     }
 
     pub(super) async fn manifest(&self, backup: BackupId) -> StepResult<BackupManifest> {
-        Ok(self.backup_store.expected_manifest(backup).await?)
+        Ok(self.backup_store.require_manifest(backup).await?)
     }
 
     /// Returns the manifest if the backup belongs to this cluster and is not being deleted.
@@ -257,25 +268,25 @@ impl RestoreContext {
         backup: BackupId,
         ours: &StoreId,
     ) -> StepResult<BackupLookup> {
-        if let Some(why) = self.backup_store.deletion(backup).await? {
+        if let Some(why) = self.backup_store.deletion_reason(backup).await? {
             return Ok(BackupLookup::Unusable(format!(
                 "backup {backup} is being deleted: {why}"
             )));
         }
         let manifest = self.manifest(backup).await?;
-        Ok(match manifest.source.cluster == *ours {
+        Ok(match manifest.provenance.store_id == *ours {
             true => BackupLookup::Usable(Box::new(manifest)),
             false => BackupLookup::Unusable(format!("backup {backup} belongs to another cluster")),
         })
     }
 
     /// Reads and checks all files of a backup.
-    pub(super) async fn verify(&self, manifest: &BackupManifest) -> StepResult<()> {
+    pub(super) async fn verify_backup(&self, manifest: &BackupManifest) -> StepResult<()> {
         let checked = check(&self.backup_store, manifest).await;
         if let Some(why) = checked.corrupt.into_iter().next() {
             // A missing file means corruption only if the manifest is still readable; the whole store may be gone.
             let _ = self.manifest(manifest.backup).await?;
-            return Err(StepError::Corrupt(manifest.backup, why));
+            return Err(StepError::BackupCorrupt(manifest.backup, why));
         }
         match checked.unreadable.into_iter().next() {
             Some(why) => Err(StepError::Transient(why)),
@@ -287,10 +298,10 @@ impl RestoreContext {
     pub(super) async fn verify_file(
         &self,
         manifest: &BackupManifest,
-        entry: &CollectionEntry,
-        file: &FileEntry,
+        entry: &ManifestCollection,
+        file: &ManifestSnapshotEntry,
     ) -> StepResult<()> {
-        let entry = CollectionEntry {
+        let entry = ManifestCollection {
             files: vec![file.clone()],
             ..entry.clone()
         };
@@ -298,48 +309,59 @@ impl RestoreContext {
             collections: vec![entry],
             ..manifest.clone()
         };
-        self.verify(&manifest).await
+        self.verify_backup(&manifest).await
     }
 
     /// Publishes the progress. `restored` has one flag per collection.
-    pub(super) fn show_progress(&self, restored: &[bool]) {
+    pub(super) fn publish_progress(&self, restored: &[bool]) {
         let all = restored.len();
         let done = restored.iter().filter(|done| **done).count();
-        self.shared_state
-            .send_modify(|shared_state| shared_state.status.restore.progress = Some((done, all)));
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.restore.restored_and_total_collections = Some((done, all))
+        });
     }
 
     /// Publishes the loaded and the total bytes.
-    pub(super) fn show_bytes(&self, bytes: Option<(u64, u64)>) {
+    pub(super) fn publish_loaded_bytes(&self, bytes: Option<(u64, u64)>) {
         self.shared_state.send_if_modified(|shared_state| {
-            std::mem::replace(&mut shared_state.status.restore.bytes, bytes) != bytes
+            std::mem::replace(
+                &mut shared_state.status.restore.loaded_and_total_bytes,
+                bytes,
+            ) != bytes
         });
     }
 
     /// Tells the controller whether to rebalance during disaster recovery.
-    pub(super) fn allow_moves(&self, allowed: bool) {
+    pub(super) fn set_rebalancing_allowed(&self, allowed: bool) {
         self.shared_state.send_if_modified(|shared_state| {
-            let flag = &mut shared_state.signals.restore.allows_moves;
+            let flag = &mut shared_state.signals.restore.allows_rebalancing;
             std::mem::replace(flag, allowed) != allowed
         });
     }
 
     /// Publishes why disaster recovery is waiting for an operator's decision.
-    pub(super) fn show_needs_decision(&self, why: Option<String>) {
+    pub(super) fn publish_needs_decision(&self, why: Option<String>) {
         self.shared_state.send_if_modified(|shared_state| {
-            let changed = shared_state.status.restore.needs_decision != why;
-            shared_state.status.restore.needs_decision = why;
+            let changed = shared_state.status.restore.operator_wait_reason != why;
+            shared_state.status.restore.operator_wait_reason = why;
             changed
         });
     }
 
-    pub(super) fn set_notice(&self, notice: Option<String>) {
-        *self.notice.lock().unwrap_or_else(PoisonError::into_inner) = notice;
+    pub(super) fn set_activity_prefix(&self, notice: Option<String>) {
+        *self
+            .activity_prefix
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = notice;
     }
 
     /// Publishes the current activity in the task's status.
-    pub(super) fn show(&self, what: &str) {
-        let what = match &*self.notice.lock().unwrap_or_else(PoisonError::into_inner) {
+    pub(super) fn publish_activity(&self, what: &str) {
+        let what = match &*self
+            .activity_prefix
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             Some(notice) => format!("{notice}; {what}"),
             None => what.to_owned(),
         };

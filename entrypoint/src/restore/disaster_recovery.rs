@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
-use planner::backup::restore::decision::{self, DecisionEffect, RestoreDecision};
+use planner::backup::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
 use planner::backup::restore::disaster_recovery::{self, RestoreStep};
 use planner::backup::restore::replicas::{COLLECTIONS_PER_BATCH, should_rebalance_first};
 use planner::ids::Token;
@@ -17,13 +17,14 @@ use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
-    CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_KEY, RestoreProgress,
+    CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_PROGRESS_KEY,
+    RestoreProgress,
 };
 use planner::repair::cluster_view::ClusterView;
 
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
-use super::batch::{Outcome, Source};
-use super::context::{BackupLookup, ClusterScope, RecordAtStepStart, RestoreContext};
+use super::batch::{BatchOutcome, CollectionToRestore};
+use super::context::{BackupLookup, RecordAtStepStart, RestoreContext, StoreAndGeneration};
 use super::driver::{Restore, RestoreRecord};
 use super::foreign_data;
 use super::outcome::{StepError, StepResult, transient};
@@ -41,13 +42,13 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Reads this generation's restore record. If the record has to be created first, writes it and returns `None`.
 pub(super) async fn read_or_create_record(
     context: &RestoreContext,
-    scope: &ClusterScope,
+    scope: &StoreAndGeneration,
 ) -> Result<Option<(RecordAtStepStart, RestoreProgress)>> {
-    let baseline = RecordAtStepStart::read(&context.client, RESTORE_KEY).await?;
-    let stored = metadata::RESTORE.parse(baseline.value.clone())?;
+    let baseline = RecordAtStepStart::read(&context.client, RESTORE_PROGRESS_KEY).await?;
+    let stored = metadata::DISASTER_RECOVERY_PROGRESS.parse(baseline.value.clone())?;
     let record = disaster_recovery::progress_of_generation(stored.clone(), &scope.generation)?;
     if stored.as_ref() != Some(&record) {
-        context.write(&baseline, &record).await?;
+        context.write_record(&baseline, &record).await?;
         return Ok(None);
     }
     Ok(Some((baseline, record)))
@@ -55,11 +56,11 @@ pub(super) async fn read_or_create_record(
 
 /// Marks the restore as finished again in a serving cluster. A controller that was frozen while the restore finished
 /// can still write a stale record, which makes Qdrant reject all writes (`patches/0012-closed-for-restore`).
-pub(super) async fn keep_finished(context: &RestoreContext) -> Result<()> {
-    let baseline = RecordAtStepStart::read(&context.client, RESTORE_KEY).await?;
-    match metadata::RESTORE.parse(baseline.value.clone()) {
+pub(super) async fn mark_finished_again(context: &RestoreContext) -> Result<()> {
+    let baseline = RecordAtStepStart::read(&context.client, RESTORE_PROGRESS_KEY).await?;
+    match metadata::DISASTER_RECOVERY_PROGRESS.parse(baseline.value.clone()) {
         Ok(Some(late)) if !late.finished => Ok(context
-            .write(&baseline, &disaster_recovery::marked_finished(&late))
+            .write_record(&baseline, &disaster_recovery::marked_finished(&late))
             .await?),
         // Leave an unparsable record unchanged.
         _ => Ok(()),
@@ -72,14 +73,14 @@ impl RestoreRecord for RestoreProgress {
             return Ok(());
         }
         match disaster_recovery::next_restore_step(&restore.record) {
-            RestoreStep::Finished => Ok(()),
+            RestoreStep::AlreadyFinished => Ok(()),
             RestoreStep::ChooseBackup => restore.choose().await,
-            RestoreStep::DeleteLeftovers(names) => restore.clear(&names).await,
+            RestoreStep::DeleteLeftoverCollections(names) => restore.clear(&names).await,
             RestoreStep::RestoreCollection(..) => {
                 let result = restore.next_batch().await;
                 result.map_err(|error| restore.escalated(error))
             }
-            RestoreStep::Finish(backup) => restore.finish(backup).await,
+            RestoreStep::RestoreAliasesAndFinish(backup) => restore.finish(backup).await,
         }
     }
 
@@ -112,10 +113,12 @@ impl Restore<'_, RestoreProgress> {
     /// Asks for an operator's decision once an error has stalled the restore for [`STALL_TIMEOUT`].
     fn escalated(&self, error: StepError) -> StepError {
         match error {
-            StepError::Transient(why) | StepError::Refused(why) | StepError::NoCapacity(why)
-                if self.stalled > STALL_TIMEOUT =>
+            StepError::Transient(why)
+            | StepError::CollectionConfigRejected(why)
+            | StepError::NoCapacity(why)
+                if self.since_last_successful_step > STALL_TIMEOUT =>
             {
-                StepError::NeedsDecision(why)
+                StepError::NeedsOperatorDecision(why)
             }
             other => other,
         }
@@ -123,22 +126,24 @@ impl Restore<'_, RestoreProgress> {
 
     /// Applies a pending operator decision, and returns whether one was applied.
     async fn apply_decision(&self) -> StepResult<bool> {
-        let decision = metadata::RESTORE_DECISION.read(&self.context.client).await;
+        let decision = metadata::OPERATOR_RESTORE_DECISION
+            .read(&self.context.client)
+            .await;
         let Some(decision) = decision.map_err(|error| transient(&error))? else {
             return Ok(false);
         };
-        self.context.set_notice(None);
-        match decision::effect_of(&self.record, &decision) {
-            DecisionEffect::Nothing => Ok(false),
-            DecisionEffect::Refused(why) => {
-                let by = &decision.by;
-                Err(StepError::NeedsDecision(format!(
+        self.context.set_activity_prefix(None);
+        match decision::effect_of_decision(&self.record, &decision) {
+            DecisionEffect::NoChange => Ok(false),
+            DecisionEffect::CannotApply(why) => {
+                let by = &decision.decided_by;
+                Err(StepError::NeedsOperatorDecision(format!(
                     "cannot apply the restore request from {by}: {why}"
                 )))
             }
-            DecisionEffect::Accept => {
+            DecisionEffect::AcceptLoss => {
                 // Applying the decision can take a minute.
-                self.context.show_needs_decision(None);
+                self.context.publish_needs_decision(None);
                 self.accept_loss(&decision).await
             }
             DecisionEffect::UseBackup(backup) => {
@@ -148,75 +153,91 @@ impl Restore<'_, RestoreProgress> {
     }
 
     /// Switches to the backup that an operator chose, overriding the automatic choice.
-    async fn use_backup(&self, decision: &RestoreDecision, backup: BackupId) -> StepResult<()> {
+    async fn use_backup(
+        &self,
+        decision: &OperatorRestoreDecision,
+        backup: BackupId,
+    ) -> StepResult<()> {
         let manifest = match self
             .context
-            .look_up_backup(backup, &self.scope.store)
+            .look_up_backup(backup, &self.store_and_generation.store)
             .await?
         {
             BackupLookup::Usable(manifest) => manifest,
-            BackupLookup::Unusable(why) => return Err(StepError::NeedsDecision(why)),
+            BackupLookup::Unusable(why) => return Err(StepError::NeedsOperatorDecision(why)),
         };
         self.ensure_no_foreign_data().await?;
-        let begun = disaster_recovery::with_backup(
+        let begun = disaster_recovery::with_chosen_backup(
             &decision::without_chosen_backup(&self.record),
             &manifest,
         );
-        self.begin(&begun, &manifest, Some(&decision.by)).await
+        self.begin(&begun, &manifest, Some(&decision.decided_by))
+            .await
     }
 
     /// Chooses a backup and records its collections before any is created.
     async fn choose(&self) -> StepResult<()> {
         let (context, record) = (self.context, &self.record);
-        let view = context.read_cluster(&self.scope).await?;
+        let view = context.read_cluster(&self.store_and_generation).await?;
         self.complete_formation(&view).await?;
         // A task that joins later gets its replicas by shard transfer, which is slower.
-        disaster_recovery::enough_peers_are_here(&view, self.stalled > JOIN_TIMEOUT)?;
-        let oldest = context.shared_state.borrow().status.oldest_qdrant.clone();
+        disaster_recovery::check_enough_tasks_joined(
+            &view,
+            self.since_last_successful_step > JOIN_TIMEOUT,
+        )?;
+        let oldest = context
+            .shared_state
+            .borrow()
+            .status
+            .oldest_qdrant_version
+            .clone();
         let catalog = BackupCatalog::read(
             &context.backup_store,
-            &self.scope.store,
-            &context.oldest_qdrant(),
+            &self.store_and_generation.store,
+            &context.oldest_qdrant_version(),
         )
         .await
         .map_err(|error| self.escalated(error.into()))?;
         let (chosen, older) = choose_after_total_loss(catalog.backups(), record);
         let ChosenBackup {
             backup,
-            verify_first,
-            skipped,
+            verify_before_restore,
+            skipped_newer_backups,
         } = chosen;
         // An unreadable backup may be the newest one, or may list collections that the others do not have.
         if let Some(why) = catalog.first_read_error() {
             return Err(self.escalated(StepError::Transient(why)));
         }
-        if let Some((backup, why)) = skipped.iter().find(|(_, why)| !why.is_settled()) {
+        if let Some((backup, why)) = skipped_newer_backups
+            .iter()
+            .find(|(_, why)| !why.allows_automatic_fallback())
+        {
             let what = format!("backup {backup} is newer than any restorable backup: {why}");
             if let (SkipReason::NewerQdrant(..), Observed::Unknown(why)) = (why, &oldest) {
                 return Err(self.escalated(StepError::Transient(format!("{what} ({why})"))));
             }
-            return Err(StepError::NeedsDecision(what));
+            return Err(StepError::NeedsOperatorDecision(what));
         }
         let Some(backup) = backup else {
-            let why = match skipped.first() {
+            let why = match skipped_newer_backups.first() {
                 Some((backup, why)) => format!("the newest is {backup}: {why}"),
                 None => "the store has no backups".to_owned(),
             };
-            return Err(StepError::NeedsDecision(format!(
+            return Err(StepError::NeedsOperatorDecision(format!(
                 "no backup can be restored: {why}"
             )));
         };
         let manifest = context.manifest(backup).await?;
         self.ensure_no_foreign_data().await?;
-        for (backup, why) in &skipped {
+        for (backup, why) in &skipped_newer_backups {
             tracing::warn!(
                 event = events::RESTORE_SKIPPED,
                 "Skipping backup {backup}: {why}"
             );
         }
-        if verify_first {
-            self.context.show_needs_decision(None);
-            context.verify(&manifest).await?;
+        if verify_before_restore {
+            self.context.publish_needs_decision(None);
+            context.verify_backup(&manifest).await?;
         }
         for (name, from) in &older {
             tracing::warn!(
@@ -238,7 +259,7 @@ impl Restore<'_, RestoreProgress> {
             .corrupt_collections
             .extend(bad.map(|(name, _)| (backup, name.clone())));
         let begun = disaster_recovery::with_backup_and_fallbacks(&record, &manifest, older);
-        self.ensure_data_exists(&begun).await?;
+        self.ensure_backup_files_exist(&begun).await?;
         self.begin(&begun, &manifest, None).await
     }
 
@@ -253,7 +274,7 @@ impl Restore<'_, RestoreProgress> {
             {
                 let mut outcome = self.restore_pending(pending).await?;
                 outcome.failures.retain(|(name, failure)| {
-                    let (StepError::Refused(why), Some(backup)) = (
+                    let (StepError::CollectionConfigRejected(why), Some(backup)) = (
                         failure,
                         disaster_recovery::source_backup(&self.record, name),
                     ) else {
@@ -263,18 +284,19 @@ impl Restore<'_, RestoreProgress> {
                     names.push(name.0.clone());
                     false
                 });
-                if outcome.record.is_some() || !outcome.failures.is_empty() {
+                if outcome.record_to_write.is_some() || !outcome.failures.is_empty() {
                     return self
                         .record_outcome(outcome, |record, backup, name, _| {
-                            disaster_recovery::collection_failed(record, backup, name)
+                            disaster_recovery::with_collection_corrupt(record, backup, name)
                         })
                         .await;
                 }
             }
             let whys: Vec<_> = refused.values().map(|(_, why)| why.as_str()).collect();
             let why = whys.join("; ");
-            let Some(without) = disaster_recovery::without_refused(&self.record) else {
-                return Err(StepError::Refused(why));
+            let Some(without) = disaster_recovery::without_rejected_collections(&self.record)
+            else {
+                return Err(StepError::CollectionConfigRejected(why));
             };
             if first_refusals.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
                 for (backup, (names, why)) in refused {
@@ -284,11 +306,11 @@ impl Restore<'_, RestoreProgress> {
                         names.join(", ")
                     );
                 }
-                return self.write(&without).await;
+                return self.write_record(&without).await;
             }
-            self.context.show(&why);
+            self.context.publish_activity(&why);
             tokio::time::sleep(PAUSE).await;
-            self.ensure_current().await?;
+            self.ensure_same_term_and_record().await?;
         }
     }
 
@@ -306,14 +328,15 @@ impl Restore<'_, RestoreProgress> {
             .map_err(|error| transient(&error))?;
         // If the cluster identity is missing, the reconcile loop will publish it shortly, as this generation's first
         // record.
-        let ours = formed.filter(|formed| formed.generation == self.scope.generation);
+        let ours =
+            formed.filter(|formed| formed.generation == self.store_and_generation.generation);
         let formed =
             ours.ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
         let complete = ClusterIdentity {
             reached_initial_size: true,
             ..formed
         };
-        self.context.write(&baseline, &complete).await?;
+        self.context.write_record(&baseline, &complete).await?;
         tracing::info!(
             event = events::PUBLISHED,
             generation = complete.generation.number,
@@ -329,12 +352,13 @@ impl Restore<'_, RestoreProgress> {
     /// Fails if the cluster already holds data of unknown origin. Empty collections are allowed, because applications
     /// create their collections when they find none.
     async fn ensure_no_foreign_data(&self) -> StepResult<()> {
-        if !self.record.collections.is_empty() || !self.record.abandoned.is_empty() {
+        if !self.record.collections.is_empty() || !self.record.abandoned_backups.is_empty() {
             return Ok(());
         }
-        let data = foreign_data::find(&self.context.client, &self.record).await;
+        let data =
+            foreign_data::find_data_outside_restore(&self.context.client, &self.record).await;
         match data.map_err(|error| transient(&error))? {
-            Some(name) => Err(StepError::NeedsDecision(format!(
+            Some(name) => Err(StepError::NeedsOperatorDecision(format!(
                 "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
             ))),
             None => Ok(()),
@@ -347,7 +371,7 @@ impl Restore<'_, RestoreProgress> {
         manifest: &BackupManifest,
         by: Option<&str>,
     ) -> StepResult<()> {
-        self.write(begun).await?;
+        self.write_record(begun).await?;
         let collections = begun.collections.len();
         tracing::info!(
             event = events::RESTORE_BEGUN,
@@ -364,7 +388,7 @@ impl Restore<'_, RestoreProgress> {
         for name in names {
             self.delete(name).await?;
         }
-        self.write(&disaster_recovery::without_collections(&self.record, names))
+        self.write_record(&disaster_recovery::without_collections(&self.record, names))
             .await
     }
 
@@ -378,9 +402,14 @@ impl Restore<'_, RestoreProgress> {
         {
             return Ok(());
         }
-        disaster_recovery::may_delete(&self.record, &self.scope.generation, name).map_err(
-            |why| StepError::Transient(format!("refusing to delete collection {name}: {why}")),
-        )?;
+        disaster_recovery::may_delete_collection(
+            &self.record,
+            &self.store_and_generation.generation,
+            name,
+        )
+        .map_err(|why| {
+            StepError::Transient(format!("refusing to delete collection {name}: {why}"))
+        })?;
         self.ensure_not_loading(name).await?;
         probe_commit(client)
             .await
@@ -397,7 +426,7 @@ impl Restore<'_, RestoreProgress> {
     async fn restore_pending(
         &self,
         pending: &[(BackupId, CollectionName)],
-    ) -> StepResult<Outcome<RestoreProgress>> {
+    ) -> StepResult<BatchOutcome<RestoreProgress>> {
         let mut manifests = BTreeMap::new();
         for backup in pending
             .iter()
@@ -407,48 +436,52 @@ impl Restore<'_, RestoreProgress> {
             manifests.insert(backup, self.context.manifest(backup).await?);
         }
         let mut sources = Vec::new();
-        for (backup, name) in pending {
+        for (backup, target_name) in pending {
             let found = manifests.get(backup).and_then(|manifest| {
-                let entry = manifest
+                let manifest_entry = manifest
                     .collections
                     .iter()
-                    .find(|entry| entry.name == *name);
-                Some((manifest, entry?))
+                    .find(|manifest_entry| manifest_entry.name == *target_name);
+                Some((manifest, manifest_entry?))
             });
-            let (manifest, entry) = found.ok_or_else(|| {
-                StepError::Transient(format!("backup {backup} does not contain {name}"))
+            let (manifest, manifest_entry) = found.ok_or_else(|| {
+                StepError::Transient(format!("backup {backup} does not contain {target_name}"))
             })?;
-            if !entry.complete {
+            if !manifest_entry.has_all_shards {
                 // A record written by the first release does not name the older backup to use for an incomplete
                 // collection, so choose the backups again.
-                let record = Some(decision::without_chosen_backup(&self.record));
-                return Ok(Outcome {
-                    record,
+                let record_to_write = Some(decision::without_chosen_backup(&self.record));
+                return Ok(BatchOutcome {
+                    record_to_write,
                     failures: Vec::new(),
                 });
             }
-            sources.push(Source {
+            sources.push(CollectionToRestore {
                 manifest,
-                entry,
-                name,
+                manifest_entry,
+                target_name,
             });
         }
-        let existing = self.existing(&sources).await?;
-        for name in &existing.leftovers {
-            self.delete(name).await?;
+        let existing = self.find_existing_collections(&sources).await?;
+        for target_name in &existing.not_resumable {
+            self.delete(target_name).await?;
         }
         let restored = self.record.restored();
         let entries = manifests.values().flat_map(|it| &it.collections);
-        let left = entries.filter(|entry| restored.get(&entry.name) == Some(&false));
-        let sizes = left.flat_map(|entry| &entry.files).map(|file| file.bytes);
-        self.context.allow_moves(should_rebalance_first(sizes));
+        let left =
+            entries.filter(|manifest_entry| restored.get(&manifest_entry.name) == Some(&false));
+        let sizes = left
+            .flat_map(|manifest_entry| &manifest_entry.files)
+            .map(|file| file.bytes);
+        self.context
+            .set_rebalancing_allowed(should_rebalance_first(sizes));
         Ok(self.restore_batch(&sources, &existing).await)
     }
 
     /// Checks the restored collections once more, restores aliases and quotas, and marks the restore as finished.
     async fn finish(&self, backup: Option<BackupId>) -> StepResult<()> {
         let (context, record) = (self.context, &self.record);
-        let view = context.read_cluster(&self.scope).await?;
+        let view = context.read_cluster(&self.store_and_generation).await?;
         // No task serves clients until cluster formation is complete. If the service has been scaled in, only the
         // restore can mark formation as complete.
         self.complete_formation(&view).await?;
@@ -457,13 +490,13 @@ impl Restore<'_, RestoreProgress> {
                 "initial cluster formation is not complete".to_owned(),
             ));
         }
-        let uuids = context.uuids().await?;
-        let lost = disaster_recovery::lost_collections(&view, &uuids, record)?;
+        let uuids = context.collection_uuids().await?;
+        let lost = disaster_recovery::collections_lost_since_restore(&view, &uuids, record)?;
         if !lost.is_empty() {
             // The peers that held these collections died, or a stale controller recreated the collections. No client
             // has been served yet, so restoring them again loses nothing.
             return self
-                .write(&disaster_recovery::with_collections_pending(record, &lost))
+                .write_record(&disaster_recovery::with_collections_pending(record, &lost))
                 .await;
         }
         let sources: BTreeSet<_> = record
@@ -493,18 +526,18 @@ impl Restore<'_, RestoreProgress> {
             .find(|manifest| Some(manifest.backup) == backup);
         if let Some(manifest) = chosen.filter(|_| record.loss_accepted_by.is_none()) {
             restore_quotas(context, manifest).await?;
-            self.report_losses(manifest).await?;
+            self.pin_backups_to_report_loss(manifest).await?;
         }
         // Check the collections again, because the steps above take time. Once the restore is marked as finished, a
         // collection that a stale controller has deleted would never be restored.
-        let uuids = context.uuids().await?;
-        if !disaster_recovery::lost_collections(&view, &uuids, record)?.is_empty() {
-            return Err(StepError::Superseded(
+        let uuids = context.collection_uuids().await?;
+        if !disaster_recovery::collections_lost_since_restore(&view, &uuids, record)?.is_empty() {
+            return Err(StepError::StateChangedConcurrently(
                 "a restored collection was deleted or replaced before the restore finished"
                     .to_owned(),
             ));
         }
-        self.write(&disaster_recovery::marked_finished(record))
+        self.write_record(&disaster_recovery::marked_finished(record))
             .await?;
         let from = backup.map_or_else(
             || "no backup".to_owned(),

@@ -11,7 +11,7 @@ use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use serde::Serialize;
 
-use super::context::{ClusterScope, RecordAtStepStart, RestoreContext};
+use super::context::{RecordAtStepStart, RestoreContext, StoreAndGeneration};
 use super::outcome::{StepError, StepResult, qdrant_error};
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -40,62 +40,68 @@ pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
 /// A restore, with the record that was read for the current step.
 pub(super) struct Restore<'a, R> {
     pub(super) context: &'a RestoreContext,
-    pub(super) scope: ClusterScope,
-    pub(super) baseline: RecordAtStepStart,
+    pub(super) store_and_generation: StoreAndGeneration,
+    pub(super) record_at_step_start: RecordAtStepStart,
     pub(super) record: R,
     /// The time since the last successful step.
-    pub(super) stalled: Duration,
+    pub(super) since_last_successful_step: Duration,
 }
 
 impl<'a, R: RestoreRecord> Restore<'a, R> {
     /// Runs one step of the restore. An error tells the operator why the restore is waiting.
     pub(super) async fn step(
         context: &'a RestoreContext,
-        scope: ClusterScope,
-        baseline: RecordAtStepStart,
+        store_and_generation: StoreAndGeneration,
+        record_at_step_start: RecordAtStepStart,
         record: R,
-        stalled: Duration,
+        since_last_successful_step: Duration,
     ) -> Result<()> {
-        context.show_progress(&record.restored().into_values().collect::<Vec<_>>());
+        context.publish_progress(&record.restored().into_values().collect::<Vec<_>>());
         let restore = Self {
             context,
-            scope,
-            baseline,
+            store_and_generation,
+            record_at_step_start,
             record,
-            stalled,
+            since_last_successful_step,
         };
         let result = R::next(&restore).await;
-        context.show_needs_decision(match &result {
-            Err(StepError::NeedsDecision(why)) => Some(why.clone()),
+        context.publish_needs_decision(match &result {
+            Err(StepError::NeedsOperatorDecision(why)) => Some(why.clone()),
             _ => None,
         });
         match result {
             Ok(()) => Ok(()),
-            Err(StepError::Corrupt(backup, why)) => {
+            Err(StepError::BackupCorrupt(backup, why)) => {
                 let after = restore.record.after_bad_backup(backup, &why);
-                Ok(restore.count_failure(after, backup, why).await?)
+                Ok(restore
+                    .record_corruption_and_fail(after, backup, why)
+                    .await?)
             }
             Err(failed) => bail!(restore.record.explain(failed.into_message())),
         }
     }
 
-    pub(super) async fn write(&self, after: &R) -> StepResult<()> {
-        self.context.write(&self.baseline, after).await
+    pub(super) async fn write_record(&self, after: &R) -> StepResult<()> {
+        self.context
+            .write_record(&self.record_at_step_start, after)
+            .await
     }
 
     /// Checks that this task is still the leader and that the record is unchanged.
-    pub(super) async fn ensure_current(&self) -> StepResult<()> {
-        self.context.ensure_current(&self.baseline).await
+    pub(super) async fn ensure_same_term_and_record(&self) -> StepResult<()> {
+        self.context
+            .ensure_same_term_and_record(&self.record_at_step_start)
+            .await
     }
 
     /// Records that a backup is corrupt. Always returns an error, because the step has failed.
-    pub(super) async fn count_failure(
+    pub(super) async fn record_corruption_and_fail(
         &self,
         (after, given_up): (R, bool),
         backup: BackupId,
         why: String,
     ) -> StepResult<()> {
-        self.write(&after).await?;
+        self.write_record(&after).await?;
         tracing::warn!(
             event = events::RESTORE_FAILED,
             given_up,
@@ -106,7 +112,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
 
     /// Deletes a collection and returns whether it existed. The caller must first check that deleting it is safe.
     pub(super) async fn drop_collection(&self, name: &CollectionName) -> StepResult<bool> {
-        self.ensure_current().await?;
+        self.ensure_same_term_and_record().await?;
         let client = self.context.client.with_timeout(COMMIT_TIMEOUT);
         let deleted = client.delete_collection(&name.0).await;
         deleted.map_err(|error| qdrant_error(name, &error))

@@ -8,7 +8,7 @@ use qdrant_api::Client;
 ///
 /// # Errors
 /// The collections cannot be listed, or none is known to have points and one cannot be counted.
-pub(super) async fn find(
+pub(super) async fn find_data_outside_restore(
     client: &Client,
     record: &RestoreProgress,
 ) -> Result<Option<CollectionName>, qdrant_api::Error> {

@@ -8,12 +8,12 @@ use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
-    JOB_TOKEN_FIELD, JobCollection, JobCollectionState, NameChange, RestoreJob, RestoreJobState,
+    JOB_TOKEN_FIELD, JobCollection, JobCollectionState, NameTakeover, RestoreJob, RestoreJobState,
 };
 use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
 use super::APPLY_SECS;
-use super::batch::Source;
+use super::batch::CollectionToRestore;
 use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult, qdrant_error, transient};
@@ -23,11 +23,11 @@ impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
-            JobStep::Begin(names) => restore.claim(&names).await,
+            JobStep::MarkCollectionsRestoring(names) => restore.claim(&names).await,
             JobStep::RestoreCollections(names) => restore.restore_collections(&names).await,
-            JobStep::Check => restore.check().await,
+            JobStep::RecheckRestoredCollections => restore.check().await,
             JobStep::AssignAliases => restore.assign_aliases().await,
-            JobStep::Undo(names, why) => restore.undo(&names, &why).await,
+            JobStep::RollBack(names, why) => restore.undo(&names, &why).await,
         }
     }
 
@@ -36,7 +36,7 @@ impl RestoreRecord for RestoreJob {
             .values()
             .map(|piece| {
                 (
-                    &piece.from,
+                    &piece.name_in_backup,
                     matches!(piece.state, JobCollectionState::Done { .. }),
                 )
             })
@@ -52,21 +52,31 @@ impl RestoreRecord for RestoreJob {
     }
 
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool) {
-        let after =
-            job::with_backup_corrupt(self, &format!("backup {backup}{}: {why}", self.in_store()));
+        let after = job::with_backup_corrupt(
+            self,
+            &format!(
+                "backup {backup}{}: {why}",
+                self.source_store_message_suffix()
+            ),
+        );
         let given_up = after.state != RestoreJobState::Running;
         (after, given_up)
     }
 
     fn explain(&self, why: String) -> String {
-        format!("{}{} by {}: {why}", self.backup, self.in_store(), self.by)
+        format!(
+            "{}{} by {}: {why}",
+            self.backup,
+            self.source_store_message_suffix(),
+            self.requested_by
+        )
     }
 }
 
 impl Restore<'_, RestoreJob> {
     async fn abort(&self, why: String) -> StepResult<()> {
-        let undoing = job::in_state(&self.record, RestoreJobState::Undoing(why));
-        self.write(&undoing).await
+        let undoing = job::with_job_state(&self.record, RestoreJobState::RollingBack(why));
+        self.write_record(&undoing).await
     }
 
     /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
@@ -88,7 +98,7 @@ impl Restore<'_, RestoreJob> {
             }
             after = job::with_collection_state(&after, name, JobCollectionState::Restoring);
         }
-        self.write(&after).await
+        self.write_record(&after).await
     }
 
     async fn restore_collections(&self, names: &[CollectionName]) -> StepResult<()> {
@@ -98,30 +108,32 @@ impl Restore<'_, RestoreJob> {
             BackupLookup::Unusable(why) => return self.abort(why).await,
         };
         let mut sources = Vec::new();
-        for (name, piece) in self
+        for (target_name, piece) in self
             .record
             .collections
             .iter()
-            .filter(|(name, _)| names.contains(name))
+            .filter(|(target_name, _)| names.contains(target_name))
         {
-            let from = &piece.from;
+            let from = &piece.name_in_backup;
             let mut entries = manifest.collections.iter();
-            let Some(entry) = entries.find(|entry| entry.name == *from && entry.complete) else {
+            let Some(manifest_entry) = entries.find(|manifest_entry| {
+                manifest_entry.name == *from && manifest_entry.has_all_shards
+            }) else {
                 return self
                     .abort(format!(
                         "collection {from} is missing or incomplete in backup {backup}"
                     ))
                     .await;
             };
-            sources.push(Source {
+            sources.push(CollectionToRestore {
                 manifest: &manifest,
-                entry,
-                name,
+                manifest_entry,
+                target_name,
             });
         }
-        let existing = self.existing(&sources).await?;
-        for name in &existing.leftovers {
-            if let Deletion::Foreign(why) = self.delete_own(name).await? {
+        let existing = self.find_existing_collections(&sources).await?;
+        for target_name in &existing.not_resumable {
+            if let Deletion::Foreign(why) = self.delete_own(target_name).await? {
                 return self.abort(why).await;
             }
         }
@@ -142,7 +154,9 @@ impl Restore<'_, RestoreJob> {
         let Some(identity) = self.identity(name).await? else {
             return Ok(Deletion::Gone);
         };
-        if let Err(why) = job::may_delete(&self.record, name, mark(&identity).as_ref()) {
+        if let Err(why) =
+            job::may_delete_own_collection(&self.record, name, mark(&identity).as_ref())
+        {
             return Ok(Deletion::Foreign(format!(
                 "refusing to delete collection {name}: {why}"
             )));
@@ -156,12 +170,12 @@ impl Restore<'_, RestoreJob> {
     }
 
     async fn identity(&self, name: &CollectionName) -> StepResult<Option<CollectionIdentity>> {
-        Ok(self.context.identities().await?.remove(&name.0))
+        Ok(self.context.collection_identities().await?.remove(&name.0))
     }
 
     /// Checks the restored collections once more before aliases point clients to them.
     async fn check(&self) -> StepResult<()> {
-        let identities = self.context.identities().await?;
+        let identities = self.context.collection_identities().await?;
         let foreign = self.record.collections.keys().find(|name| {
             let identity = identities.get(&name.0);
             identity.is_some_and(|identity| mark(identity).as_ref() != Some(&self.record.token))
@@ -173,19 +187,26 @@ impl Restore<'_, RestoreJob> {
         }
         let lost = self.lost().await?;
         let after = match lost.is_empty() {
-            true => job::in_state(&self.record, RestoreJobState::AssigningAliases),
+            true => job::with_job_state(&self.record, RestoreJobState::AssigningAliases),
             // These collections lost their replicas or were recreated by a stale controller. Restore them again.
             false => lost.iter().fold(self.record.clone(), |job, name| {
                 job::with_collection_state(&job, name, JobCollectionState::Restoring)
             }),
         };
-        self.write(&after).await
+        self.write_record(&after).await
     }
 
     async fn lost(&self) -> StepResult<Vec<CollectionName>> {
-        let view = self.context.read_cluster(&self.scope).await?;
-        let uuids = self.context.uuids().await?;
-        Ok(job::lost_collections(&view, &uuids, &self.record)?)
+        let view = self
+            .context
+            .read_cluster(&self.store_and_generation)
+            .await?;
+        let uuids = self.context.collection_uuids().await?;
+        Ok(job::collections_to_restore_again(
+            &view,
+            &uuids,
+            &self.record,
+        )?)
     }
 
     /// Removes the job's token from the restored collections and assigns their aliases; both steps are idempotent. The
@@ -199,7 +220,7 @@ impl Restore<'_, RestoreJob> {
             return Err(StepError::Transient(why));
         }
         for name in self.record.collections.keys() {
-            self.ensure_current().await?;
+            self.ensure_same_term_and_record().await?;
             let client = &self.context.client;
             let unmarked = client
                 .unmark_collection(&name.0, JOB_TOKEN_FIELD, APPLY_SECS)
@@ -211,20 +232,23 @@ impl Restore<'_, RestoreJob> {
             }
         }
         for (name, piece) in &self.record.collections {
-            if let NameChange::Replace { .. } = piece.name_change {
+            if let NameTakeover::ReplaceExisting { .. } = piece.name_takeover {
                 self.replace(name, piece.existing_name()).await?;
             }
             self.alias(name, piece).await?;
         }
-        self.write(&job::in_state(&self.record, RestoreJobState::Finished))
-            .await?;
+        self.write_record(&job::with_job_state(
+            &self.record,
+            RestoreJobState::Finished,
+        ))
+        .await?;
         tracing::warn!(
             event = events::RESTORE_DONE,
-            by = self.record.by,
+            by = self.record.requested_by,
             "Restored {} collections from backup {}{}",
             self.record.collections.len(),
             self.record.backup,
-            self.record.in_store()
+            self.record.source_store_message_suffix()
         );
         Ok(())
     }
@@ -258,7 +282,8 @@ impl Restore<'_, RestoreJob> {
             return Ok(false);
         };
         let uuid = identity.uuid.clone().unwrap_or_default();
-        let may = job::may_replace(&self.record, name, old, &uuid, mark(&identity).as_ref());
+        let may =
+            job::may_replace_collection(&self.record, name, old, &uuid, mark(&identity).as_ref());
         may.map(|()| true).map_err(|why| {
             StepError::Transient(format!(
                 "cannot replace collection {old} with {name}: {why}; delete {old}, or cancel the restore and create the aliases of {name} manually"
@@ -277,19 +302,21 @@ impl Restore<'_, RestoreJob> {
 
     /// Creates the aliases of a restored collection.
     async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> StepResult<()> {
-        let desired = match piece.name_change {
-            NameChange::Nothing => return Ok(()),
-            NameChange::SwitchAlias => return self.move_aliases(piece.existing_name(), name).await,
-            NameChange::Replace { .. } => vec![piece.existing_name().0.clone()],
+        let desired = match piece.name_takeover {
+            NameTakeover::NoTakeover => return Ok(()),
+            NameTakeover::SwitchAlias => {
+                return self.move_aliases(piece.existing_name(), name).await;
+            }
+            NameTakeover::ReplaceExisting { .. } => vec![piece.existing_name().0.clone()],
             // Another cluster's aliases are not restored, so do not read its backup, which may be gone by now.
-            NameChange::TakeFreeName if self.record.source.is_some() => {
+            NameTakeover::AliasUnusedOriginalName if self.record.source_store.is_some() => {
                 vec![piece.existing_name().0.clone()]
             }
-            NameChange::TakeFreeName => {
+            NameTakeover::AliasUnusedOriginalName => {
                 // Create this alias first, so that the original name works even if the store is unreachable.
                 self.create_aliases(std::slice::from_ref(&piece.existing_name().0), name)
                     .await?;
-                self.former_aliases(&piece.from).await?
+                self.former_aliases(&piece.name_in_backup).await?
             }
         };
         self.create_aliases(&desired, name).await
@@ -318,7 +345,7 @@ impl Restore<'_, RestoreJob> {
         if aliases.is_empty() {
             return Ok(());
         }
-        self.ensure_current().await?;
+        self.ensure_same_term_and_record().await?;
         let change = |alias: &String| {
             AliasChange::Create(Alias {
                 alias_name: alias.clone(),
@@ -337,11 +364,11 @@ impl Restore<'_, RestoreJob> {
                 tracing::warn!(event = events::RESTORE_WAITS, "{kept}");
             }
         }
-        let failed = job::in_state(&self.record, RestoreJobState::Failed(why.to_owned()));
-        self.write(&failed).await?;
+        let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.to_owned()));
+        self.write_record(&failed).await?;
         tracing::warn!(
             event = events::RESTORE_UNDONE,
-            by = self.record.by,
+            by = self.record.requested_by,
             "Rolled back the manual restore: {why}"
         );
         Ok(())

@@ -1,7 +1,7 @@
 //! Points a manual restore at another cluster's store.
 
 use anyhow::{Result, anyhow};
-use planner::backup::restore::other_store::{store_to_read, with_store_url};
+use planner::backup::restore::other_store::{prefix_error_with_store_url, source_store_in_use};
 use planner::backup::restore::request::Refusal;
 use planner::records::RestoreJob;
 
@@ -12,23 +12,25 @@ use crate::restore::serve_other_store;
 
 impl RestoreContext {
     /// Returns a context whose `backup_store` is the store that `job` restores from.
-    pub(super) fn for_job(&self, job: &RestoreJob) -> Result<Self> {
-        let Some(source) = store_to_read(job) else {
+    pub(super) fn with_source_store_of_job(&self, job: &RestoreJob) -> Result<Self> {
+        let Some(source) = source_store_in_use(job) else {
             return Ok(self.clone());
         };
-        let store = self.sources.open(&source.url);
-        let store = store.map_err(|refusal| anyhow!(with_store_url(&source.url, refusal.why())))?;
+        let store = self.source_stores.open_other_store(&source.url);
+        let store = store.map_err(|refusal| {
+            anyhow!(prefix_error_with_store_url(&source.url, refusal.message()))
+        })?;
         Ok(Self {
             backup_store: store.backups,
-            other_store_job: Some(job.token.clone()),
+            other_store_job_token: Some(job.token.clone()),
             ..self.clone()
         })
     }
 
     /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::restore::serve_file::path`].
-    pub(super) fn served_at(&self, file: String) -> String {
-        match &self.other_store_job {
-            Some(job) => serve_other_store::path(job, &file),
+    pub(super) fn file_url_path(&self, file: String) -> String {
+        match &self.other_store_job_token {
+            Some(job) => serve_other_store::url_path(job, &file),
             None => file,
         }
     }
@@ -38,19 +40,22 @@ impl Restore<'_, RestoreJob> {
     /// Looks up the manifest of the job's backup, in this cluster's store or another cluster's.
     pub(super) async fn source_manifest(&self) -> StepResult<BackupLookup> {
         let backup = self.record.backup;
-        let Some(source) = &self.record.source else {
-            return self.context.look_up_backup(backup, &self.scope.store).await;
+        let Some(source) = &self.record.source_store else {
+            return self
+                .context
+                .look_up_backup(backup, &self.store_and_generation.store)
+                .await;
         };
-        let manifest = match self.context.sources.open(&source.url) {
+        let manifest = match self.context.source_stores.open_other_store(&source.url) {
             Ok(store) => store.manifest(source, backup).await,
             Err(refusal) => Err(refusal),
         };
         match manifest {
             Ok(manifest) => Ok(BackupLookup::Usable(Box::new(manifest))),
-            Err(Refusal::Unreadable(why)) => Err(StepError::Transient(why)),
-            Err(refusal) => Ok(BackupLookup::Unusable(with_store_url(
+            Err(Refusal::StateUnreadable(why)) => Err(StepError::Transient(why)),
+            Err(refusal) => Ok(BackupLookup::Unusable(prefix_error_with_store_url(
                 &source.url,
-                refusal.why(),
+                refusal.message(),
             ))),
         }
     }

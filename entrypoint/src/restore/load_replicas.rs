@@ -6,18 +6,18 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
 use planner::backup::restore::disaster_recovery::ReplicaHolders;
-use planner::backup::restore::replicas::{self, LoadState, Loads};
+use planner::backup::restore::replicas::{self, SnapshotLoadState, SnapshotLoadsByShard};
 use planner::ids::PeerId;
-use planner::records::backup::FileEntry;
+use planner::records::backup::ManifestSnapshotEntry;
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::ClusterInfo;
 
 use super::collection::CollectionRestore;
 use super::context::RestoreContext;
-use super::loader::{self, LoadOrder, LoadRequest};
+use super::loader::{self, LoadReplicaCommand, LoadRequest};
 use super::outcome::{StepError, StepResult, is_out_of_capacity};
-use super::retry::{GRACE_PERIOD, retry_briefly};
-use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
+use super::retry::{TRANSIENT_RETRY_PERIOD, retry_briefly};
+use crate::qdrant::other_qdrant::{host_of_peer, rest_client_for_peer};
 
 /// How many times Qdrant may fail to load a replica before the backup file is checked for corruption.
 const TRIES: u32 = 3;
@@ -38,12 +38,15 @@ impl RestoreContext {
         &self,
         info: &ClusterInfo,
         request: &LoadRequest,
-    ) -> Result<Option<Loads>> {
-        let peer = request.peer;
+    ) -> Result<Option<SnapshotLoadsByShard>> {
+        let peer = request.recipient;
         let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
-        let response =
-            self.prober
-                .post(host, loader::ROUTE, body, loader::LONG_POLL + GRACE_PERIOD);
+        let response = self.prober.post(
+            host,
+            loader::ROUTE,
+            body,
+            loader::LONG_POLL_TIMEOUT + TRANSIENT_RETRY_PERIOD,
+        );
         let response = response
             .await
             .with_context(|| format!("peer {peer} is unreachable"))?;
@@ -65,31 +68,31 @@ impl RestoreContext {
     async fn loads_on(
         &self,
         info: &ClusterInfo,
-        peer: PeerId,
+        recipient: PeerId,
         uuid: &str,
-    ) -> Result<Option<Loads>> {
+    ) -> Result<Option<SnapshotLoadsByShard>> {
         let request = LoadRequest {
-            peer,
-            uuid: uuid.to_owned(),
-            start: None,
-            wait_for: None,
+            recipient,
+            collection_uuid: uuid.to_owned(),
+            load_to_start: None,
+            wait_for_shard: None,
         };
         self.request_loads(info, &request).await
     }
 
     /// The state of the collection's replica loads on each peer that responds.
-    pub(super) async fn load_reports(
+    pub(super) async fn replica_load_states(
         &self,
         view: &ClusterView,
         uuid: &str,
-    ) -> StepResult<BTreeMap<PeerId, Loads>> {
+    ) -> StepResult<BTreeMap<PeerId, SnapshotLoadsByShard>> {
         let peers: Vec<_> = view
             .peers
             .keys()
             .copied()
             .filter(|peer| !view.is_dead(*peer))
             .collect();
-        let info = self.info().await?;
+        let info = self.cluster_info().await?;
         let responses = join_all(peers.iter().map(|peer| self.loads_on(&info, *peer, uuid))).await;
         let mut reports = BTreeMap::new();
         for (peer, response) in peers.into_iter().zip(responses) {
@@ -113,7 +116,7 @@ impl CollectionRestore<'_> {
         holders: &ReplicaHolders,
         uuid: &str,
     ) -> StepResult<()> {
-        let (context, info) = (self.context, self.context.info().await?);
+        let (context, info) = (self.context, self.context.cluster_info().await?);
         let mut reports = BTreeMap::new();
         for peer in holders.values().flatten() {
             if !reports.contains_key(peer) {
@@ -124,9 +127,9 @@ impl CollectionRestore<'_> {
         }
         let caller = match reports.values().all(Option::is_some) {
             true => Caller::Holder,
-            false if self.resumed.is_none() => Caller::Controller,
+            false if self.uuid_to_resume.is_none() => Caller::Controller,
             false => {
-                return Err(self.start_over(
+                return Err(self.mark_not_resumable(
                     uuid,
                     "a task that holds one of the replicas runs an older entrypoint \
                 version",
@@ -134,17 +137,17 @@ impl CollectionRestore<'_> {
             }
         };
         let mut pending = Vec::new();
-        for file in &self.source.entry.files {
+        for file in &self.source.manifest_entry.files {
             let peers = holders.get(&file.shard).into_iter().flatten();
             for peer in peers.clone() {
                 let load = reports
                     .get(peer)
                     .and_then(|loads| loads.as_ref()?.get(&file.shard));
-                if load.is_none_or(|load| load.state != LoadState::Loaded) {
+                if load.is_none_or(|load| load.state != SnapshotLoadState::Loaded) {
                     pending.push((file, *peer));
                     self.batch
                         .progress
-                        .add_to_total(file.bytes, peers.clone().count());
+                        .add_replica_to_total_bytes(file.bytes, peers.clone().count());
                 }
             }
         }
@@ -158,23 +161,23 @@ impl CollectionRestore<'_> {
             states = join_all(loads) => states,
         };
         for ((file, peer), state) in pending.iter().zip(states) {
-            let (shard, name) = (file.shard, self.source.name);
+            let (shard, name) = (file.shard, self.source.target_name);
             let explain =
                 |why| format!("cannot load shard {shard} of {name} on peer {peer}: {why}");
             let why = match state {
-                Ok(LoadState::Loaded) => continue,
-                Ok(LoadState::Failed(why)) if is_out_of_capacity(&why) => {
+                Ok(SnapshotLoadState::Loaded) => continue,
+                Ok(SnapshotLoadState::Failed(why)) if is_out_of_capacity(&why) => {
                     return Err(StepError::NoCapacity(explain(why)));
                 }
-                Ok(LoadState::Failed(why)) => {
+                Ok(SnapshotLoadState::Failed(why)) => {
                     // Qdrant returns the same error for a corrupt file and for a failed download.
                     context
-                        .verify_file(self.source.manifest, self.source.entry, file)
+                        .verify_file(self.source.manifest, self.source.manifest_entry, file)
                         .await?;
                     why
                 }
-                Ok(LoadState::Unknown(why)) => why,
-                Ok(LoadState::Running) => "the shard is still being loaded".to_owned(),
+                Ok(SnapshotLoadState::Unknown(why)) => why,
+                Ok(SnapshotLoadState::Running) => "the shard is still being loaded".to_owned(),
                 Err(failed) => failed.into_message(),
             };
             return Err(StepError::Transient(explain(why)));
@@ -186,10 +189,10 @@ impl CollectionRestore<'_> {
     async fn until_a_voter_dies(&self) -> StepError {
         loop {
             let now = self.context.dead_voters();
-            if let Err(why) = replicas::may_keep_loading(&self.batch.dead_voters, &now) {
+            if let Err(why) = replicas::may_keep_loading(&self.batch.dead_voters_at_start, &now) {
                 return why.into();
             }
-            if let Err(stopped) = self.context.next_iteration().await {
+            if let Err(stopped) = self.context.wait_for_next_reconcile().await {
                 return stopped;
             }
         }
@@ -198,29 +201,29 @@ impl CollectionRestore<'_> {
     async fn load(
         &self,
         info: &ClusterInfo,
-        file: &FileEntry,
+        file: &ManifestSnapshotEntry,
         peer: PeerId,
         uuid: &str,
         caller: Caller,
-    ) -> StepResult<LoadState> {
+    ) -> StepResult<SnapshotLoadState> {
         let context = self.context;
-        let slots = self.batch.load_slots(peer);
+        let slots = self.batch.replica_load_slots(peer);
         let _slot = slots
             .acquire()
             .await
             .context("an earlier request to this peer failed")?;
-        let order = LoadOrder {
-            term: self.baseline.term,
-            collection: self.source.name.clone(),
+        let order = LoadReplicaCommand {
+            controller_term: self.record_at_step_start.term,
+            collection: self.source.target_name.clone(),
             shard: file.shard,
-            file: self.source.path(context, file),
+            file_url_path: self.source.file_url_path(context, file),
             sha256: file.sha256.map(|hash| hash.to_string()),
             bytes: file.bytes,
         };
         let mut tries = 0;
         loop {
             // A controller that was frozen must not overwrite what its successor has finished.
-            self.ensure_ours(uuid).await?;
+            self.ensure_still_owns_collection(uuid).await?;
             let state = match caller {
                 Caller::Holder => {
                     let state = self.load_through_holder(info, peer, uuid, &order).await;
@@ -228,14 +231,17 @@ impl CollectionRestore<'_> {
                     state.inspect_err(|_| slots.close())?
                 }
                 Caller::Controller => {
-                    let control_port = SocketAddr::new(host_of_peer(info, peer)?, context.port);
-                    let qdrant = qdrant_of(&context.client, info, peer)?;
-                    order.run(&qdrant, control_port, context.key.as_ref()).await
+                    let control_port =
+                        SocketAddr::new(host_of_peer(info, peer)?, context.control_port);
+                    let qdrant = rest_client_for_peer(&context.client, info, peer)?;
+                    order
+                        .run(&qdrant, control_port, context.api_key.as_ref())
+                        .await
                 }
             };
             tries += 1;
             match state {
-                LoadState::Failed(why) if tries < TRIES && !is_out_of_capacity(&why) => {
+                SnapshotLoadState::Failed(why) if tries < TRIES && !is_out_of_capacity(&why) => {
                     tracing::debug!(
                         "Retrying shard {} of {}: {why}",
                         file.shard,
@@ -251,27 +257,29 @@ impl CollectionRestore<'_> {
     async fn load_through_holder(
         &self,
         info: &ClusterInfo,
-        peer: PeerId,
+        recipient: PeerId,
         uuid: &str,
-        order: &LoadOrder,
-    ) -> StepResult<LoadState> {
+        order: &LoadReplicaCommand,
+    ) -> StepResult<SnapshotLoadState> {
         let mut request = LoadRequest {
-            peer,
-            uuid: uuid.to_owned(),
-            start: Some(order.clone()),
-            wait_for: Some(order.shard),
+            recipient,
+            collection_uuid: uuid.to_owned(),
+            load_to_start: Some(order.clone()),
+            wait_for_shard: Some(order.shard),
         };
         loop {
             let poll = || async { Ok(self.context.request_loads(info, &request).await?) };
             let loads = retry_briefly(poll).await?;
             let load = loads.and_then(|mut loads| loads.remove(&order.shard));
-            match load.filter(|load| load.file == order.file) {
-                Some(load) if load.state == LoadState::Running => request.start = None,
+            match load.filter(|load| load.snapshot_url_path == order.file_url_path) {
+                Some(load) if load.state == SnapshotLoadState::Running => {
+                    request.load_to_start = None
+                }
                 Some(load) => return Ok(load.state),
                 None => {
                     return Err(anyhow!(
                         "the task does not report a restore status for {}",
-                        order.file
+                        order.file_url_path
                     )
                     .into());
                 }

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use planner::backup::restore::replicas::{self, LoadState, Loads, ReplicaLoad};
+use planner::backup::restore::replicas::{
+    self, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
+};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use qdrant_api::{Client, Cluster, Recovery};
@@ -23,7 +25,7 @@ use crate::restore::serve_file;
 
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
 /// The maximum time that a response is delayed while a load is running.
-pub(super) const LONG_POLL: Duration = Duration::from_secs(2);
+pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a load is one minute, plus the time to read the file at this rate, plus the wait for a read slot.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
@@ -31,46 +33,53 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LoadRequest {
     /// The intended recipient, which is needed because IP addresses are reused.
-    pub peer: PeerId,
+    #[serde(rename = "peer")]
+    pub recipient: PeerId,
     /// Qdrant's uuid of the collection.
-    pub uuid: String,
+    #[serde(rename = "uuid")]
+    pub collection_uuid: String,
     /// A replica load to start before responding. Ignored if the shard already has a load that has not failed.
-    pub start: Option<LoadOrder>,
+    #[serde(rename = "start")]
+    pub load_to_start: Option<LoadReplicaCommand>,
     /// Delays the response while this shard is being loaded.
-    pub wait_for: Option<ShardId>,
+    #[serde(rename = "wait_for")]
+    pub wait_for_shard: Option<ShardId>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct LoadOrder {
+pub(crate) struct LoadReplicaCommand {
     /// The Raft term of the controller that requests the load.
-    pub term: u64,
+    #[serde(rename = "term")]
+    pub controller_term: u64,
     pub collection: CollectionName,
     pub shard: ShardId,
     /// The URL path of the backup file on the control port of the task that holds the replica.
-    pub file: String,
+    #[serde(rename = "file")]
+    pub file_url_path: String,
     pub sha256: Option<String>,
     pub bytes: u64,
 }
 
-impl LoadOrder {
+impl LoadReplicaCommand {
     /// Tells `qdrant` to replace its replica with the backup file that `control_port` serves.
     pub(super) async fn run(
         &self,
         qdrant: &Client,
         control_port: SocketAddr,
         key: Option<&Secret>,
-    ) -> LoadState {
+    ) -> SnapshotLoadState {
         let from = Recovery {
-            location: format!("http://{control_port}{}", self.file),
+            location: format!("http://{control_port}{}", self.file_url_path),
             sha256: self.sha256.clone(),
             api_key: key.map(|key| key.expose().to_owned()),
         };
-        let timeout = serve_file::WAIT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
+        let timeout =
+            serve_file::READ_SLOT_TIMEOUT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
         let recovery = qdrant.recover_shard(&self.collection.0, self.shard.0, &from, timeout);
         match recovery.await {
-            Ok(()) => LoadState::Loaded,
-            Err(error) if error.code().is_some() => LoadState::Failed(error_chain(&error)),
-            Err(error) => LoadState::Unknown(error_chain(&error)),
+            Ok(()) => SnapshotLoadState::Loaded,
+            Err(error) if error.code().is_some() => SnapshotLoadState::Failed(error_chain(&error)),
+            Err(error) => SnapshotLoadState::Unknown(error_chain(&error)),
         }
     }
 }
@@ -84,7 +93,7 @@ pub(crate) struct ReplicaLoader {
     control_port: u16,
     key: Option<Secret>,
     /// Entries are never removed, so that a delayed request cannot overwrite a loaded replica.
-    loads: Arc<watch::Sender<BTreeMap<LoadsKey, Loads>>>,
+    loads: Arc<watch::Sender<BTreeMap<LoadsKey, SnapshotLoadsByShard>>>,
 }
 
 impl ReplicaLoader {
@@ -97,46 +106,53 @@ impl ReplicaLoader {
         }
     }
 
-    pub(crate) async fn handle(&self, request: LoadRequest) -> Result<Loads> {
+    pub(crate) async fn handle(&self, request: LoadRequest) -> Result<SnapshotLoadsByShard> {
         let LoadRequest {
-            peer,
-            uuid,
-            start,
-            wait_for,
+            recipient,
+            collection_uuid,
+            load_to_start,
+            wait_for_shard,
         } = request;
-        let key = (peer, uuid);
-        if let Some(order) = start {
+        let key = (recipient, collection_uuid);
+        if let Some(order) = load_to_start {
             self.start(key.clone(), order).await?;
         }
         let mut updates = self.loads.subscribe();
         let ended = updates.wait_for(|all| {
-            let load = wait_for.and_then(|shard| all.get(&key)?.get(&shard));
-            load.is_none_or(|load| load.state != LoadState::Running)
+            let load = wait_for_shard.and_then(|shard| all.get(&key)?.get(&shard));
+            load.is_none_or(|load| load.state != SnapshotLoadState::Running)
         });
         // After a timeout the response reports the load as running.
-        drop(tokio::time::timeout(LONG_POLL, ended).await);
+        drop(tokio::time::timeout(LONG_POLL_TIMEOUT, ended).await);
         Ok(self.loads.borrow().get(&key).cloned().unwrap_or_default())
     }
 
-    async fn start(&self, key: LoadsKey, order: LoadOrder) -> Result<()> {
+    async fn start(&self, key: LoadsKey, order: LoadReplicaCommand) -> Result<()> {
         // A path without the `/v1/` prefix could change the host of the URL to which Qdrant sends the API key.
         ensure!(
-            order.file.starts_with("/v1/"),
+            order.file_url_path.starts_with("/v1/"),
             "{:?} is not the path of a backup file",
-            order.file
+            order.file_url_path
         );
         let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
             bail!("Qdrant is not in cluster mode");
         };
-        replicas::may_load(order.term, info.raft.term)?;
+        replicas::may_load_snapshot_in_term(order.controller_term, info.raft.term)?;
         let control_port = SocketAddr::new(host_of_peer(&info, key.0)?, self.control_port);
         let is_new = self.loads.send_if_modified(|all| {
             let loads = all.entry(key.clone()).or_default();
             let state = loads.get(&order.shard).map(|load| &load.state);
-            let is_new = matches!(state, None | Some(LoadState::Failed(_)));
+            let is_new = matches!(state, None | Some(SnapshotLoadState::Failed(_)));
             if is_new {
-                let (file, state) = (order.file.clone(), LoadState::Running);
-                loads.insert(order.shard, ReplicaLoad { file, state });
+                let (snapshot_url_path, state) =
+                    (order.file_url_path.clone(), SnapshotLoadState::Running);
+                loads.insert(
+                    order.shard,
+                    ReplicaSnapshotLoad {
+                        snapshot_url_path,
+                        state,
+                    },
+                );
             }
             is_new
         });
@@ -146,10 +162,16 @@ impl ReplicaLoader {
                 let state = order
                     .run(&loader.qdrant, control_port, loader.key.as_ref())
                     .await;
-                let file = order.file;
+                let snapshot_url_path = order.file_url_path;
                 loader.loads.send_modify(|all| {
                     let loads = all.entry(key).or_default();
-                    loads.insert(order.shard, ReplicaLoad { file, state });
+                    loads.insert(
+                        order.shard,
+                        ReplicaSnapshotLoad {
+                            snapshot_url_path,
+                            state,
+                        },
+                    );
                 });
             });
         }
@@ -196,23 +218,23 @@ mod tests {
         (ReplicaLoader::new(client, 6336, None), end, calls)
     }
 
-    fn request(term: u64, file: &str, wait: bool) -> LoadRequest {
+    fn request(controller_term: u64, file: &str, wait: bool) -> LoadRequest {
         LoadRequest {
-            peer: PeerId(1),
-            uuid: "u".to_owned(),
-            start: Some(LoadOrder {
-                term,
+            recipient: PeerId(1),
+            collection_uuid: "u".to_owned(),
+            load_to_start: Some(LoadReplicaCommand {
+                controller_term,
                 collection: CollectionName("c".to_owned()),
                 shard: ShardId(0),
-                file: file.to_owned(),
+                file_url_path: file.to_owned(),
                 sha256: None,
                 bytes: 1,
             }),
-            wait_for: wait.then_some(ShardId(0)),
+            wait_for_shard: wait.then_some(ShardId(0)),
         }
     }
 
-    async fn order(loader: &ReplicaLoader, term: u64, wait: bool) -> LoadState {
+    async fn order(loader: &ReplicaLoader, term: u64, wait: bool) -> SnapshotLoadState {
         let mut loads = loader.handle(request(term, "/v1/f", wait)).await.unwrap();
         loads.remove(&ShardId(0)).unwrap().state
     }
@@ -223,17 +245,17 @@ mod tests {
         end.send(StatusCode::BAD_REQUEST).await.unwrap();
         assert!(matches!(
             order(&loader, 5, true).await,
-            LoadState::Failed(_)
+            SnapshotLoadState::Failed(_)
         ));
-        assert_eq!(order(&loader, 5, false).await, LoadState::Running);
-        assert_eq!(order(&loader, 6, false).await, LoadState::Running);
+        assert_eq!(order(&loader, 5, false).await, SnapshotLoadState::Running);
+        assert_eq!(order(&loader, 6, false).await, SnapshotLoadState::Running);
         end.send(StatusCode::OK).await.unwrap();
-        assert_eq!(order(&loader, 6, true).await, LoadState::Loaded);
-        assert_eq!(order(&loader, 7, false).await, LoadState::Loaded);
+        assert_eq!(order(&loader, 6, true).await, SnapshotLoadState::Loaded);
+        assert_eq!(order(&loader, 7, false).await, SnapshotLoadState::Loaded);
         assert_eq!(calls.load(Ordering::Relaxed), 2);
         let after_rejoining = LoadRequest {
-            peer: PeerId(2),
-            start: None,
+            recipient: PeerId(2),
+            load_to_start: None,
             ..request(7, "/v1/f", false)
         };
         assert!(loader.handle(after_rejoining).await.unwrap().is_empty());

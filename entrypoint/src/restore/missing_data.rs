@@ -8,12 +8,12 @@ use planner::backup::restore::{disaster_recovery, fallback};
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry};
+use planner::records::backup::{BackupManifest, ManifestCollection};
 
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
-use super::retry::GRACE_PERIOD;
-use crate::backup::catalog::{BackupCatalog, CatalogSource};
+use super::retry::TRANSIENT_RETRY_PERIOD;
+use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::{FileError, recovery_losses};
 use crate::events;
 use crate::qdrant::metadata;
@@ -24,7 +24,7 @@ const MAX_LISTED: usize = 20;
 
 impl Restore<'_, RestoreProgress> {
     /// Checks that every backup file needed for `next` can be opened. If not, records the failure and returns an error.
-    pub(super) async fn ensure_data_exists(&self, next: &RestoreProgress) -> StepResult<()> {
+    pub(super) async fn ensure_backup_files_exist(&self, next: &RestoreProgress) -> StepResult<()> {
         let pending: BTreeSet<_> = disaster_recovery::pending_collections(next)
             .into_iter()
             .collect();
@@ -38,7 +38,7 @@ impl Restore<'_, RestoreProgress> {
                     continue;
                 }
                 match self.check_openable(&manifest, entry).await {
-                    Err(StepError::Corrupt(_, why)) => {
+                    Err(StepError::BackupCorrupt(_, why)) => {
                         first.get_or_insert((backup, why));
                         bad.insert(of);
                     }
@@ -49,8 +49,8 @@ impl Restore<'_, RestoreProgress> {
         let Some((backup, why)) = first else {
             return Ok(());
         };
-        self.count_failure(
-            disaster_recovery::collections_failed(&self.record, bad),
+        self.record_corruption_and_fail(
+            disaster_recovery::with_collections_corrupt(&self.record, bad),
             backup,
             why,
         )
@@ -62,18 +62,23 @@ impl Restore<'_, RestoreProgress> {
     async fn check_openable(
         &self,
         manifest: &BackupManifest,
-        entry: &CollectionEntry,
+        entry: &ManifestCollection,
     ) -> StepResult<()> {
         for file in &entry.files {
             match self
                 .context
                 .backup_store
-                .open(manifest.backup, entry.index, file, GRACE_PERIOD)
+                .open_shard_file(
+                    manifest.backup,
+                    entry.directory_index,
+                    file,
+                    TRANSIENT_RETRY_PERIOD,
+                )
                 .await
             {
                 Ok(Some(reader)) if reader.size() == file.bytes => continue,
                 Ok(_) => {}
-                Err(FileError::Store(error)) if error.is_damage() => {}
+                Err(FileError::Store(error)) if error.is_corruption() => {}
                 Err(error) => return Err(transient(&error)),
             }
             // Read the whole file before declaring it corrupt.
@@ -84,7 +89,10 @@ impl Restore<'_, RestoreProgress> {
 
     /// Pins the backups that hold unrestored data, and `chosen` if later writes are lost. The scheduler raises an alarm
     /// for as long as such a pin exists.
-    pub(super) async fn report_losses(&self, chosen: &BackupManifest) -> StepResult<()> {
+    pub(super) async fn pin_backups_to_report_loss(
+        &self,
+        chosen: &BackupManifest,
+    ) -> StepResult<()> {
         let mut losses = self.shortfalls(chosen.backup).await?;
         for (backup, all) in &mut losses {
             tracing::error!(
@@ -102,12 +110,17 @@ impl Restore<'_, RestoreProgress> {
         }
         let formed = metadata::CLUSTER_IDENTITY.read(&self.context.client).await;
         let formed = formed.map_err(|error| transient(&error))?;
-        let previous = formed.and_then(|formed| formed.previous);
-        if let Some(writes) = fallback::lost_writes(chosen, previous.as_ref()) {
+        let previous = formed.and_then(|formed| formed.previous_generation);
+        if let Some(writes) = fallback::lost_writes_warning(chosen, previous.as_ref()) {
             losses.entry(chosen.backup).or_default().insert(0, writes);
         }
         for (backup, all) in losses {
-            recovery_losses::pin(&self.context.backup_store, backup, all.join("; ")).await?;
+            recovery_losses::pin_backup_with_loss(
+                &self.context.backup_store,
+                backup,
+                all.join("; "),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -115,22 +128,22 @@ impl Restore<'_, RestoreProgress> {
     /// The collections that were left out or came from an older backup, by the backup that holds their data.
     async fn shortfalls(&self, chosen: BackupId) -> StepResult<BTreeMap<BackupId, Vec<String>>> {
         let (context, record) = (self.context, &self.record);
-        let decision = metadata::RESTORE_DECISION
+        let decision = metadata::OPERATOR_RESTORE_DECISION
             .read(&context.client)
             .await
             .map_err(|error| transient(&error))?;
         let decided = decision.is_some_and(|it| {
             it.generation == record.generation && it.choice == RestoreChoice::UseBackup(chosen)
         });
-        let running = context.oldest_qdrant();
-        let reader = CatalogSource {
+        let running = context.oldest_qdrant_version();
+        let reader = CatalogReadContext {
             backup_store: &context.backup_store,
-            store_id: &self.scope.store,
+            store_id: &self.store_and_generation.store,
             qdrant_version: &running,
         };
         let all = context
             .backup_store
-            .backups()
+            .list_backup_ids()
             .await
             .map_err(|error| transient(&error))?;
         let mut catalog = BackupCatalog::default();
@@ -138,7 +151,9 @@ impl Restore<'_, RestoreProgress> {
             .range(chosen..)
             .copied()
             .filter(|id| !decided || *id == chosen);
-        catalog.read_new(reader, newer.collect()).await;
+        catalog
+            .read_new_and_unfinished(reader, newer.collect())
+            .await;
         // An unreadable backup may be the newest one. That does not matter if an operator chose the backup.
         if let Some(why) = catalog.first_read_error().filter(|_| !decided) {
             return Err(StepError::Transient(why));
@@ -147,7 +162,7 @@ impl Restore<'_, RestoreProgress> {
             return Ok(BTreeMap::new());
         }
         // An older backup may hold the collections that were left out.
-        catalog.read_new(reader, all).await;
+        catalog.read_new_and_unfinished(reader, all).await;
         Ok(fallback::fallback_warnings(
             catalog.backups(),
             record,

@@ -49,21 +49,21 @@ pub(crate) mod tests;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use planner::records::JOB_KEY;
+use planner::records::RESTORE_JOB_METADATA_KEY;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
 use self::context::{RecordAtStepStart, RestoreContext};
 use self::driver::Restore;
-use self::retry::GRACE_PERIOD;
+use self::retry::TRANSIENT_RETRY_PERIOD;
 use self::sources::RestoreSources;
-use crate::backup::commit_watch::CommitWatch;
-use crate::backup::wait_log::WaitLog;
+use crate::backup::commit_watch::RaftCommitWatch;
+use crate::backup::wait_log::WaitReasonLog;
 use crate::config::{Config, RepairMode};
 use crate::events;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata;
-use crate::runtime::leader::{LeaderJob, Leadership, Next};
+use crate::runtime::leader::{LeaderJob, Leadership, NextStep};
 use crate::runtime::pause;
 use crate::runtime::status::SharedState;
 
@@ -79,12 +79,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Restorer {
     context: RestoreContext,
     mode: RepairMode,
-    wait_log: WaitLog,
+    wait_log: WaitReasonLog,
     /// When the restore last made progress.
     stalled: Instant,
     /// Whether a manual restore was running when its record was last read.
     job_running: bool,
-    idle: CommitWatch,
+    idle: RaftCommitWatch,
 }
 
 enum Step {
@@ -100,29 +100,29 @@ impl Restorer {
         config: &Config,
         client: Client,
         prober: Prober,
-        sources: RestoreSources,
+        source_stores: RestoreSources,
         shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
         Self {
             context: RestoreContext {
                 client,
-                backup_store: sources.own().clone(),
-                sources,
-                other_store_job: None,
+                backup_store: source_stores.own_store().clone(),
+                source_stores,
+                other_store_job_token: None,
                 shared_state,
                 leadership,
-                port: config.control_port,
-                key: config.qdrant.api_key.clone(),
+                control_port: config.control_port,
+                api_key: config.qdrant.api_key.clone(),
                 prober,
-                unusable: Default::default(),
-                notice: Default::default(),
+                non_resumable_uuids: Default::default(),
+                activity_prefix: Default::default(),
             },
             mode: config.repair_mode,
-            wait_log: WaitLog::default(),
+            wait_log: WaitReasonLog::default(),
             stalled: Instant::now(),
             job_running: false,
-            idle: CommitWatch::default(),
+            idle: RaftCommitWatch::default(),
         }
     }
 
@@ -133,7 +133,7 @@ impl Restorer {
             .leadership
             .borrow()
             .as_ref()
-            .map(|leader| leader.restoring);
+            .map(|leader| leader.may_be_restoring);
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,
@@ -141,10 +141,10 @@ impl Restorer {
                 return Ok(Step::Idle);
             }
             Some(false) => {
-                let finished = disaster_recovery::keep_finished(&self.context).await;
-                let baseline = match finished
-                    .and(RecordAtStepStart::read(&self.context.client, JOB_KEY).await)
-                {
+                let finished = disaster_recovery::mark_finished_again(&self.context).await;
+                let baseline = match finished.and(
+                    RecordAtStepStart::read(&self.context.client, RESTORE_JOB_METADATA_KEY).await,
+                ) {
                     Ok(baseline) => baseline,
                     // No restore is known to be running, so this is not worth a warning.
                     Err(why) if !self.job_running => {
@@ -153,13 +153,13 @@ impl Restorer {
                     }
                     Err(why) => return Err(why),
                 };
-                let job = metadata::RESTORE_JOB.parse(baseline.value.clone())?;
+                let job = metadata::MANUAL_RESTORE_JOB.parse(baseline.value.clone())?;
                 let job = job
                     .filter(|job| !job.has_ended())
                     .map(|job| (baseline, job));
                 self.job_running = job.is_some();
                 if job.is_none() {
-                    self.idle.record_no_request();
+                    self.idle.record_no_operator_request();
                     return Ok(Step::Idle);
                 }
                 job
@@ -168,12 +168,22 @@ impl Restorer {
         if self.mode == RepairMode::DryRun {
             bail!("the restore is on hold because ENTRYPOINT_REPAIR is dry-run");
         }
-        pause::ensure_none(&self.context.client).await?;
-        let (context, scope, stalled) =
-            (&self.context, self.context.scope()?, self.stalled.elapsed());
+        pause::ensure_not_paused(&self.context.client).await?;
+        let (context, scope, stalled) = (
+            &self.context,
+            self.context.store_and_generation()?,
+            self.stalled.elapsed(),
+        );
         match job {
             Some((baseline, record)) => {
-                Restore::step(&context.for_job(&record)?, scope, baseline, record, stalled).await?
+                Restore::step(
+                    &context.with_source_store_of_job(&record)?,
+                    scope,
+                    baseline,
+                    record,
+                    stalled,
+                )
+                .await?
             }
             None => match disaster_recovery::read_or_create_record(context, &scope).await? {
                 Some((_, record)) if record.finished => return Ok(Step::Idle),
@@ -189,17 +199,17 @@ impl Restorer {
     /// Clears the restore's activity text and alarm from the task's status.
     fn clear_status(&mut self) {
         self.wait_log.clear();
-        self.context.set_notice(None);
-        self.context.show("");
-        self.context.show_bytes(None);
-        self.context.show_needs_decision(None);
-        self.context.allow_moves(false);
+        self.context.set_activity_prefix(None);
+        self.context.publish_activity("");
+        self.context.publish_loaded_bytes(None);
+        self.context.publish_needs_decision(None);
+        self.context.set_rebalancing_allowed(false);
         self.alarm(None);
     }
 
     /// Reports why the restore is waiting. Repeats are rate-limited in the log, and a long stall raises an alarm.
     fn report_wait(&mut self, what: String) {
-        self.context.show(&what);
+        self.context.publish_activity(&what);
         let stalled = self.stalled.elapsed();
         self.alarm((stalled > STALL_TIMEOUT).then(|| format!("the restore is stuck: {what}")));
         if self.wait_log.should_log(what.clone()) {
@@ -217,26 +227,26 @@ impl Restorer {
 }
 
 impl LeaderJob for Restorer {
-    const GRACE: Duration = GRACE_PERIOD;
+    const GRACE: Duration = TRANSIENT_RETRY_PERIOD;
     /// A step is safe to cancel: the record lists the unfinished work, and the next leader resumes it.
     const CANCELS: bool = true;
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         match self.advance().await {
             Ok(Step::Progressed) => {
                 self.wait_log.clear();
                 self.stalled = Instant::now();
                 self.alarm(None);
-                Next::Now
+                NextStep::Now
             }
             Ok(Step::Idle) => {
                 self.stalled = Instant::now();
                 self.clear_status();
-                Next::After(IDLE_POLL)
+                NextStep::AfterDelay(IDLE_POLL)
             }
             Err(why) => {
                 self.report_wait(format!("{why:#}"));
-                Next::After(PAUSE)
+                NextStep::AfterDelay(PAUSE)
             }
         }
     }

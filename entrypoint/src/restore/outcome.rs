@@ -12,15 +12,15 @@ pub(super) enum StepError {
     /// A transient error that does not count against the backup. The step is retried.
     Transient(String),
     /// Disaster recovery cannot continue until the cause is fixed or an operator decides. The step is retried.
-    NeedsDecision(String),
+    NeedsOperatorDecision(String),
     /// Another controller or a client changed the state during the step, so the step's observations are stale.
-    Superseded(String),
+    StateChangedConcurrently(String),
     /// Qdrant rejects the collection's configuration from the backup.
-    Refused(String),
+    CollectionConfigRejected(String),
     /// A task has no room for the data. A manual restore is rolled back; disaster recovery retries the step.
     NoCapacity(String),
     /// This task read the backup's data and found it corrupt. This counts toward the backup's retry limit.
-    Corrupt(BackupId, String),
+    BackupCorrupt(BackupId, String),
 }
 
 pub(super) type StepResult<T> = Result<T, StepError>;
@@ -29,11 +29,11 @@ impl StepError {
     pub(super) fn into_message(self) -> String {
         match self {
             Self::Transient(why)
-            | Self::NeedsDecision(why)
-            | Self::Superseded(why)
-            | Self::Refused(why)
+            | Self::NeedsOperatorDecision(why)
+            | Self::StateChangedConcurrently(why)
+            | Self::CollectionConfigRejected(why)
             | Self::NoCapacity(why)
-            | Self::Corrupt(_, why) => why,
+            | Self::BackupCorrupt(_, why) => why,
         }
     }
 }
@@ -82,9 +82,12 @@ pub(super) fn is_out_of_capacity(error: &str) -> bool {
 
 /// Like [`qdrant_error`], for a request that creates a collection. A 400 or 422 means that Qdrant rejects the
 /// configuration, unless it lacks the room.
-pub(super) fn creation_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
+pub(super) fn collection_creation_error(
+    name: &CollectionName,
+    error: &qdrant_api::Error,
+) -> StepError {
     match (qdrant_error(name, error), error.code()) {
-        (StepError::Transient(why), Some(400 | 422)) => StepError::Refused(why),
+        (StepError::Transient(why), Some(400 | 422)) => StepError::CollectionConfigRejected(why),
         (other, _) => other,
     }
 }

@@ -14,10 +14,10 @@ use super::context::RestoreContext;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    Creating,
-    Placing,
-    Loading,
-    Comparing,
+    CreatingCollection,
+    PlacingReplicas,
+    LoadingReplicas,
+    ComparingReplicas,
 }
 
 pub(super) struct Progress<'a> {
@@ -64,7 +64,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Adds a replica of `bytes` to the total to load. `replicas` is the replica count of its shard.
-    pub(super) fn add_to_total(&self, bytes: u64, replicas: usize) {
+    pub(super) fn add_replica_to_total_bytes(&self, bytes: u64, replicas: usize) {
         let mut state = self.state();
         state.first_load.get_or_insert_with(Instant::now);
         state.total = state.total.saturating_add(bytes);
@@ -74,16 +74,16 @@ impl<'a> Progress<'a> {
     fn show(&self) {
         let text = self.state().describe(self.later, Instant::now());
         if let Some(text) = text {
-            self.context.show(&text);
+            self.context.publish_activity(&text);
         }
         let bytes = self.state().bytes(self.earlier, self.later);
         if bytes.is_some() {
-            self.context.show_bytes(bytes);
+            self.context.publish_loaded_bytes(bytes);
         }
     }
 
     /// Keeps the loaded byte count up to date, by summing the backup bytes that each task has served to its Qdrant.
-    pub(super) async fn count_bytes(&self) -> Infallible {
+    pub(super) async fn track_loaded_bytes(&self) -> Infallible {
         let mut before = self.served();
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -93,7 +93,7 @@ impl<'a> Progress<'a> {
                     .map_or(0, |then| now.saturating_sub(then));
                 if more > 0 {
                     // Whatever stalled the previous step is over, and this one may run for hours.
-                    self.context.show_needs_decision(None);
+                    self.context.publish_needs_decision(None);
                 }
                 let mut state = self.state();
                 state.loaded = state.loaded.saturating_add(more);
@@ -104,7 +104,7 @@ impl<'a> Progress<'a> {
 
     fn served(&self) -> BTreeMap<PeerId, u64> {
         let leadership = self.context.leadership.borrow();
-        let others = leadership.iter().flat_map(|leader| &leader.peers);
+        let others = leadership.iter().flat_map(|leader| &leader.other_peers);
         let mut served: BTreeMap<_, _> = others
             .map(|(id, peer)| (*id, peer.details.backup_bytes_served.unwrap_or(0)))
             .collect();
@@ -134,10 +134,10 @@ impl State {
             others => format!("{name} and {others} more"),
         };
         let activity = match phase {
-            Phase::Creating => format!("Creating {what} from backup {backup}"),
-            Phase::Placing => format!("Placing the replicas of {what}"),
-            Phase::Loading => format!("Loading {what} from backup {backup}"),
-            Phase::Comparing => return Some(format!("Comparing the replicas of {what}")),
+            Phase::CreatingCollection => format!("Creating {what} from backup {backup}"),
+            Phase::PlacingReplicas => format!("Placing the replicas of {what}"),
+            Phase::LoadingReplicas => format!("Loading {what} from backup {backup}"),
+            Phase::ComparingReplicas => return Some(format!("Comparing the replicas of {what}")),
         };
         Some(match self.throughput(later, now) {
             Some(throughput) => format!("{activity}: {throughput}"),
@@ -181,7 +181,10 @@ mod tests {
     fn the_time_left_includes_the_collections_to_come() {
         const MB: u64 = 1_000_000;
         let (began, backup) = (Instant::now(), "20260228T091500Z".parse().unwrap());
-        let phases = [("a", Phase::Comparing), ("b", Phase::Loading)];
+        let phases = [
+            ("a", Phase::ComparingReplicas),
+            ("b", Phase::LoadingReplicas),
+        ];
         let shown = |loaded| {
             let state = State {
                 phases: phases

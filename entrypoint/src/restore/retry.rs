@@ -10,15 +10,14 @@ use tokio::time::Instant;
 use super::PAUSE;
 use super::outcome::{StepError, StepResult};
 
-/// The grace period for transient errors.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(15);
+pub(super) const TRANSIENT_RETRY_PERIOD: Duration = Duration::from_secs(15);
 
-/// Retries transient errors for up to [`GRACE_PERIOD`].
+/// Retries transient errors for up to [`TRANSIENT_RETRY_PERIOD`].
 pub(super) async fn retry_briefly<T, F>(what: impl Fn() -> F) -> StepResult<T>
 where
     F: Future<Output = StepResult<T>>,
 {
-    retry_for(GRACE_PERIOD, what).await
+    retry_for(TRANSIENT_RETRY_PERIOD, what).await
 }
 
 /// Retries transient errors for up to `time`.
@@ -44,7 +43,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_transient_errors_are_retried() {
         let began = Instant::now();
-        let late = GRACE_PERIOD - Duration::from_secs(1);
+        let late = TRANSIENT_RETRY_PERIOD - Duration::from_secs(1);
         let done = retry_briefly(|| async {
             match began.elapsed() < late {
                 true => Err(StepError::Transient("not yet".to_owned())),
@@ -55,11 +54,15 @@ mod tests {
         let never =
             retry_briefly::<(), _>(|| async { Err(StepError::Transient("never".to_owned())) });
         assert!(never.await.is_err());
-        assert!(began.elapsed() < 3 * GRACE_PERIOD);
+        assert!(began.elapsed() < 3 * TRANSIENT_RETRY_PERIOD);
         let again = Instant::now();
-        let over =
-            retry_briefly::<(), _>(|| async { Err(StepError::Superseded("over".to_owned())) });
-        assert!(matches!(over.await, Err(StepError::Superseded(_))));
+        let over = retry_briefly::<(), _>(|| async {
+            Err(StepError::StateChangedConcurrently("over".to_owned()))
+        });
+        assert!(matches!(
+            over.await,
+            Err(StepError::StateChangedConcurrently(_))
+        ));
         assert_eq!(again.elapsed(), Duration::ZERO);
     }
 }

@@ -15,10 +15,10 @@ use futures::TryStreamExt as _;
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::records::backup::ids::{BackupId, CollectionIndex};
-use planner::records::backup::layout::{self, BackupEntry};
-use planner::records::backup::refusal::RecordRefusal;
-use planner::records::backup::{BackupManifest, FileEntry};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use planner::records::backup::layout::{self, BackupFolderEntry};
+use planner::records::backup::refusal::RejectedRecord;
+use planner::records::backup::{BackupManifest, ManifestSnapshotEntry};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 
@@ -28,11 +28,11 @@ use crate::log::error_chain;
 
 /// The route of [`FileServer::serve`]. It is a wildcard so that this module, not the router, rejects invalid paths.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
-pub(super) const ROOT: &str = "/v1/";
+pub(super) const URL_PREFIX: &str = "/v1/";
 
 /// How long a request may wait for a read slot. It is long because Qdrant waits for the response indefinitely but does
 /// not retry, so a rejection fails the shard's recovery.
-pub(super) const WAIT: Duration = Duration::from_secs(600);
+pub(super) const READ_SLOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a client may pause while reading a response; Qdrant uses the same limit for its own streams. Without it, a
 /// frozen client would hold the file and a read slot forever.
 const IDLE: Duration = Duration::from_secs(300);
@@ -48,28 +48,31 @@ pub(crate) struct FileServer {
 
 /// The path at which the control port serves this file, for the `location` of a recovery request.
 #[must_use]
-pub(crate) fn path(
+pub(crate) fn url_path(
     backup: BackupId,
-    index: CollectionIndex,
+    index: CollectionDirectoryIndex,
     shard: ShardId,
     peer: PeerId,
 ) -> String {
     let file = layout::shard_file_path(index, shard, peer);
-    format!("{ROOT}{}/{file}", layout::backup_folder(backup))
+    format!("{URL_PREFIX}{}/{file}", layout::backup_folder(backup))
 }
 
-/// Parses the URL path of a backup file. Returns `None` unless it has exactly the form that [`path`] produces.
-pub(super) fn parse_path(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
-    let below = text.strip_prefix(ROOT)?;
+/// Parses the URL path of a backup file. Returns `None` unless it has exactly the form that [`url_path`] produces.
+pub(super) fn parse_path(
+    text: &str,
+) -> Option<(BackupId, CollectionDirectoryIndex, ShardId, PeerId)> {
+    let below = text.strip_prefix(URL_PREFIX)?;
     let folder = [layout::BACKUPS_FOLDER, "backups"]
         .iter()
         .find_map(|name| below.strip_prefix(name))?;
     let (backup, file) = folder.strip_prefix('/')?.split_once('/')?;
     let backup = backup.parse().ok()?;
-    let Some(BackupEntry::ShardFile(index, shard, peer)) = BackupEntry::of(file) else {
+    let Some(BackupFolderEntry::ShardFile(index, shard, peer)) = BackupFolderEntry::from_path(file)
+    else {
         return None;
     };
-    path(backup, index, shard, peer)
+    url_path(backup, index, shard, peer)
         .ends_with(folder)
         .then_some((backup, index, shard, peer))
 }
@@ -87,7 +90,7 @@ enum NotServed {
     #[error("the manifest of backup {backup} does not list {file}")]
     NotListed { backup: BackupId, file: String },
     #[error("the backup has an invalid manifest")]
-    InvalidManifest(#[from] RecordRefusal),
+    InvalidManifest(#[from] RejectedRecord),
     #[error(
         "{path} is listed in the manifest but missing from the store; was it deleted manually?"
     )]
@@ -133,7 +136,7 @@ impl FileServer {
     pub(crate) fn new(backup_store: BackupStore) -> Self {
         Self {
             backup_store,
-            wait: WAIT,
+            wait: READ_SLOT_TIMEOUT,
             idle: IDLE,
         }
     }
@@ -173,23 +176,26 @@ impl FileServer {
         tokio::spawn(stream_file(file, sender, self.idle));
         let pieces = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
         let counter = self.backup_store.clone();
-        let pieces = pieces.inspect_ok(move |piece| counter.count_served(piece.len()));
+        let pieces = pieces.inspect_ok(move |piece| counter.add_bytes_served(piece.len()));
         (head, Body::from_stream(pieces)).into_response()
     }
 
     async fn open(&self, path: &str) -> Result<FileReader, NotServed> {
         let (backup, index, shard, peer) = parse_path(path).ok_or(NotServed::Name)?;
         self.ensure_not_deleted(backup).await?;
-        let manifest: BackupManifest =
-            match self.backup_store.read(backup, BackupEntry::Manifest).await {
-                RecordRead::Valid(manifest) => manifest,
-                RecordRead::Absent => {
-                    let place = self.backup_store.describe().to_owned();
-                    return Err(NotServed::NoManifest { backup, place });
-                }
-                RecordRead::Invalid(refusal) => return Err(refusal.into()),
-                RecordRead::Unreadable(why) => return Err(NotServed::Unreadable(why)),
-            };
+        let manifest: BackupManifest = match self
+            .backup_store
+            .read_record(backup, BackupFolderEntry::Manifest)
+            .await
+        {
+            RecordRead::Valid(manifest) => manifest,
+            RecordRead::Absent => {
+                let place = self.backup_store.describe_location().to_owned();
+                return Err(NotServed::NoManifest { backup, place });
+            }
+            RecordRead::Invalid(refusal) => return Err(refusal.into()),
+            RecordRead::Unreadable(why) => return Err(NotServed::Unreadable(why)),
+        };
         let listed = entry(&manifest, index, shard, peer).ok_or_else(|| NotServed::NotListed {
             backup,
             file: layout::shard_file_path(index, shard, peer),
@@ -198,7 +204,7 @@ impl FileServer {
         drop(manifest);
         let file = self
             .backup_store
-            .open(backup, index, &listed, self.wait)
+            .open_shard_file(backup, index, &listed, self.wait)
             .await?;
         // Check for a tombstone again, because the backup may have been deleted while waiting for a read slot.
         self.ensure_not_deleted(backup).await?;
@@ -217,7 +223,7 @@ impl FileServer {
 
     /// Fails if the backup has a tombstone, even an invalid one.
     async fn ensure_not_deleted(&self, backup: BackupId) -> Result<(), NotServed> {
-        match self.backup_store.deletion(backup).await {
+        match self.backup_store.deletion_reason(backup).await {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(NotServed::Deleted { backup, why }),
             Err(error) => Err(NotServed::Unreadable(error.to_string())),
@@ -228,13 +234,16 @@ impl FileServer {
 /// Finds a file in the manifest. In a valid manifest, the index, shard and peer determine the file's path.
 fn entry(
     manifest: &BackupManifest,
-    index: CollectionIndex,
+    index: CollectionDirectoryIndex,
     shard: ShardId,
     peer: PeerId,
-) -> Option<FileEntry> {
-    let collection = manifest.collections.iter().find(|it| it.index == index)?;
+) -> Option<ManifestSnapshotEntry> {
+    let collection = manifest
+        .collections
+        .iter()
+        .find(|it| it.directory_index == index)?;
     let mut files = collection.files.iter();
-    let file = files.find(|file| (file.shard, file.peer) == (shard, peer));
+    let file = files.find(|file| (file.shard, file.source_peer) == (shard, peer));
     file.cloned()
 }
 

@@ -6,14 +6,16 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use planner::backup::restore::other_store::{store_to_serve, with_store_url};
+use planner::backup::restore::other_store::{
+    prefix_error_with_store_url, store_to_serve_files_from,
+};
 use planner::backup::restore::request::Refusal;
 use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 
 use super::request::RequestError;
-use super::serve_file::{self, FileServer, ROOT};
+use super::serve_file::{self, FileServer, URL_PREFIX};
 use super::sources::RestoreSources;
 use crate::backup::BackupStore;
 use crate::events;
@@ -24,14 +26,14 @@ pub(crate) const ROUTE: &str = "/v1/restores/{*file}";
 const PREFIX: &str = "/v1/restores/";
 
 /// Converts a [`serve_file::path`] into the URL path that serves the file from the source store of the restore `job`.
-pub(super) fn path(job: &Token, file: &str) -> String {
-    format!("{PREFIX}{job}/{}", file.trim_start_matches(ROOT))
+pub(super) fn url_path(job: &Token, file: &str) -> String {
+    format!("{PREFIX}{job}/{}", file.trim_start_matches(URL_PREFIX))
 }
 
-/// The inverse of [`path`]: returns the restore job's token, the backup ID and the [`serve_file::path`].
+/// The inverse of [`url_path`]: returns the restore job's token, the backup ID and the [`serve_file::path`].
 fn parse(path: &str) -> Option<(Token, BackupId, String)> {
     let (job, file) = path.strip_prefix(PREFIX)?.split_once('/')?;
-    let file = format!("{ROOT}{file}");
+    let file = format!("{URL_PREFIX}{file}");
     let (backup, ..) = serve_file::parse_path(&file)?;
     Some((job.into(), backup, file))
 }
@@ -47,7 +49,7 @@ pub(crate) async fn serve(sources: &RestoreSources, qdrant: &Client, path: &str)
         Err(error) => {
             let why = error_chain(&error);
             tracing::warn!(event = events::BACKUP_NOT_LENT, path, "{why}");
-            (error.code(), format!("{why}\n")).into_response()
+            (error.http_status(), format!("{why}\n")).into_response()
         }
     }
 }
@@ -58,24 +60,24 @@ async fn store_of_job(
     token: &Token,
     backup: BackupId,
 ) -> Result<BackupStore, RequestError> {
-    let job = metadata::RESTORE_JOB.read(qdrant).await?;
+    let job = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
     let source = job
         .as_ref()
-        .and_then(|job| store_to_serve(job, token, backup));
+        .and_then(|job| store_to_serve_files_from(job, token, backup));
     let source = source.ok_or_else(|| {
         RequestError::NotFound(format!(
             "Restore {token} is not running, or does not read backup {backup} from another store"
         ))
     })?;
-    let store = sources.open(&source.url)?;
+    let store = sources.open_other_store(&source.url)?;
     match store.manifest(source, backup).await {
         Ok(_) => Ok(store.backups),
-        Err(Refusal::Unreadable(why)) => {
-            Err(RequestError::Unreadable(with_store_url(&source.url, &why)))
-        }
-        Err(refusal) => Err(RequestError::NotFound(with_store_url(
+        Err(Refusal::StateUnreadable(why)) => Err(RequestError::StateUnreadable(
+            prefix_error_with_store_url(&source.url, &why),
+        )),
+        Err(refusal) => Err(RequestError::NotFound(prefix_error_with_store_url(
             &source.url,
-            refusal.why(),
+            refusal.message(),
         ))),
     }
 }

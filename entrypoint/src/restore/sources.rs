@@ -10,7 +10,7 @@ use planner::backup::restore::other_store;
 use planner::backup::restore::request::Refusal;
 use planner::records::SourceStore;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT};
+use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT};
 use tokio::time::Instant;
 
 use crate::backup::BackupStore;
@@ -22,7 +22,7 @@ use crate::store::{self, Op, StoreError, StoreHandle};
 /// Another cluster's store is closed after being unused for this long, because its repository index can be large.
 const IDLE: Duration = Duration::from_secs(300);
 
-type Cache = Mutex<Option<(OtherStore, Instant)>>;
+type Cache = Mutex<Option<(OtherClusterStore, Instant)>>;
 
 /// The stores that a restore can read: this cluster's, and one other at a time.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub struct RestoreSources {
 
 /// Another cluster's store. It refuses every write.
 #[derive(Clone)]
-pub(super) struct OtherStore {
+pub(super) struct OtherClusterStore {
     url: StoreUrl,
     /// The URL of this cluster's own store.
     own_url: String,
@@ -58,13 +58,13 @@ impl RestoreSources {
         }
     }
 
-    pub(super) fn own(&self) -> &BackupStore {
+    pub(super) fn own_store(&self) -> &BackupStore {
         &self.own
     }
 
     /// Opens another cluster's store without any I/O. An invalid `url` is left out of the error, because it may hold
     /// credentials.
-    pub(super) fn open(&self, url: &str) -> Result<OtherStore, Refusal> {
+    pub(super) fn open_other_store(&self, url: &str) -> Result<OtherClusterStore, Refusal> {
         let url: StoreUrl = url.parse().map_err(|why| {
             Refusal::Invalid(format!(
                 "--from is invalid: {why}; give an absolute path or s3://bucket/prefix"
@@ -76,9 +76,9 @@ impl RestoreSources {
             _ => {
                 let store = store::open_read_only(&url, &self.aws)
                     .map_err(|error| Refusal::Conflict(error_chain(&error)))?;
-                OtherStore {
+                OtherClusterStore {
                     url,
-                    own_url: self.own.describe().to_owned(),
+                    own_url: self.own.describe_location().to_owned(),
                     records: StoreHandle::new(Arc::clone(&store), self.timeout),
                     backups: self.own.of_other_cluster(store, &self.passwords),
                 }
@@ -102,7 +102,7 @@ async fn close_when_idle(cache: Weak<Cache>) {
     }
 }
 
-impl OtherStore {
+impl OtherClusterStore {
     /// Reads the store's ID, which identifies the cluster that it belongs to.
     pub(super) async fn read_store_id(&self) -> Result<SourceStore, Refusal> {
         let mut records = StoreRecords::new(self.records.clone(), "restore".into());
@@ -111,12 +111,12 @@ impl OtherStore {
             Err(StoreRecordError::Store(
                 StoreError::NotADirectory { .. } | StoreError::NoBucket { .. },
             )) => None,
-            Err(error) => return Err(Refusal::Unreadable(error_chain(&error))),
+            Err(error) => return Err(Refusal::StateUnreadable(error_chain(&error))),
         };
-        other_store::source_store(self.backups.describe(), cluster, &self.own_url)
+        other_store::validate_source_store(self.backups.describe_location(), cluster, &self.own_url)
     }
 
-    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::Unreadable`] is worth a retry.
+    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::BodyUnreadable`] is worth a retry.
     pub(super) async fn manifest(
         &self,
         source: &SourceStore,
@@ -124,10 +124,10 @@ impl OtherStore {
     ) -> Result<BackupManifest, Refusal> {
         // Check the store's identity first, or a missing mount would be reported as a deleted backup.
         self.read_store_id().await?;
-        let manifest = self.backups.manifest(backup).await;
-        let tombstone = self.backups.tombstone(backup).await;
+        let manifest = self.backups.read_manifest(backup).await;
+        let tombstone = self.backups.read_tombstone(backup).await;
         let manifest = other_store::restorable_manifest(source, backup, manifest, tombstone)?;
-        if manifest.format == REPOSITORY_FORMAT {
+        if manifest.format == RESTIC_BACKUP_RECORD_FORMAT {
             self.unlock().await?;
         }
         Ok(manifest)
@@ -136,7 +136,7 @@ impl OtherStore {
     async fn unlock(&self) -> Result<(), Refusal> {
         let exists = self
             .backups
-            .repository(Op::Read, |restic| Ok(restic.existing()?.is_some()));
+            .run_on_repository(Op::Read, |restic| Ok(restic.open_if_exists()?.is_some()));
         let why = match exists.await {
             Ok(true) => return Ok(()),
             Ok(false) => {
@@ -146,7 +146,7 @@ impl OtherStore {
                 "no configured password opens the backup repository in the source store; set \
                  ENTRYPOINT_RESTORE_PASSWORD on every task to the source cluster's ENTRYPOINT_BACKUP_PASSWORD"
             }
-            Err(error) => return Err(Refusal::Unreadable(error_chain(&error))),
+            Err(error) => return Err(Refusal::StateUnreadable(error_chain(&error))),
         };
         Err(Refusal::Conflict(why.to_owned()))
     }

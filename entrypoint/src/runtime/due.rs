@@ -3,49 +3,49 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use planner::alarms::stalls::{DueWork, MAX_LATENESS};
+use planner::alarms::stalls::{DueWork, MAX_TIME_WITHOUT_PROGRESS};
 
 /// A piece of work that raises `job_stalled` if it makes no progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Due {
+pub(crate) struct ProgressDeadline {
     work: String,
     advanced: Option<Instant>,
     limit: Duration,
     reason: String,
 }
 
-impl Due {
+impl ProgressDeadline {
     /// `work` identifies the work within its job. `advanced` is when it last made progress, or `None` if the job has
     /// seen none: the start of a term is not progress. `reason` is what last held it up, and may be empty.
     pub(crate) fn new(work: impl Display, advanced: Option<Instant>, reason: impl Display) -> Self {
         Self {
             work: work.to_string(),
             advanced,
-            limit: MAX_LATENESS,
+            limit: MAX_TIME_WITHOUT_PROGRESS,
             reason: reason.to_string(),
         }
     }
 
     /// Extends the limit by the time that healthy work takes from one progress to the next.
-    pub(crate) fn every(mut self, interval: Duration) -> Self {
+    pub(crate) fn extended_by(mut self, interval: Duration) -> Self {
         self.limit = self.limit.saturating_add(interval);
         self
     }
 
     /// Removes the limit's allowance, for work that is known never to advance.
-    pub(super) fn at_once(mut self) -> Self {
+    pub(super) fn expiring_immediately(mut self) -> Self {
         self.limit = Duration::ZERO;
         self
     }
 
     /// The planner's view of this work at `now`.
-    pub(crate) fn at(&self, job: &'static str, now: Instant) -> DueWork<'_> {
+    pub(crate) fn to_due_work(&self, job: &'static str, now: Instant) -> DueWork<'_> {
         DueWork {
             job,
-            work: &self.work,
+            work_id: &self.work,
             idle_for: self.advanced.map(|at| now.saturating_duration_since(at)),
-            limit: self.limit,
-            reason: &self.reason,
+            max_idle: self.limit,
+            last_obstacle: &self.reason,
         }
     }
 }
@@ -59,21 +59,21 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Records that the work has made progress, or that there is nothing to do.
-    pub(crate) fn advance(&mut self) {
+    pub(crate) fn record_progress(&mut self) {
         self.advanced = Some(Instant::now());
         self.reason.clear();
     }
 
     /// Records earlier progress, such as that of another leader.
-    pub(crate) fn advanced_ago(&mut self, age: Duration) {
+    pub(crate) fn record_earlier_progress(&mut self, age: Duration) {
         self.advanced = self.advanced.max(Instant::now().checked_sub(age));
     }
 
-    pub(crate) fn held_up(&mut self, reason: impl Display) {
+    pub(crate) fn set_stall_reason(&mut self, reason: impl Display) {
         self.reason = reason.to_string();
     }
 
-    pub(crate) fn due(&self, work: &str) -> Due {
-        Due::new(work, self.advanced, &self.reason)
+    pub(crate) fn deadline_for(&self, work: &str) -> ProgressDeadline {
+        ProgressDeadline::new(work, self.advanced, &self.reason)
     }
 }

@@ -14,37 +14,33 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use planner::alarms::ActiveAlarm;
-use planner::alarms::stalls::{JobExpectation, StallTracker};
+use planner::alarms::stalls::{JobRunnerRole, StallTracker};
 use planner::ids::{PeerId, TaskId};
-use planner::repair::cluster_view::{Peer, WaitingTask};
+use planner::repair::cluster_view::{NonMemberTask, Peer};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use super::due::Due;
+pub(crate) use super::due::ProgressDeadline;
 
 /// What the reconcile loop passes to the leader jobs while the local Qdrant is a healthy Raft leader.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderContext {
     pub local_peer: Peer,
-    /// All peers except the local one.
-    pub peers: BTreeMap<PeerId, Peer>,
+    pub other_peers: BTreeMap<PeerId, Peer>,
     /// The service's tasks that are not Raft peers.
-    pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
+    pub waiting_tasks: BTreeMap<TaskId, NonMemberTask>,
     /// The desired task definition as `family:revision`, if known.
     pub desired_revision: Option<String>,
-    /// The id of the primary deployment.
-    pub deployment: Option<String>,
+    pub primary_deployment_id: Option<String>,
     /// The service's desired task count.
     pub desired_tasks: usize,
-    /// Whether the service's desired state comes from the ECS API.
-    pub from_ecs: bool,
+    pub is_desired_state_from_ecs: bool,
     /// Whether ECS has no room to start a task of the desired revision until another task stops.
-    pub at_capacity: bool,
+    pub is_at_ecs_task_limit: bool,
     /// Whether the generation began with a restore that may still be running.
-    pub restoring: bool,
-    /// When this context was observed.
-    pub at: Instant,
+    pub may_be_restoring: bool,
+    pub observed_at: Instant,
     /// How long after `at` jobs may act on this context.
     pub fresh_for: Duration,
 }
@@ -54,11 +50,11 @@ pub(crate) type Leadership = watch::Receiver<Option<LeaderContext>>;
 
 /// When a job takes its next step.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextStep {
     Now,
-    After(Duration),
+    AfterDelay(Duration),
     /// After the next iteration of the reconcile loop.
-    OnUpdate,
+    AfterNextIteration,
 }
 
 /// A background job that runs for one term of this task as leader.
@@ -69,14 +65,14 @@ pub(crate) trait LeaderJob: Send + 'static {
     const CANCELS: bool = false;
 
     /// Called once, before the first step.
-    fn begin(&mut self) -> Next {
-        Next::Now
+    fn begin(&mut self) -> NextStep {
+        NextStep::Now
     }
 
-    fn step(&mut self) -> impl Future<Output = Next> + Send;
+    fn step(&mut self) -> impl Future<Output = NextStep> + Send;
 
     /// The work that this job is expected to advance. Called after `begin` and after every step.
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<ProgressDeadline> {
         Vec::new()
     }
 
@@ -93,7 +89,7 @@ pub(crate) struct JobDriver<T = LeaderContext> {
 /// The work that the running jobs have listed, and its clocks.
 #[derive(Default)]
 struct Board {
-    due: BTreeMap<&'static str, Vec<Due>>,
+    due: BTreeMap<&'static str, Vec<ProgressDeadline>>,
     stalls: StallTracker,
     observed: Option<Instant>,
 }
@@ -105,11 +101,11 @@ struct BoardEntry {
 }
 
 impl BoardEntry {
-    fn list(&self, due: Vec<Due>) {
+    fn list(&self, due: Vec<ProgressDeadline>) {
         lock(&self.board).due.insert(self.job, due);
     }
 
-    fn add(&self, due: Due) {
+    fn add(&self, due: ProgressDeadline) {
         lock(&self.board).due.entry(self.job).or_default().push(due);
     }
 }
@@ -163,7 +159,9 @@ impl<T: Send + Sync + 'static> JobDriver<T> {
                 if completes(term).await.flatten().is_none() {
                     let reason =
                         "it has panicked; please report the `entrypoint.failed` log event as a bug";
-                    entry.list(vec![Due::new("all its work", None, reason).at_once()]);
+                    entry.list(vec![
+                        ProgressDeadline::new("all its work", None, reason).expiring_immediately(),
+                    ]);
                     term_ended(leadership.clone(), Duration::ZERO).await;
                 }
             }
@@ -172,17 +170,17 @@ impl<T: Send + Sync + 'static> JobDriver<T> {
 
     /// Returns `job_stalled` if a job has stalled. The reconcile loop calls this in every iteration, so it does not
     /// depend on any job. No time counts while the jobs are `excused`.
-    pub(crate) fn alarm(&self, excused: bool) -> Option<ActiveAlarm> {
+    pub(crate) fn stalled_job_alarm(&self, excused: bool) -> Option<ActiveAlarm> {
         let duty = match (self.leadership.borrow().is_some(), excused) {
-            (false, _) => JobExpectation::Follower,
-            (true, true) => JobExpectation::LeaderOnHold,
-            (true, false) => JobExpectation::Leader,
+            (false, _) => JobRunnerRole::Follower,
+            (true, true) => JobRunnerRole::LeaderWithJobsPaused,
+            (true, false) => JobRunnerRole::Leader,
         };
         let (board, now) = (&mut *lock(&self.board), now());
         let passed = now.saturating_duration_since(board.observed.replace(now).unwrap_or(now));
         let jobs = board.due.iter();
         let due: Vec<_> = jobs
-            .flat_map(|(job, all)| all.iter().map(move |due| due.at(job, now)))
+            .flat_map(|(job, all)| all.iter().map(move |due| due.to_due_work(job, now)))
             .collect();
         board.stalls.observe(passed, duty, &due)
     }
@@ -204,10 +202,10 @@ async fn run_term<J: LeaderJob, T>(
         entry.list(job.due());
         let due = async {
             match next {
-                Next::Now => tokio::task::yield_now().await,
-                Next::After(pause) => sleep(pause).await,
+                NextStep::Now => tokio::task::yield_now().await,
+                NextStep::AfterDelay(pause) => sleep(pause).await,
                 // The error is ignored because `term_ended` also detects a closed channel.
-                Next::OnUpdate => drop(updates.changed().await),
+                NextStep::AfterNextIteration => drop(updates.changed().await),
             }
         };
         tokio::select! {
@@ -215,7 +213,11 @@ async fn run_term<J: LeaderJob, T>(
             () = &mut ended => return,
             () = due => updates.mark_unchanged(),
         }
-        entry.add(Due::new("its current step", Some(now()), "the step hangs"));
+        entry.add(ProgressDeadline::new(
+            "its current step",
+            Some(now()),
+            "the step hangs",
+        ));
         next = tokio::select! {
             biased;
             () = &mut ended, if J::CANCELS => return,
@@ -253,14 +255,14 @@ pub(crate) mod tests {
         const GRACE: Duration = Duration::from_secs(GRACE);
         const CANCELS: bool = CANCELS;
 
-        async fn step(&mut self) -> Next {
+        async fn step(&mut self) -> NextStep {
             sleep(SECOND * 10).await;
             self.steps += 1;
             self.log
                 .lock()
                 .unwrap()
                 .push(format!("step {}", self.steps));
-            Next::OnUpdate
+            NextStep::AfterNextIteration
         }
 
         fn end(&mut self) {
@@ -320,7 +322,7 @@ pub(crate) mod tests {
     }
 
     /// Runs `job` for one term of `minutes`, and returns the alarm at the end.
-    pub(crate) async fn alarm_of(job: impl LeaderJob, minutes: u32) -> Option<String> {
+    pub(crate) async fn alarm_after_running(job: impl LeaderJob, minutes: u32) -> Option<String> {
         let mut job = Some(job);
         alarm_with(move || job.take().unwrap(), &[(true, minutes)]).await
     }
@@ -343,22 +345,25 @@ pub(crate) mod tests {
     const PERIOD: Duration = Duration::from_secs(300);
 
     impl LeaderJob for Periodic {
-        fn begin(&mut self) -> Next {
-            Next::After(PERIOD)
+        fn begin(&mut self) -> NextStep {
+            NextStep::AfterDelay(PERIOD)
         }
 
-        async fn step(&mut self) -> Next {
+        async fn step(&mut self) -> NextStep {
             match self.outcome {
                 Outcome::Advances => self.advanced = Some(now()),
                 Outcome::Fails => self.reason = "the store is full",
                 Outcome::Hangs => std::future::pending().await,
                 Outcome::Panics => panic!("a bug in the job"),
             }
-            Next::After(PERIOD)
+            NextStep::AfterDelay(PERIOD)
         }
 
-        fn due(&self) -> Vec<Due> {
-            vec![Due::new("the work", self.advanced, self.reason).every(PERIOD * 2)]
+        fn due(&self) -> Vec<ProgressDeadline> {
+            vec![
+                ProgressDeadline::new("the work", self.advanced, self.reason)
+                    .extended_by(PERIOD * 2),
+            ]
         }
     }
 
@@ -379,15 +384,15 @@ pub(crate) mod tests {
         let (sender, leadership) = watch::channel(None);
         let driver = JobDriver::new(leadership);
         let _job = driver.spawn("test", new_job);
-        let mut alarm = driver.alarm(false);
+        let mut alarm = driver.stalled_job_alarm(false);
         for (leads, minutes) in phases {
             sender.send_replace(leads.then_some(()));
             for _ in 0..*minutes {
                 sleep(SECOND * 60).await;
-                alarm = driver.alarm(false);
+                alarm = driver.stalled_job_alarm(false);
             }
         }
-        alarm.map(|alarm| alarm.text)
+        alarm.map(|alarm| alarm.message)
     }
 
     #[tokio::test(start_paused = true)]

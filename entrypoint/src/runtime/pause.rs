@@ -11,7 +11,7 @@ use planner::repair::cluster_view::Pause;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
-use crate::log::printable::short_line;
+use crate::log::printable::truncated_line;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
 const KEY: MetadataKey<Record> = MetadataKey::unversioned("entrypoint.pause");
@@ -92,17 +92,20 @@ pub(crate) async fn may_be_paused(client: &Client) -> bool {
 }
 
 /// Fails if the controller is paused, or if the pause cannot be read.
-pub(crate) async fn ensure_none(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn ensure_not_paused(client: &Client) -> anyhow::Result<()> {
     match read(client).await? {
-        Some(Pause { owner, reason }) => {
-            anyhow::bail!("the controller is paused by {owner}: {reason}")
+        Some(Pause {
+            requested_by,
+            reason,
+        }) => {
+            anyhow::bail!("the controller is paused by {requested_by}: {reason}")
         }
         None => Ok(()),
     }
 }
 
 /// Whether the pause ends by itself. One with an invalid record does not.
-pub(crate) fn expires(pause: &Pause) -> bool {
+pub(crate) fn has_expiry(pause: &Pause) -> bool {
     !pause.reason.ends_with(UNTIL_RESUMED)
 }
 
@@ -114,15 +117,15 @@ fn in_force(
         Ok(record) => Ok(record
             .filter(|record| record.until > now)
             .map(|record| Pause {
-                owner: short_line(&record.owner, MAX_SHOWN_CHARS),
+                requested_by: truncated_line(&record.owner, MAX_SHOWN_CHARS),
                 reason: format!(
                     "{} (until {})",
-                    short_line(&record.reason, MAX_SHOWN_CHARS),
+                    truncated_line(&record.reason, MAX_SHOWN_CHARS),
                     record.until
                 ),
             })),
         Err(MetadataError::Invalid { key, why }) => Ok(Some(Pause {
-            owner: "unknown".to_owned(),
+            requested_by: "unknown".to_owned(),
             reason: format!("cluster metadata key {key} is invalid ({why}); {UNTIL_RESUMED}"),
         })),
         Err(error) => Err(error),
@@ -152,9 +155,9 @@ mod tests {
         };
         let value = serde_json::to_value(record).unwrap();
         let pause = in_force(value.clone(), at(99)).unwrap();
-        assert_eq!(pause.owner, "on call");
+        assert_eq!(pause.requested_by, "on call");
         assert!(pause.reason.starts_with("a restore (until 1970"));
-        assert!(expires(&pause));
+        assert!(has_expiry(&pause));
         assert_eq!(in_force(value, at(100)), None);
     }
 
@@ -163,7 +166,7 @@ mod tests {
         for value in [json!("yes"), json!({"owner": "x"}), json!([])] {
             let pause = in_force(value, at(0)).unwrap();
             assert!(pause.reason.contains("entrypoint resume"), "{pause:?}");
-            assert!(!expires(&pause));
+            assert!(!has_expiry(&pause));
         }
         assert_eq!(in_force(json!(null), at(0)), None);
     }

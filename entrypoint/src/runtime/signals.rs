@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use planner::names::{CollectionName, ShardRef};
-use planner::repair::missing_writes::ComparedReplicas;
+use planner::repair::missing_writes::ReplicaComparisonResult;
 
-use super::cluster::PlannedCluster;
+use super::cluster::ClusterAtPlanning;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Signals {
+pub(crate) struct InterJobSignals {
     pub controller: ControllerSignals,
     pub backup: BackupSignals,
     pub restore: RestoreSignals,
     pub verification: VerificationSignals,
-    pub comparisons: ComparisonQueue,
+    pub comparisons: ComparisonResultQueue,
 }
 
 /// The controller's latest repair plan.
@@ -29,7 +29,7 @@ pub(crate) struct ControllerSignals {
     /// Replicas are compared only while this holds.
     pub is_fully_replicated: bool,
     /// `None` while the controller cannot observe the cluster.
-    pub cluster: Option<Arc<PlannedCluster>>,
+    pub cluster: Option<Arc<ClusterAtPlanning>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -37,43 +37,43 @@ pub(crate) struct BackupSignals {
     /// No verification starts meanwhile.
     pub is_running: bool,
     /// The controller must postpone optional moves, because a backup is being planned or is running.
-    pub holds_replicas: bool,
+    pub postpones_optional_moves: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RestoreSignals {
     /// The collections whose replicas are being loaded. They are neither repaired nor compared meanwhile.
-    pub loading: BTreeSet<CollectionName>,
+    pub loading_collections: BTreeSet<CollectionName>,
     /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
-    pub allows_moves: bool,
+    pub allows_rebalancing: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerificationSignals {
     /// The missing or corrupt restic pack files whose affected backups have been identified. Pruning is postponed while
     /// any other pack file may be damaged.
-    pub checked_packs: BTreeSet<String>,
+    pub assessed_damaged_packs: BTreeSet<String>,
 }
 
 /// The results of replica comparisons that the controller has yet to record.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ComparisonQueue(BTreeMap<ShardRef, ComparedReplicas>);
+pub(crate) struct ComparisonResultQueue(BTreeMap<ShardRef, ReplicaComparisonResult>);
 
-impl ComparisonQueue {
-    pub(crate) fn push(&mut self, shard: &ShardRef, replicas: ComparedReplicas) {
+impl ComparisonResultQueue {
+    pub(crate) fn push(&mut self, shard: &ShardRef, replicas: ReplicaComparisonResult) {
         if !replicas.is_empty() {
             self.0.entry(shard.clone()).or_default().extend(replicas);
         }
     }
 
     /// Withdraws the results that found a replica of this shard complete.
-    pub(crate) fn withdraw_equal(&mut self, shard: &ShardRef) {
+    pub(crate) fn withdraw_equal_results(&mut self, shard: &ShardRef) {
         if let Some(queued) = self.0.get_mut(shard) {
             queued.retain(|_, mark| mark.is_some());
         }
     }
 
-    pub(crate) fn drain(&mut self) -> BTreeMap<ShardRef, ComparedReplicas> {
+    pub(crate) fn drain(&mut self) -> BTreeMap<ShardRef, ReplicaComparisonResult> {
         std::mem::take(&mut self.0)
     }
 }

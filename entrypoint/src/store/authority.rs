@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The contents of `authority.secret` in the store.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     pub(crate) format: u32,
     /// The PEM-encoded CA certificate that every task trusts.
     pub(crate) certificate: String,
@@ -14,7 +14,7 @@ pub(crate) struct Authority {
     pub(crate) key: String,
 }
 
-impl fmt::Debug for Authority {
+impl fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Authority(hidden)")
     }

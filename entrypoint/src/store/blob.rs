@@ -37,7 +37,7 @@ pub trait BlobReader: Send {
     /// Reads the next bytes into `buffer` and returns their count, or 0 at the end of the blob.
     ///
     /// # Errors
-    /// [`StoreError::Incomplete`] if the blob turns out shorter or longer than [`BlobReader::size`].
+    /// [`StoreError::BlobSizeMismatch`] if the blob turns out shorter or longer than [`BlobReader::size`].
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, StoreError>;
 }
 
@@ -61,11 +61,11 @@ pub struct ListedBlob {
 
 /// A partial file whose writer has died or is still writing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leftover {
+pub struct UnfinishedBlob {
     /// The key under which the file was to be published.
     pub key: Key,
     /// The temporary file name, in the same directory as the key.
-    pub name: String,
+    pub temporary_name: String,
     /// The number of bytes written so far.
     pub size: u64,
     /// The time since the last write, measured by the file server's clock.
@@ -101,7 +101,7 @@ impl StreamDigest {
 ///
 /// # Errors
 /// The first error from the reader or from `each`.
-pub fn read_through<E: From<StoreError>>(
+pub fn read_and_checksum<E: From<StoreError>>(
     reader: &mut dyn BlobReader,
     mut each: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<StoredBlob, E> {
@@ -118,7 +118,7 @@ pub fn read_through<E: From<StoreError>>(
 }
 
 /// Removes partial files under `prefix` that were last modified more than `older` ago. Returns how many remain.
-pub(crate) fn remove_leftovers(
+pub(crate) fn remove_unfinished_blobs(
     store: &dyn Store,
     prefix: &Prefix,
     older: Duration,

@@ -23,8 +23,7 @@ pub struct HungCall {
     pub op: Op,
     /// The key or prefix.
     pub path: String,
-    /// How long it has been running.
-    pub since: Duration,
+    pub running_for: Duration,
 }
 
 /// Describes a store call and the timeout for each of its steps.
@@ -50,7 +49,7 @@ impl Call {
     }
 
     /// Lets the call wait up to `longest` for a free thread before the timeout of its first step starts.
-    pub(crate) fn queued_for(self, longest: Duration) -> Self {
+    pub(crate) fn with_queue_timeout(self, longest: Duration) -> Self {
         Self {
             queue: Some(longest),
             ..self
@@ -61,8 +60,8 @@ impl Call {
         self.timeout.saturating_sub(self.requested_at.elapsed())
     }
 
-    pub(super) fn crashed(&self) -> StoreError {
-        StoreError::Crashed {
+    pub(super) fn panic_error(&self) -> StoreError {
+        StoreError::Panicked {
             op: self.op,
             path: self.path.clone(),
         }
@@ -76,40 +75,41 @@ impl Call {
         }
     }
 
-    pub(crate) fn not_begun(&self, why: NotBegun) -> StoreError {
+    pub(crate) fn not_started_error(&self, why: NotStartedReason) -> StoreError {
         match why {
-            NotBegun::Hung(other) | NotBegun::NoFreeThread(Some(other)) => StoreError::Busy {
-                op: self.op,
-                path: self.path.clone(),
-                hung: other.op,
-                since: other.since,
-            },
-            NotBegun::NoFreeThread(None) => self.no_answer(),
-            NotBegun::Thread(source) => StoreError::Thread { source },
+            NotStartedReason::OtherJobHung(other) | NotStartedReason::NoFreeThread(Some(other)) => {
+                StoreError::EarlierCallHung {
+                    op: self.op,
+                    path: self.path.clone(),
+                    hung: other.op,
+                    since: other.running_for,
+                }
+            }
+            NotStartedReason::NoFreeThread(None) => self.no_answer(),
+            NotStartedReason::ThreadSpawnFailed(source) => StoreError::ThreadSpawnFailed { source },
         }
     }
 }
 
-/// The reason why a job was never started.
 #[derive(Debug)]
-pub(crate) enum NotBegun {
+pub(crate) enum NotStartedReason {
     /// Another job is past its deadline.
-    Hung(HungCall),
+    OtherJobHung(HungCall),
     /// No thread became free in time. Holds one of the running jobs, or `None` if all jobs have just finished.
     NoFreeThread(Option<HungCall>),
-    Thread(std::io::Error),
+    ThreadSpawnFailed(std::io::Error),
 }
 
 /// Tracks a job's current step to detect hangs. A job that never calls `enter` is timed as a single step.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct StepWatchdog {
     call: Call,
     step: Mutex<Option<(Op, Instant)>>,
 }
 
-impl Progress {
+impl StepWatchdog {
     /// Restarts the timeout for the next step.
-    pub(crate) fn enter(&self, op: Op) {
+    pub(crate) fn begin_step(&self, op: Op) {
         *lock(&self.step) = Some((op, Instant::now()));
     }
 
@@ -122,29 +122,35 @@ impl Progress {
         &self.call.path
     }
 
-    pub(crate) fn crashed(&self) -> StoreError {
-        self.call.crashed()
+    pub(crate) fn panic_error(&self) -> StoreError {
+        self.call.panic_error()
     }
 
     /// The current step. Its duration is zero while the timeout is suspended.
-    pub(crate) fn step(&self) -> HungCall {
+    pub(crate) fn current_step(&self) -> HungCall {
         let step = *lock(&self.step);
         HungCall {
             op: step.map_or(self.call.op, |(op, _)| op),
             path: self.call.path.clone(),
-            since: step.map_or(Duration::ZERO, |(_, began)| began.elapsed()),
+            running_for: step.map_or(Duration::ZERO, |(_, began)| began.elapsed()),
         }
     }
 
     fn hung_calls(&self) -> Option<HungCall> {
-        Some(self.step()).filter(|step| step.since >= self.call.timeout)
+        Some(self.current_step()).filter(|step| step.running_for >= self.call.timeout)
     }
 
     /// Awaits `event`, but fails as soon as one step of the job exceeds the timeout.
-    pub(crate) async fn watch<T>(&self, event: impl Future<Output = T>) -> Result<T, HungCall> {
+    pub(crate) async fn await_unless_hung<T>(
+        &self,
+        event: impl Future<Output = T>,
+    ) -> Result<T, HungCall> {
         tokio::pin!(event);
         loop {
-            let left = self.call.timeout.saturating_sub(self.step().since);
+            let left = self
+                .call
+                .timeout
+                .saturating_sub(self.current_step().running_for);
             if let Ok(done) = timeout(left, &mut event).await {
                 return Ok(done);
             }
@@ -158,9 +164,9 @@ impl Progress {
 /// A started job. Dropping it discards the result but does not cancel the work.
 #[derive(Debug)]
 pub(crate) struct Job<T> {
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) watchdog: Arc<StepWatchdog>,
     /// Receives the job's result. The channel is closed without a value if the job panics.
-    pub(crate) answer: oneshot::Receiver<T>,
+    pub(crate) result_receiver: oneshot::Receiver<T>,
 }
 
 type Run = Box<dyn FnOnce() + Send>;
@@ -171,7 +177,7 @@ pub(crate) struct Pool {
     name: &'static str,
     size: usize,
     free: Arc<Semaphore>,
-    running: Arc<Mutex<Vec<Arc<Progress>>>>,
+    running: Arc<Mutex<Vec<Arc<StepWatchdog>>>>,
     /// The queue of the long-lived worker thread, which starts on first use. If `None`, each job gets a new thread.
     resident: Option<Mutex<Option<mpsc::Sender<Run>>>>,
 }
@@ -206,11 +212,11 @@ impl Pool {
     pub(crate) async fn start<T: Send + 'static>(
         &self,
         call: &Call,
-        work: impl FnOnce(&Progress) -> T + Send + 'static,
-    ) -> Result<Job<T>, NotBegun> {
+        work: impl FnOnce(&StepWatchdog) -> T + Send + 'static,
+    ) -> Result<Job<T>, NotStartedReason> {
         let slot = self.slot(call).await?;
-        let progress = Arc::clone(&slot.progress);
-        let (sender, answer) = oneshot::channel();
+        let watchdog = Arc::clone(&slot.progress);
+        let (sender, result_receiver) = oneshot::channel();
         self.spawn(Box::new(move || {
             let result = work(&slot.progress);
             // Release the slot first, so that the caller can start its next job as soon as it has the result.
@@ -218,13 +224,16 @@ impl Pool {
             // Fails only if the caller has stopped waiting.
             let _ = sender.send(result);
         }))?;
-        Ok(Job { progress, answer })
+        Ok(Job {
+            watchdog,
+            result_receiver,
+        })
     }
 
     /// Runs the read-only `work` and returns its result within the deadline.
     ///
     /// # Errors
-    /// Any error from `work`, [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] if an earlier call is hung.
+    /// Any error from `work`, [`StoreError::Timeout`] on timeout, or [`StoreError::EarlierCallHung`] if an earlier call is hung.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         call: Call,
@@ -234,14 +243,14 @@ impl Pool {
         answer.unwrap_or_else(|| Err(call.no_answer()))
     }
 
-    /// Like [`Pool::read`], but for writes: one that starts and then times out returns [`StoreError::Indeterminate`].
+    /// Like [`Pool::read`], but for writes: one that starts and then times out returns [`StoreError::WriteOutcomeUnknown`].
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         call: Call,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let answer = self.answer(&call, Box::new(work)).await;
-        answer.unwrap_or_else(|| Err(call.no_answer().unclear(call.op, &call.path)))
+        answer.unwrap_or_else(|| Err(call.no_answer().into_outcome_unknown(call.op, &call.path)))
     }
 
     /// Runs `work` and returns its result, or `None` if the job started and then timed out.
@@ -252,27 +261,33 @@ impl Pool {
     ) -> Option<Result<T, StoreError>> {
         let job = match self.start(call, |_| work()).await {
             Ok(job) => job,
-            Err(why) => return Some(Err(call.not_begun(why))),
+            Err(why) => return Some(Err(call.not_started_error(why))),
         };
-        let answer = job.progress.watch(job.answer).await.ok()?;
-        Some(answer.unwrap_or_else(|_| Err(call.crashed())))
+        let answer = job
+            .watchdog
+            .await_unless_hung(job.result_receiver)
+            .await
+            .ok()?;
+        Some(answer.unwrap_or_else(|_| Err(call.panic_error())))
     }
 
-    async fn slot(&self, call: &Call) -> Result<Slot, NotBegun> {
+    async fn slot(&self, call: &Call) -> Result<Slot, NotStartedReason> {
         let mut hung = self.hung_calls();
         if hung.len() >= self.size {
-            return Err(NotBegun::Hung(hung.swap_remove(0)));
+            return Err(NotStartedReason::OtherJobHung(hung.swap_remove(0)));
         }
         let longest = call.queue.unwrap_or_else(|| call.time_left());
         let Ok(Ok(permit)) = timeout(longest, Arc::clone(&self.free).acquire_owned()).await else {
             return Err(match self.hung_calls().into_iter().next() {
-                Some(hung) => NotBegun::Hung(hung),
-                None => NotBegun::NoFreeThread(lock(&self.running).first().map(|job| job.step())),
+                Some(hung) => NotStartedReason::OtherJobHung(hung),
+                None => NotStartedReason::NoFreeThread(
+                    lock(&self.running).first().map(|job| job.current_step()),
+                ),
             });
         };
         // Start the clock before spawning, so that a thread that is never scheduled counts as hung.
         let began = call.queue.map_or(call.requested_at, |_| Instant::now());
-        let progress = Arc::new(Progress {
+        let progress = Arc::new(StepWatchdog {
             call: call.clone(),
             step: Mutex::new(Some((call.op, began))),
         });
@@ -284,7 +299,7 @@ impl Pool {
         })
     }
 
-    fn spawn(&self, run: Run) -> Result<(), NotBegun> {
+    fn spawn(&self, run: Run) -> Result<(), NotStartedReason> {
         let Some(resident) = &self.resident else {
             return self.new_thread(run);
         };
@@ -305,17 +320,19 @@ impl Pool {
         Ok(())
     }
 
-    fn new_thread(&self, run: Run) -> Result<(), NotBegun> {
+    fn new_thread(&self, run: Run) -> Result<(), NotStartedReason> {
         let thread = std::thread::Builder::new().name(self.name.to_owned());
         let started = thread.stack_size(STACK).spawn(run);
-        started.map(drop).map_err(NotBegun::Thread)
+        started
+            .map(drop)
+            .map_err(NotStartedReason::ThreadSpawnFailed)
     }
 }
 
 /// One unit of a pool's capacity. The job's thread holds it until it finishes or panics.
 struct Slot {
-    progress: Arc<Progress>,
-    running: Arc<Mutex<Vec<Arc<Progress>>>>,
+    progress: Arc<StepWatchdog>,
+    running: Arc<Mutex<Vec<Arc<StepWatchdog>>>>,
     _permit: OwnedSemaphorePermit,
 }
 

@@ -24,9 +24,9 @@ pub enum Op {
     /// [`super::Store::remove`]
     Remove,
     /// Starting or appending to a blob; see [`super::BlobWriter`].
-    Write,
+    WriteBlob,
     /// [`super::BlobWriter::finish`]
-    Publish,
+    PublishBlob,
 }
 
 impl fmt::Display for Op {
@@ -38,8 +38,8 @@ impl fmt::Display for Op {
             Self::Put => "put",
             Self::List => "list",
             Self::Remove => "remove",
-            Self::Write => "write",
-            Self::Publish => "publish",
+            Self::WriteBlob => "write",
+            Self::PublishBlob => "publish",
         })
     }
 }
@@ -67,9 +67,8 @@ pub enum StoreError {
         /// The path of the unexpected entry.
         path: String,
     },
-    /// The file system is mounted read-only.
     #[error("store: cannot {op} {path}: the file system is read-only; mount it read-write")]
-    ReadOnly {
+    MountedReadOnly {
         /// The operation that failed.
         op: Op,
         /// The affected path.
@@ -108,7 +107,7 @@ pub enum StoreError {
     },
     /// A write to another cluster's store was refused without being attempted, because that store is opened read-only.
     #[error("store: refusing to {op} {path}: {store} belongs to another cluster")]
-    WriteRefused {
+    ForeignStoreWriteRefused {
         /// The refused operation.
         op: Op,
         /// The key or prefix.
@@ -120,7 +119,7 @@ pub enum StoreError {
     #[error(
         "store: cannot {op} {path}: not permitted; give this task's user or role read access (on S3: s3:GetObject and s3:ListBucket)"
     )]
-    NoReadAccess {
+    ForeignStoreReadDenied {
         /// The denied operation.
         op: Op,
         /// The file or object.
@@ -128,7 +127,7 @@ pub enum StoreError {
         /// The underlying OS or S3 error.
         source: io::Error,
     },
-    /// A record exceeds [`super::MAX_VALUE`] or another size limit.
+    /// A record exceeds [`super::MAX_RECORD_BYTES`] or another size limit.
     #[error(
         "store: {path} has {size} bytes, above the limit of {limit}, so it is not a valid record; inspect it and move it out of the store"
     )]
@@ -142,7 +141,7 @@ pub enum StoreError {
     },
     /// A listing exceeds [`super::MAX_LISTED`] keys, or the higher limit that includes unrelated files.
     #[error("store: too many entries under {path}; move unrelated files out of the store")]
-    TooMany {
+    ListingTooLong {
         /// The directory that was listed.
         path: String,
     },
@@ -150,7 +149,7 @@ pub enum StoreError {
     #[error(
         "store: the file system at {path} does not support {what}, which are needed to create records exclusively; use EFS (NFSv4) or a local Unix file system"
     )]
-    Unsupported {
+    UnsupportedFileSystem {
         /// The missing feature.
         what: &'static str,
         /// The affected path.
@@ -172,7 +171,7 @@ pub enum StoreError {
     #[error(
         "store: cannot configure the client for {place}; check this task's AWS_* environment variables"
     )]
-    Settings {
+    InvalidS3Settings {
         /// The URL of the store.
         place: String,
         /// The underlying S3 client error.
@@ -182,7 +181,7 @@ pub enum StoreError {
     #[error(
         "store: the server for {path} ignores If-None-Match, which is needed to create records exclusively; use Amazon S3 or a server that supports conditional writes"
     )]
-    Unconditional {
+    ConditionalWriteIgnored {
         /// The URL of the test object.
         path: String,
     },
@@ -190,7 +189,7 @@ pub enum StoreError {
     #[error(
         "store: the bucket for {path} is not in the configured region; set AWS_REGION to the bucket's region"
     )]
-    OtherRegion {
+    BucketInOtherRegion {
         /// The URL of the affected object.
         path: String,
         /// The error that S3 returned.
@@ -206,7 +205,6 @@ pub enum StoreError {
         /// The error from the credentials endpoint.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The bucket does not exist.
     #[error("store: the bucket for {path} does not exist; create it or correct the store URL")]
     NoBucket {
         /// The URL of the affected object.
@@ -214,7 +212,7 @@ pub enum StoreError {
     },
     /// S3 rejected the request or was unreachable.
     #[error("store: cannot {op} {path}; is S3 reachable from this task?")]
-    Remote {
+    S3RequestFailed {
         /// The operation that failed.
         op: Op,
         /// The URL of the affected object.
@@ -232,7 +230,7 @@ pub enum StoreError {
     },
     /// A record was created successfully but is missing when read back.
     #[error("store: {path} is missing right after it was created; was the store emptied?")]
-    Vanished {
+    MissingAfterCreate {
         /// The path of the record.
         path: String,
     },
@@ -242,11 +240,10 @@ pub enum StoreError {
         /// The path of the blob.
         path: String,
     },
-    /// A blob does not have the expected size.
     #[error(
         "store: {path} should have {size} bytes but has {found}; it may have been modified externally"
     )]
-    Incomplete {
+    BlobSizeMismatch {
         /// The path of the blob.
         path: String,
         /// The expected size: the number of bytes written, or the size when the blob was opened.
@@ -258,7 +255,7 @@ pub enum StoreError {
     #[error(
         "store: {op} of {path} may or may not have taken effect; the outcome is unknown until it is read back"
     )]
-    Indeterminate {
+    WriteOutcomeUnknown {
         /// The write operation.
         op: Op,
         /// The affected path.
@@ -267,7 +264,7 @@ pub enum StoreError {
         source: Box<StoreError>,
     },
     /// The call timed out. For a write, this means that it never started; a write that started and then timed out
-    /// returns [`super::Write::Pending`] or [`StoreError::Indeterminate`].
+    /// returns [`super::WriteState::Pending`] or [`StoreError::WriteOutcomeUnknown`].
     #[error("store: {op} of {path} timed out after {after:?}; is the volume reachable?")]
     Timeout {
         /// The operation that timed out.
@@ -281,7 +278,7 @@ pub enum StoreError {
     #[error(
         "store: {op} of {path} not attempted: an earlier {hung} has hung for {since:?}; is the volume reachable?"
     )]
-    Busy {
+    EarlierCallHung {
         /// The operation that was not attempted.
         op: Op,
         /// The key or prefix.
@@ -295,7 +292,7 @@ pub enum StoreError {
     #[error(
         "store: {op} of {path} not attempted: an earlier {hung} has been pending for {since:?} and must complete first"
     )]
-    StillPending {
+    EarlierWritePending {
         /// The operation that was not attempted.
         op: Op,
         /// The key that was to be written.
@@ -307,18 +304,17 @@ pub enum StoreError {
     },
     /// The call panicked, which is a bug in this program. Its effect on the store is unknown.
     #[error("store: {op} of {path} panicked; this is a bug, please report it")]
-    Crashed {
+    Panicked {
         /// The operation that panicked.
         op: Op,
         /// The key or prefix.
         path: String,
     },
-    /// An error from the restic repository in the store.
     #[error("store: {0}")]
-    Repository(Box<repository::Error>),
+    ResticRepository(Box<repository::Error>),
     /// A store I/O thread could not be started.
     #[error("store: cannot start a thread; the task may be out of memory or process IDs")]
-    Thread {
+    ThreadSpawnFailed {
         /// The underlying OS error.
         source: io::Error,
     },
@@ -328,22 +324,25 @@ impl StoreError {
     /// Whether the failed write may have taken effect or still may. If `false`, it definitely had no effect.
     #[must_use]
     pub const fn may_have_succeeded(&self) -> bool {
-        matches!(self, Self::Indeterminate { .. } | Self::Crashed { .. })
+        matches!(
+            self,
+            Self::WriteOutcomeUnknown { .. } | Self::Panicked { .. }
+        )
     }
 
     /// Whether the store is unresponsive, as opposed to returning an error.
     #[must_use]
-    pub const fn is_no_answer(&self) -> bool {
+    pub const fn is_unresponsive(&self) -> bool {
         matches!(
             self,
-            Self::Timeout { .. } | Self::Busy { .. } | Self::StillPending { .. }
+            Self::Timeout { .. } | Self::EarlierCallHung { .. } | Self::EarlierWritePending { .. }
         )
     }
 
     /// Whether the write failed because the store is mounted read-only.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        matches!(self.root(), Self::ReadOnly { .. })
+        matches!(self.root(), Self::MountedReadOnly { .. })
     }
 
     /// Whether space or quota has run out.
@@ -354,44 +353,49 @@ impl StoreError {
 
     /// Whether the error shows that stored data is corrupt.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
-            Self::Incomplete { .. } => true,
-            Self::Repository(error) => matches!(error.as_ref(), repository::Error::Damaged { .. }),
+            Self::BlobSizeMismatch { .. } => true,
+            Self::ResticRepository(error) => {
+                matches!(error.as_ref(), repository::Error::Damaged { .. })
+            }
             _ => false,
         }
     }
 
     /// Whether the backup repository was created with a different password.
     pub(crate) fn is_wrong_password(&self) -> bool {
-        matches!(self, Self::Repository(error) if matches!(**error, repository::Error::Password { .. }))
+        matches!(self, Self::ResticRepository(error) if matches!(**error, repository::Error::Password { .. }))
     }
 
-    /// Whether access was denied.
     #[must_use]
-    pub fn is_permission(&self) -> bool {
+    pub fn is_permission_denied(&self) -> bool {
         matches!(self.root(), Self::Permission { .. })
     }
 
     /// Whether the error is ESTALE: the file or directory was replaced on the NFS server and must be reopened.
-    pub(super) fn is_stale(&self) -> bool {
+    pub(super) fn is_stale_nfs_handle(&self) -> bool {
         let stale = Some(Errno::ESTALE as i32);
         matches!(self, Self::Io { source, .. } if source.raw_os_error() == stale)
     }
 
-    /// The underlying error, with any [`StoreError::Indeterminate`] wrappers removed.
+    /// The underlying error, with any [`StoreError::WriteOutcomeUnknown`] wrappers removed.
     fn root(&self) -> &Self {
         match self {
-            Self::Indeterminate { source, .. } => source.root(),
+            Self::WriteOutcomeUnknown { source, .. } => source.root(),
             other => other,
         }
     }
 
     /// Maps an OS error from `op` on `path` to the matching variant.
-    pub(super) fn of(op: Op, path: impl Into<String>, source: impl Into<io::Error>) -> Self {
+    pub(super) fn from_os_error(
+        op: Op,
+        path: impl Into<String>,
+        source: impl Into<io::Error>,
+    ) -> Self {
         let (path, source) = (path.into(), source.into());
         match source.raw_os_error().map(Errno::from_raw) {
-            Some(Errno::EROFS) => Self::ReadOnly { op, path },
+            Some(Errno::EROFS) => Self::MountedReadOnly { op, path },
             Some(Errno::ENOSPC) => Self::Full { op, path },
             Some(Errno::EDQUOT) => Self::Quota { op, path },
             Some(Errno::EACCES | Errno::EPERM) => Self::Permission { op, path, source },
@@ -400,8 +404,8 @@ impl StoreError {
     }
 
     /// Wraps this error as the reason why the outcome of a write is unknown.
-    pub(crate) fn unclear(self, op: Op, path: &str) -> Self {
-        Self::Indeterminate {
+    pub(crate) fn into_outcome_unknown(self, op: Op, path: &str) -> Self {
+        Self::WriteOutcomeUnknown {
             op,
             path: path.to_owned(),
             source: Box::new(self),
@@ -409,13 +413,13 @@ impl StoreError {
     }
 
     /// Classifies an error from a write that was already sent. Explicit refusals are definite failures; any other
-    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Indeterminate`], because the write may have
+    /// error (timeout, stale handle, I/O error) becomes [`StoreError::WriteOutcomeUnknown`], because the write may have
     /// succeeded.
-    pub(super) fn after_sending(self, op: Op) -> Self {
+    pub(super) fn classify_after_write_sent(self, op: Op) -> Self {
         match self {
             Self::Io { ref path, .. }
-            | Self::Remote { ref path, .. }
-            | Self::Vanished { ref path } => Self::Indeterminate {
+            | Self::S3RequestFailed { ref path, .. }
+            | Self::MissingAfterCreate { ref path } => Self::WriteOutcomeUnknown {
                 op,
                 path: path.clone(),
                 source: Box::new(self),
@@ -430,14 +434,16 @@ mod tests {
     use super::*;
 
     fn of(errno: Errno) -> StoreError {
-        StoreError::of(Op::Put, "members/a.json", errno)
+        StoreError::from_os_error(Op::Put, "members/a.json", errno)
     }
 
     #[test]
     fn classifies_os_errors() {
         assert!(of(Errno::EROFS).is_read_only());
         assert!(of(Errno::ENOSPC).is_full() && of(Errno::EDQUOT).is_full());
-        assert!(of(Errno::EACCES).is_permission() && of(Errno::EPERM).is_permission());
+        assert!(
+            of(Errno::EACCES).is_permission_denied() && of(Errno::EPERM).is_permission_denied()
+        );
         let quota = of(Errno::EDQUOT).to_string();
         assert!(quota.contains("open files or locks"), "{quota}");
         assert!(matches!(of(Errno::EIO), StoreError::Io { .. }));
@@ -446,16 +452,24 @@ mod tests {
 
     #[test]
     fn only_unclassified_errors_make_a_write_indeterminate() {
-        assert!(of(Errno::EIO).after_sending(Op::Put).may_have_succeeded());
         assert!(
-            of(Errno::ETIMEDOUT)
-                .after_sending(Op::Put)
+            of(Errno::EIO)
+                .classify_after_write_sent(Op::Put)
                 .may_have_succeeded()
         );
-        assert!(!of(Errno::EROFS).after_sending(Op::Put).may_have_succeeded());
+        assert!(
+            of(Errno::ETIMEDOUT)
+                .classify_after_write_sent(Op::Put)
+                .may_have_succeeded()
+        );
+        assert!(
+            !of(Errno::EROFS)
+                .classify_after_write_sent(Op::Put)
+                .may_have_succeeded()
+        );
         assert!(
             !of(Errno::ENOSPC)
-                .after_sending(Op::Put)
+                .classify_after_write_sent(Op::Put)
                 .may_have_succeeded()
         );
     }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::blocking::{Call, Pool};
-use super::{Created, Key, Op, Prefix, Store, StoreError};
+use super::{CreateOutcome, Key, Op, Prefix, Store, StoreError};
 
 /// A cheap-to-clone, async view of a [`Store`] in which every call ends within the deadline.
 ///
@@ -29,11 +29,11 @@ struct Shared {
 /// The state of a write when it completes or its deadline expires.
 #[derive(Debug)]
 #[must_use]
-pub(crate) enum Write<T> {
+pub(crate) enum WriteState<T> {
     /// The write completed with this result.
     Written(T),
     /// The write has not returned and may still take effect at any time. Until it returns, every further write fails
-    /// with [`StoreError::StillPending`].
+    /// with [`StoreError::EarlierWritePending`].
     Pending(PendingWrite<T>),
 }
 
@@ -62,13 +62,12 @@ impl StoreHandle {
 
     /// The store's URL, from [`Store::describe`].
     #[must_use]
-    pub(crate) fn describe(&self) -> &str {
+    pub(crate) fn url(&self) -> &str {
         &self.shared.place
     }
 
-    /// The timeout for a single call.
     #[must_use]
-    pub(crate) fn deadline(&self) -> Duration {
+    pub(crate) fn call_timeout(&self) -> Duration {
         self.shared.deadline
     }
 
@@ -84,7 +83,7 @@ impl StoreHandle {
     /// Async version of [`Store::read`].
     ///
     /// # Errors
-    /// Any store error, [`StoreError::Timeout`] on timeout, or [`StoreError::Busy`] if an earlier read is hung.
+    /// Any store error, [`StoreError::Timeout`] on timeout, or [`StoreError::EarlierCallHung`] if an earlier read is hung.
     pub(crate) async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let call = self.call(Op::Read, key.as_str());
         let key = key.clone();
@@ -118,12 +117,12 @@ impl StoreHandle {
     ///
     /// # Errors
     /// Any store error; [`StoreError::may_have_succeeded`] indicates whether the write may have taken effect. Returns
-    /// [`StoreError::StillPending`] without starting if an earlier write has not returned.
+    /// [`StoreError::EarlierWritePending`] without starting if an earlier write has not returned.
     pub(crate) async fn create(
         &self,
         key: &Key,
         value: Vec<u8>,
-    ) -> Result<Write<Created>, StoreError> {
+    ) -> Result<WriteState<CreateOutcome>, StoreError> {
         let call = self.call(Op::Create, key.as_str());
         let key = key.clone();
         self.run_write(call, move |store| store.create(&key, &value))
@@ -131,7 +130,11 @@ impl StoreHandle {
     }
 
     /// Async version of [`Store::put`]. Fails like [`StoreHandle::create`].
-    pub(crate) async fn put(&self, key: &Key, value: Vec<u8>) -> Result<Write<()>, StoreError> {
+    pub(crate) async fn put(
+        &self,
+        key: &Key,
+        value: Vec<u8>,
+    ) -> Result<WriteState<()>, StoreError> {
         let call = self.call(Op::Put, key.as_str());
         let key = key.clone();
         self.run_write(call, move |store| store.put(&key, &value))
@@ -139,7 +142,7 @@ impl StoreHandle {
     }
 
     /// Async version of [`Store::remove`]. Fails like [`StoreHandle::create`].
-    pub(crate) async fn remove(&self, key: &Key) -> Result<Write<bool>, StoreError> {
+    pub(crate) async fn remove(&self, key: &Key) -> Result<WriteState<bool>, StoreError> {
         let call = self.call(Op::Remove, key.as_str());
         let key = key.clone();
         self.run_write(call, move |store| store.remove(&key)).await
@@ -162,24 +165,24 @@ impl StoreHandle {
         &self,
         call: Call,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<Write<T>, StoreError> {
+    ) -> Result<WriteState<T>, StoreError> {
         let store = Arc::clone(&self.shared.store);
         let begun = self
             .shared
             .writer
             .start(&call, move |_| work(&*store))
             .await;
-        match begun.map_err(|why| call.not_begun(why)) {
+        match begun.map_err(|why| call.not_started_error(why)) {
             Ok(job) => {
-                let (left, answer) = (call.time_left(), job.answer);
+                let (left, answer) = (call.time_left(), job.result_receiver);
                 PendingWrite { call, answer }.wait(left).await
             }
-            Err(StoreError::Busy {
+            Err(StoreError::EarlierCallHung {
                 op,
                 path,
                 hung,
                 since,
-            }) => Err(StoreError::StillPending {
+            }) => Err(StoreError::EarlierWritePending {
                 op,
                 path,
                 hung,
@@ -198,11 +201,11 @@ impl<T> PendingWrite<T> {
     }
 
     /// Waits up to `limit` for the write to complete, and returns its result or error.
-    pub(crate) async fn wait(mut self, limit: Duration) -> Result<Write<T>, StoreError> {
+    pub(crate) async fn wait(mut self, limit: Duration) -> Result<WriteState<T>, StoreError> {
         match timeout(limit, &mut self.answer).await {
-            Ok(Ok(result)) => result.map(Write::Written),
-            Ok(Err(_)) => Err(self.call.crashed()),
-            Err(_) => Ok(Write::Pending(self)),
+            Ok(Ok(result)) => result.map(WriteState::Written),
+            Ok(Err(_)) => Err(self.call.panic_error()),
+            Err(_) => Ok(WriteState::Pending(self)),
         }
     }
 }

@@ -23,37 +23,39 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 pub use crate::config::store_key::{BadKey, Key, Prefix};
-pub use blob::{BlobReader, BlobWriter, Leftover, ListedBlob, StoredBlob, read_through, sha256};
-pub(crate) use blob::{StreamDigest, remove_leftovers};
+pub use blob::{
+    BlobReader, BlobWriter, ListedBlob, StoredBlob, UnfinishedBlob, read_and_checksum, sha256,
+};
+pub(crate) use blob::{StreamDigest, remove_unfinished_blobs};
 pub(crate) use blocking::HungCall;
 pub use directory::DirectoryStore;
 pub use error::{Op, StoreError};
-pub(crate) use handle::{StoreHandle, Write};
+pub(crate) use handle::{StoreHandle, WriteState};
 pub(crate) use open::{open, open_read_only};
 pub use s3::S3Store;
 
 /// The maximum record size in bytes, for both writes and reads. Records are small JSON documents, so anything larger is
 /// unrelated or corrupt and must not be loaded into PID 1's memory.
-pub const MAX_VALUE: usize = 64 * 1024;
+pub const MAX_RECORD_BYTES: usize = 64 * 1024;
 
 /// The maximum number of keys that [`Store::list`] returns. Exceeding it is an error rather than a truncated list,
 /// because callers treat an unlisted record as nonexistent.
-pub const MAX_LISTED: usize = 4096;
+pub const MAX_LISTED_KEYS: usize = 4096;
 
 /// The maximum number of directories that [`Store::folders`] returns. A replicated store that retains deleted backups
 /// grows by 35,000 directories a year.
-pub(crate) const MAX_FOLDERS: usize = 256 * MAX_LISTED;
+pub(crate) const MAX_LISTED_FOLDERS: usize = 256 * MAX_LISTED_KEYS;
 
 /// The outcome of an exclusive [`Store::create`]. Both outcomes are final: either our record is stored durably, or
 /// another writer's record holds the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub enum Created {
+pub enum CreateOutcome {
     /// The stored bytes are the ones we wrote. Creating the same bytes again also returns this, so a writer can safely
     /// retry after a lost response.
-    Ours,
+    OursStored,
     /// Another record was created first. Holds its bytes, as read after the attempt.
-    Exists(Vec<u8>),
+    OtherExists(Vec<u8>),
 }
 
 /// Encrypts users' data before it is stored. Its key is in the store, so every call may block like one to a [`Store`].
@@ -77,16 +79,16 @@ pub trait Store: Send + Sync {
     /// Reads the current value of `key`, bypassing caches. Returns `None` only if the key definitely does not exist.
     ///
     /// # Errors
-    /// Any failure to read the key, including [`StoreError::TooLarge`] for a value above [`MAX_VALUE`].
+    /// Any failure to read the key, including [`StoreError::TooLarge`] for a value above [`MAX_RECORD_BYTES`].
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Creates `key` with `value` unless it exists. Among concurrent writers exactly one gets [`Created::Ours`],
+    /// Creates `key` with `value` unless it exists. Among concurrent writers exactly one gets [`CreateOutcome::OursStored`],
     /// provided that each value is unique to its writer (for example, contains a token). The outcome is determined by
     /// reading the key back, never from the return code alone.
     ///
     /// # Errors
-    /// See [`Store`]. Returns [`StoreError::Unsupported`] if the backend cannot create files exclusively.
-    fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError>;
+    /// See [`Store`]. Returns [`StoreError::UnsupportedFileSystem`] if the backend cannot create files exclusively.
+    fn create(&self, key: &Key, value: &[u8]) -> Result<CreateOutcome, StoreError>;
 
     /// Atomically replaces the value of `key`: readers see either the old or the new value. Use it only for records
     /// with a single writer, such as a lease or a task's own heartbeat.
@@ -99,7 +101,7 @@ pub trait Store: Send + Sync {
     /// names with a leading dot) are omitted. A nonexistent prefix yields an empty list.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above [`MAX_LISTED`] keys. An unreadable directory is also an error, because a partial
+    /// [`StoreError::ListingTooLong`] above [`MAX_LISTED_KEYS`] keys. An unreadable directory is also an error, because a partial
     /// list is never returned.
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError>;
 
@@ -113,7 +115,7 @@ pub trait Store: Send + Sync {
     /// Symlinks and names that are not valid key segments are omitted. A nonexistent prefix yields an empty list.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above about a million directories; otherwise see [`Store`].
+    /// [`StoreError::ListingTooLong`] above about a million directories; otherwise see [`Store`].
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError>;
 
     /// Removes `key` and returns whether it existed. Used only for the record of a task that is stopping or gone.
@@ -162,7 +164,7 @@ pub trait Store: Send + Sync {
     /// already been called for other keys.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] if a directory has too many entries; otherwise see [`Store`].
+    /// [`StoreError::ListingTooLong`] if a directory has too many entries; otherwise see [`Store`].
     fn blobs(
         &self,
         prefix: &Prefix,
@@ -191,12 +193,16 @@ pub trait Store: Send + Sync {
     ///
     /// # Errors
     /// See [`Store`].
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError>;
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError>;
 
     /// Removes a partial file after rechecking that it exists, follows our naming scheme and was last modified more
     /// than `older` ago. Returns whether it was removed. If its writer was only slow, it fails and must start again.
     ///
     /// # Errors
     /// See [`Store`].
-    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError>;
+    fn remove_leftover(
+        &self,
+        leftover: &UnfinishedBlob,
+        older: Duration,
+    ) -> Result<bool, StoreError>;
 }

@@ -10,7 +10,7 @@ use crate::config::{AsciiWord, Aws, Secret, StoreUrl};
 /// Creates the store for `url` without any I/O, so it is safe to call from async code.
 ///
 /// # Errors
-/// [`StoreError::Settings`], for S3 only.
+/// [`StoreError::InvalidS3Settings`], for S3 only.
 pub(crate) fn open(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>, StoreError> {
     Ok(match url {
         StoreUrl::Directory(path) => Arc::new(DirectoryStore::new(path)),
@@ -30,9 +30,10 @@ fn variables(aws: &Aws) -> Vec<(String, String)> {
     let word = |word: &Option<AsciiWord>| word.as_ref().map(|word| word.as_str().to_owned());
     // The client supports only amazonaws.com, so other AWS partitions need an explicit endpoint.
     let region = aws.region.as_ref().map(AsciiWord::as_str);
-    let other_partition = region.filter(|region| partition::domain_of(region).is_some());
-    let endpoint =
-        word(&aws.s3_endpoint).or(other_partition.map(|region| partition::endpoint("s3", region)));
+    let other_partition =
+        region.filter(|region| partition::nonstandard_dns_suffix(region).is_some());
+    let endpoint = word(&aws.s3_endpoint)
+        .or(other_partition.map(|region| partition::aws_service_url("s3", region)));
     let http = endpoint.as_ref().filter(|url| url.starts_with("http://"));
     let allowed = http.map(|_| "true".to_owned());
     let role = word(&aws.credentials_path);

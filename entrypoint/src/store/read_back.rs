@@ -5,16 +5,19 @@ use super::{Op, StoreError};
 /// Returns the value that was read back after an exclusive create; the caller checks whether it wrote that value.
 /// `attempt` is used only to explain a missing value, because over NFS and HTTP a write can succeed and still report
 /// an error.
-pub(crate) fn decide<T>(
+pub(crate) fn stored_value_after_create<T>(
     op: Op,
     place: &str,
     attempt: Result<(), StoreError>,
     seen: Result<Option<T>, StoreError>,
 ) -> Result<T, StoreError> {
-    seen.map_err(|error| error.unclear(op, place))?
+    seen.map_err(|error| error.into_outcome_unknown(op, place))?
         .ok_or_else(|| {
-            let vanished = || StoreError::Vanished { path: place.into() };
-            attempt.err().unwrap_or_else(vanished).after_sending(op)
+            let vanished = || StoreError::MissingAfterCreate { path: place.into() };
+            attempt
+                .err()
+                .unwrap_or_else(vanished)
+                .classify_after_write_sent(op)
         })
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, Op, Prefix, Store, StoreError,
+    BlobReader, BlobWriter, CreateOutcome, Key, ListedBlob, Op, Prefix, Store, StoreError,
+    UnfinishedBlob,
 };
 
 /// A store wrapper that forwards reads to the inner store and refuses all other calls.
@@ -13,7 +14,7 @@ pub(super) struct ReadOnlyStore(pub(super) Arc<dyn Store>);
 
 impl ReadOnlyStore {
     fn refuse<T>(&self, op: Op, path: &str) -> Result<T, StoreError> {
-        Err(StoreError::WriteRefused {
+        Err(StoreError::ForeignStoreWriteRefused {
             op,
             path: path.to_owned(),
             store: self.describe(),
@@ -25,7 +26,7 @@ impl ReadOnlyStore {
 fn read_error(error: StoreError) -> StoreError {
     match error {
         StoreError::Permission { op, path, source } => {
-            StoreError::NoReadAccess { op, path, source }
+            StoreError::ForeignStoreReadDenied { op, path, source }
         }
         other => other,
     }
@@ -72,7 +73,7 @@ impl Store for ReadOnlyStore {
         self.0.blobs(prefix, each).map_err(read_error)
     }
 
-    fn create(&self, key: &Key, _: &[u8]) -> Result<Created, StoreError> {
+    fn create(&self, key: &Key, _: &[u8]) -> Result<CreateOutcome, StoreError> {
         self.refuse(Op::Create, key.as_str())
     }
 
@@ -85,15 +86,15 @@ impl Store for ReadOnlyStore {
     }
 
     fn reserve(&self) -> Result<(), StoreError> {
-        self.refuse(Op::Write, "the reserve")
+        self.refuse(Op::WriteBlob, "the reserve")
     }
 
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
-        self.refuse(Op::Write, key.as_str())
+        self.refuse(Op::WriteBlob, key.as_str())
     }
 
     fn settle(&self, key: &Key) -> Result<(), StoreError> {
-        self.refuse(Op::Publish, key.as_str())
+        self.refuse(Op::PublishBlob, key.as_str())
     }
 
     fn prune(&self, _: &Prefix) {}
@@ -103,11 +104,11 @@ impl Store for ReadOnlyStore {
     }
 
     /// Refused like a write, because a directory store may create a file here to read the file server's clock.
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError> {
         self.refuse(Op::Remove, prefix.as_str())
     }
 
-    fn remove_leftover(&self, leftover: &Leftover, _: Duration) -> Result<bool, StoreError> {
+    fn remove_leftover(&self, leftover: &UnfinishedBlob, _: Duration) -> Result<bool, StoreError> {
         self.refuse(Op::Remove, leftover.key.as_str())
     }
 }
@@ -126,9 +127,9 @@ mod tests {
         fs::create_dir(dir.path().join("empty")).unwrap();
         let store = ReadOnlyStore(Arc::new(DirectoryStore::new(dir.path())));
         let (old, new) = (Key::new("old").unwrap(), Key::new("new/file").unwrap());
-        let leftover = Leftover {
+        let leftover = UnfinishedBlob {
             key: old.clone(),
-            name: "old".to_owned(),
+            temporary_name: "old".to_owned(),
             size: 5,
             age: Duration::MAX,
         };
@@ -144,7 +145,10 @@ mod tests {
             store.remove_leftover(&leftover, Duration::ZERO).map(drop),
         ] {
             let error = result.unwrap_err();
-            assert!(matches!(error, StoreError::WriteRefused { .. }), "{error}");
+            assert!(
+                matches!(error, StoreError::ForeignStoreWriteRefused { .. }),
+                "{error}"
+            );
         }
         store.prune(&Prefix::new("empty").unwrap());
         assert_eq!(store.read(&old).unwrap().unwrap(), b"bytes");

@@ -8,13 +8,14 @@ use planner::observation::{Generation, ObservedCleanShutdown, Store};
 use planner::observed::Observed;
 use planner::records::backup::layout;
 use planner::records::{
-    Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, Lease, MemberRecord, StoreIdentity,
+    Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, HeartbeatRecord,
+    StoreIdentity,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::authority::Authority;
-use crate::store::{BadKey, Created, Key, Prefix, StoreError, StoreHandle, Write};
+use super::authority::CertificateAuthority;
+use crate::store::{BadKey, CreateOutcome, Key, Prefix, StoreError, StoreHandle, WriteState};
 
 const IDENTITY: &str = "identity.json";
 const END: &str = "end.json";
@@ -29,32 +30,32 @@ pub(crate) enum StoreRecordError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Key(#[from] BadKey),
+    InvalidKey(#[from] BadKey),
     /// The write has not returned and may still take effect.
     #[error("the write of {0} to the store is still pending; its outcome will be read back later")]
-    Pending(String),
+    WritePending(String),
     /// The store lists the record, but reading it returns "not found".
     #[error(
         "{0} is listed but cannot be read, which can happen on S3 for a few minutes after versioning is enabled; \
          decisions that depend on the store are on hold until it is readable"
     )]
-    Unseen(String),
+    ListedButNotFound(String),
     /// The record is corrupt or has a format that this version cannot read.
     #[error(
         "{key} {why}; decisions that depend on the store are on hold until you repair or remove this record manually"
     )]
-    Record { key: String, why: String },
+    InvalidRecord { key: String, why: String },
     #[error("cannot encode {0} as JSON")]
     Encode(String, #[source] serde_json::Error),
 }
 
 /// How much of the store an iteration of the reconcile loop reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
+pub(crate) enum ReadScope {
     /// All cluster records, including member records and leases.
     Full,
     /// Only the store's identity and the generation records, which is enough for a member of a stable cluster.
-    Generations,
+    IdentityAndGenerations,
 }
 
 /// The result of searching for the newest complete backup.
@@ -70,14 +71,14 @@ pub(crate) struct StoreRecords {
     store: StoreHandle,
     task: TaskId,
     heartbeat: u64,
-    written: Option<(MemberRecord, Instant)>,
+    written: Option<(HeartbeatRecord, Instant)>,
     /// The duration of the last heartbeat write.
     took: Option<Duration>,
     /// Caches write-once records for as long as they are listed. They change only if the store is emptied and
     /// rewritten, which also changes its identity.
     immutable_cache: BTreeMap<Key, Vec<u8>>,
     /// The certificate authority of the running tasks, kept so that it can be restored if the store loses it.
-    authority: Option<Authority>,
+    authority: Option<CertificateAuthority>,
 }
 
 /// Fails if the store belongs to another cluster than `ours`.
@@ -109,23 +110,23 @@ impl StoreRecords {
 
     /// The store's URL, for use in messages.
     pub(crate) fn url(&self) -> &str {
-        self.store.describe()
+        self.store.url()
     }
 
     /// Creates a second handle for another loop of this task. That loop must not write heartbeats.
-    pub(crate) fn second_handle(&self) -> Self {
+    pub(crate) fn handle_for_other_loop(&self) -> Self {
         Self::new(self.store.clone(), self.task.clone())
     }
 
     /// Reads the store. The result is `Unknown`, with the reason, if any part is unreadable or the whole scan times
     /// out.
-    pub(crate) async fn observe(&mut self, depth: Depth) -> Observed<Store> {
+    pub(crate) async fn observe(&mut self, depth: ReadScope) -> Observed<Store> {
         self.read_with_timeout(depth).await.0
     }
 
     /// Reads the whole store and also returns the heartbeat counter in this task's own record.
     pub(crate) async fn read_all(&mut self) -> (Observed<Store>, Option<u64>) {
-        self.read_with_timeout(Depth::Full).await
+        self.read_with_timeout(ReadScope::Full).await
     }
 
     /// The store's unique ID, or `None` if no cluster has used the store yet.
@@ -134,8 +135,8 @@ impl StoreRecords {
         Ok(identity.map(|identity| identity.store_id))
     }
 
-    async fn read_with_timeout(&mut self, depth: Depth) -> (Observed<Store>, Option<u64>) {
-        let limit = self.store.deadline() * SCAN_DEADLINES;
+    async fn read_with_timeout(&mut self, depth: ReadScope) -> (Observed<Store>, Option<u64>) {
+        let limit = self.store.call_timeout() * SCAN_DEADLINES;
         let unknown = |why| (Observed::Unknown(why), None);
         match tokio::time::timeout(limit, self.read(depth)).await {
             Ok(Ok((store, own))) => (Observed::Known(store), own),
@@ -144,7 +145,7 @@ impl StoreRecords {
         }
     }
 
-    async fn read(&mut self, depth: Depth) -> Result<(Store, Option<u64>), StoreRecordError> {
+    async fn read(&mut self, depth: ReadScope) -> Result<(Store, Option<u64>), StoreRecordError> {
         let identity = self.record::<StoreIdentity>(&Key::new(IDENTITY)?).await?;
         let mut generations = BTreeMap::new();
         let mut unseen = Vec::new();
@@ -165,53 +166,57 @@ impl StoreRecords {
             if outcome.is_none() && listed.contains(&outcome_key) {
                 unseen.push(outcome_key);
             }
-            let lease = match outcome {
-                None if depth == Depth::Full => self.record::<Lease>(&at("lease.json")?).await?,
+            let lease_heartbeat = match outcome {
+                None if depth == ReadScope::Full => {
+                    self.record::<ClaimLease>(&at("lease.json")?).await?
+                }
                 _ => None,
             };
-            let lease = lease
-                .filter(|lease| lease.token == claim.token)
-                .map(|lease| lease.heartbeat);
+            let lease_heartbeat = lease_heartbeat
+                .filter(|lease_heartbeat| lease_heartbeat.claim_token == claim.token)
+                .map(|lease_heartbeat| lease_heartbeat.renewal_counter);
             generations.insert(
                 number,
                 Generation {
                     claim,
-                    lease,
+                    lease_heartbeat,
                     outcome,
                 },
             );
         }
         self.ensure_deleted(&unseen).await?;
-        let mut members = BTreeMap::new();
-        let (mut backups, mut newest) = (None, None);
-        if depth == Depth::Full {
+        let mut heartbeat_records = BTreeMap::new();
+        let (mut has_backups, mut newest) = (None, None);
+        if depth == ReadScope::Full {
             let folder = Prefix::new("members")?;
             let mut unseen = Vec::new();
             for key in self.store.list(&folder).await? {
                 let Some(task) = key.name().strip_suffix(".json") else {
                     continue;
                 };
-                match self.record::<MemberRecord>(&key).await? {
+                match self.record::<HeartbeatRecord>(&key).await? {
                     Some(member) => {
-                        members.insert(TaskId::from(task), member);
+                        heartbeat_records.insert(TaskId::from(task), member);
                     }
                     None => unseen.push(key),
                 }
             }
             self.ensure_deleted(&unseen).await?;
             newest = self.newest_backup().await?;
-            backups = Some(newest.is_some());
+            has_backups = Some(newest.is_some());
         }
-        let own = members.remove(&self.task).map(|member| member.heartbeat);
+        let own = heartbeat_records
+            .remove(&self.task)
+            .map(|member| member.counter);
         let mut store = Store {
             identity,
             generations,
-            members,
+            heartbeat_records,
             own_heartbeat_seen: own == Some(self.heartbeat) && self.heartbeat > 0,
-            backups,
+            has_backups,
             clean_shutdown: None,
         };
-        if depth == Depth::Full {
+        if depth == ReadScope::Full {
             store.clean_shutdown = self.ended(&store, newest.as_ref()).await?;
         }
         Ok((store, own))
@@ -222,7 +227,7 @@ impl StoreRecords {
     async fn ensure_deleted(&self, unseen: &[Key]) -> Result<(), StoreRecordError> {
         for key in unseen {
             if self.store.is_listed(key).await? {
-                return Err(StoreRecordError::Unseen(key.to_string()));
+                return Err(StoreRecordError::ListedButNotFound(key.to_string()));
             }
         }
         Ok(())
@@ -235,20 +240,28 @@ impl StoreRecords {
         store: &Store,
         newest: Option<&Newest>,
     ) -> Result<Option<ObservedCleanShutdown>, StoreRecordError> {
-        let Some(formed) = store.formed() else {
+        let Some(formed) = store.current_cluster_identity() else {
             return Ok(None);
         };
         let key = generation_key(formed.generation.number, END)?;
         let Some(record) = self.record::<CleanShutdown>(&key).await? else {
             return Ok(None);
         };
-        let name = record.backup.to_string();
-        let mut is_newest = matches!(newest, Some(Newest::Backup(newest)) if *newest == name);
-        if is_newest {
-            let tombstone = format!("{}/{name}/{}", layout::BACKUPS_FOLDER, layout::TOMBSTONE);
-            is_newest = self.store.read(&Key::new(tombstone)?).await?.is_none();
+        let name = record.final_backup.to_string();
+        let mut is_final_backup_newest =
+            matches!(newest, Some(Newest::Backup(newest)) if *newest == name);
+        if is_final_backup_newest {
+            let tombstone = format!(
+                "{}/{name}/{}",
+                layout::BACKUPS_FOLDER,
+                layout::TOMBSTONE_FILE
+            );
+            is_final_backup_newest = self.store.read(&Key::new(tombstone)?).await?.is_none();
         }
-        Ok(Some(ObservedCleanShutdown { record, is_newest }))
+        Ok(Some(ObservedCleanShutdown {
+            record,
+            is_final_backup_newest,
+        }))
     }
 
     /// Finds the newest complete backup. This takes one listing and usually one manifest read.
@@ -260,11 +273,15 @@ impl StoreRecords {
         {
             Ok(folders) => folders,
             // If there are too many directories to list, assume that backups exist.
-            Err(StoreError::TooMany { .. }) => return Ok(Some(Newest::Unlisted)),
+            Err(StoreError::ListingTooLong { .. }) => return Ok(Some(Newest::Unlisted)),
             Err(error) => return Err(error.into()),
         };
         for folder in folders.iter().rev() {
-            let manifest = format!("{}/{folder}/{}", layout::BACKUPS_FOLDER, layout::MANIFEST);
+            let manifest = format!(
+                "{}/{folder}/{}",
+                layout::BACKUPS_FOLDER,
+                layout::MANIFEST_FILE
+            );
             match self.store.read(&Key::new(manifest)?).await {
                 Ok(None) => {}
                 // Only the manifest's existence matters here, and it may exceed the size limit for records.
@@ -280,7 +297,7 @@ impl StoreRecords {
             Key::new(format!(
                 "{}/{folder}/{}",
                 layout::BACKUPS_FOLDER,
-                layout::MANIFEST
+                layout::MANIFEST_FILE
             ))
         });
         self.ensure_deleted(&manifests.collect::<Result<Vec<_>, _>>()?)
@@ -314,19 +331,19 @@ impl StoreRecords {
     /// Writes this task's member record if it has changed or `every` has elapsed.
     pub(crate) async fn heartbeat(
         &mut self,
-        mut member: MemberRecord,
+        mut member: HeartbeatRecord,
         every: Duration,
     ) -> Result<(), StoreRecordError> {
         if let Some((last, at)) = &self.written {
-            member.heartbeat = last.heartbeat;
+            member.counter = last.counter;
             if member == *last && at.elapsed() < every {
                 return Ok(());
             }
         }
-        member.heartbeat = self.heartbeat + 1;
+        member.counter = self.heartbeat + 1;
         let key = member_key(&self.task)?;
         // Advance the counter even if the write fails, so that an older heartbeat is never mistaken for this one.
-        self.heartbeat = member.heartbeat;
+        self.heartbeat = member.counter;
         let began = Instant::now();
         self.put(&key, &member).await?;
         self.took = Some(began.elapsed());
@@ -334,8 +351,7 @@ impl StoreRecords {
         Ok(())
     }
 
-    /// The duration of the last heartbeat write.
-    pub(crate) fn heartbeat_took(&self) -> Option<Duration> {
+    pub(crate) fn last_heartbeat_latency(&self) -> Option<Duration> {
         self.took
     }
 
@@ -345,27 +361,32 @@ impl StoreRecords {
     }
 
     /// Removes the member record of a task that no longer exists. The planner decides when that is safe.
-    pub(crate) async fn forget(&mut self, task: &TaskId) -> Result<(), StoreRecordError> {
+    pub(crate) async fn remove_member_record(
+        &mut self,
+        task: &TaskId,
+    ) -> Result<(), StoreRecordError> {
         self.remove(task).await
     }
 
     async fn remove(&self, task: &TaskId) -> Result<(), StoreRecordError> {
         match self.store.remove(&member_key(task)?).await? {
-            Write::Written(_) => Ok(()),
-            Write::Pending(pending) => Err(StoreRecordError::Pending(pending.path().to_owned())),
+            WriteState::Written(_) => Ok(()),
+            WriteState::Pending(pending) => {
+                Err(StoreRecordError::WritePending(pending.path().to_owned()))
+            }
         }
     }
 
     /// Renews the lease that gives this task the exclusive right to start the next cluster generation.
-    pub(crate) async fn renew_lease(
+    pub(crate) async fn renew_claim_lease(
         &mut self,
         generation: &GenerationId,
-        heartbeat: u64,
+        renewal_counter: u64,
     ) -> Result<(), StoreRecordError> {
-        let lease = Lease {
+        let lease = ClaimLease {
             format: FORMAT,
-            token: generation.token.clone(),
-            heartbeat,
+            claim_token: generation.claim_token.clone(),
+            renewal_counter,
         };
         self.put(&generation_key(generation.number, "lease.json")?, &lease)
             .await
@@ -383,16 +404,16 @@ impl StoreRecords {
             format: FORMAT,
             store_id,
             service: service.to_owned(),
-            stack: stack.map(str::to_owned),
+            deployment_stack: stack.map(str::to_owned),
         };
         Ok(self.create(&key, &ours).await?.unwrap_or(ours))
     }
 
     /// Returns the cluster's certificate authority. If the store has none yet, stores and returns `ours`.
-    pub(crate) async fn authority(
+    pub(crate) async fn ensure_certificate_authority(
         &mut self,
-        ours: &Authority,
-    ) -> Result<Authority, StoreRecordError> {
+        ours: &CertificateAuthority,
+    ) -> Result<CertificateAuthority, StoreRecordError> {
         let stored = self.create(&Key::new(AUTHORITY)?, ours).await?;
         let stored = stored.unwrap_or_else(|| ours.clone());
         self.authority = Some(stored.clone());
@@ -400,7 +421,7 @@ impl StoreRecords {
     }
 
     /// Writes the CA back to a store that lost it. Otherwise new tasks would create their own CA and not be trusted.
-    pub(crate) async fn renew_authority(&mut self) -> Result<(), StoreRecordError> {
+    pub(crate) async fn rewrite_ca_if_missing(&mut self) -> Result<(), StoreRecordError> {
         match self.authority.clone() {
             Some(ours) => self.put(&Key::new(AUTHORITY)?, &ours).await,
             None => Ok(()),
@@ -429,7 +450,7 @@ impl StoreRecords {
         &mut self,
         formed: &ClusterIdentity,
     ) -> Result<Option<ClaimOutcome>, StoreRecordError> {
-        let outcome = ClaimOutcome::Formed(ClusterIdentity {
+        let outcome = ClaimOutcome::GenerationFormed(ClusterIdentity {
             reached_initial_size: false,
             ..formed.clone()
         });
@@ -451,7 +472,7 @@ impl StoreRecords {
 
     /// Records that the attempt to start a generation was abandoned. Returns the existing outcome if a different one
     /// was recorded first.
-    pub(crate) async fn abandon(
+    pub(crate) async fn abandon_claim(
         &mut self,
         number: u64,
         why: &str,
@@ -471,16 +492,20 @@ impl StoreRecords {
         T: Serialize + DeserializeOwned,
     {
         match self.store.create(key, encode(key, record)?).await? {
-            Write::Written(Created::Ours) => Ok(None),
-            Write::Written(Created::Exists(bytes)) => parse(key, &bytes).map(Some),
-            Write::Pending(pending) => Err(StoreRecordError::Pending(pending.path().to_owned())),
+            WriteState::Written(CreateOutcome::OursStored) => Ok(None),
+            WriteState::Written(CreateOutcome::OtherExists(bytes)) => parse(key, &bytes).map(Some),
+            WriteState::Pending(pending) => {
+                Err(StoreRecordError::WritePending(pending.path().to_owned()))
+            }
         }
     }
 
     async fn put<T: Serialize>(&mut self, key: &Key, record: &T) -> Result<(), StoreRecordError> {
         match self.store.put(key, encode(key, record)?).await? {
-            Write::Written(()) => Ok(()),
-            Write::Pending(pending) => Err(StoreRecordError::Pending(pending.path().to_owned())),
+            WriteState::Written(()) => Ok(()),
+            WriteState::Pending(pending) => {
+                Err(StoreRecordError::WritePending(pending.path().to_owned()))
+            }
         }
     }
 }
@@ -507,7 +532,7 @@ fn encode<T: Serialize>(key: &Key, record: &T) -> Result<Vec<u8>, StoreRecordErr
 
 /// Parses a record. The format version is checked first, because a newer format may have a different structure.
 fn parse<T: DeserializeOwned>(key: &Key, bytes: &[u8]) -> Result<T, StoreRecordError> {
-    let invalid = |why: String| StoreRecordError::Record {
+    let invalid = |why: String| StoreRecordError::InvalidRecord {
         key: key.as_str().to_owned(),
         why,
     };

@@ -17,7 +17,7 @@ fn records(dir: &Path, task: &str) -> StoreRecords {
 fn generation(number: u64, token: &str) -> GenerationId {
     GenerationId {
         number,
-        token: Token::from(token),
+        claim_token: Token::from(token),
     }
 }
 
@@ -27,12 +27,12 @@ fn formed(number: u64, token: &str) -> ClusterIdentity {
         service: "vectors".to_owned(),
         store_id: "s".into(),
         generation: generation(number, token),
-        previous: None,
+        previous_generation: None,
         bootstrapper: PeerId(7),
         reached_initial_size: true,
-        survivors: Default::default(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: Default::default(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     }
 }
 
@@ -43,23 +43,23 @@ fn claim_of(task: &str) -> Claim {
         token: Token::from(task),
         mode: ClaimMode::Bootstrap,
         task: task.into(),
-        uri: format!("http://{task}:1/"),
-        previous: None,
-        stack: None,
+        claimant_peer_uri: format!("http://{task}:1/"),
+        previous_generation: None,
+        deployment_stack: None,
         survivors: Default::default(),
-        missing: Default::default(),
-        stale_peers: Default::default(),
+        unreachable_peers: Default::default(),
+        outdated_survivors: Default::default(),
     }
 }
 
-fn member(state: NodeState) -> MemberRecord {
-    MemberRecord {
+fn member(state: NodeState) -> HeartbeatRecord {
+    HeartbeatRecord {
         format: FORMAT,
-        heartbeat: 0,
+        counter: 0,
         state,
         address: "127.0.0.1".parse().unwrap(),
         generation: None,
-        quarantined: false,
+        has_quarantined_data: false,
         peer_id: None,
         zone: None,
         revision: None,
@@ -67,7 +67,7 @@ fn member(state: NodeState) -> MemberRecord {
 }
 
 async fn look(records: &mut StoreRecords) -> Store {
-    match records.observe(Depth::Full).await {
+    match records.observe(ReadScope::Full).await {
         Observed::Known(store) => store,
         Observed::Unknown(why) => panic!("{why}"),
     }
@@ -78,7 +78,7 @@ async fn an_unused_store_is_known_to_be_empty() {
     let dir = tempfile::tempdir().unwrap();
     // `Some(false)` means that the absence of backups was checked, not assumed.
     let empty = Store {
-        backups: Some(false),
+        has_backups: Some(false),
         clean_shutdown: None,
         ..Store::default()
     };
@@ -95,14 +95,17 @@ async fn one_claim_and_one_outcome_win() {
     assert!(a.claim(1, &claim_of("a")).await.unwrap().is_none());
     let other = b.claim(1, &claim_of("b")).await.unwrap();
     assert_eq!(other.unwrap().task, TaskId::from("a"));
-    a.renew_lease(&one, 5).await.unwrap();
-    assert_eq!(look(&mut b).await.open_claim().unwrap().1.lease, Some(5));
-    assert!(b.abandon(1, "too slow").await.unwrap().is_none());
+    a.renew_claim_lease(&one, 5).await.unwrap();
+    assert_eq!(
+        look(&mut b).await.open_claim().unwrap().1.lease_heartbeat,
+        Some(5)
+    );
+    assert!(b.abandon_claim(1, "too slow").await.unwrap().is_none());
     let existing = a.record_formed(&formed(1, "a")).await.unwrap().unwrap();
     assert!(matches!(existing, ClaimOutcome::Abandoned { .. }));
     let seen = look(&mut a).await;
-    assert!(seen.formed().is_none() && seen.open_claim().is_none());
-    assert_eq!(seen.next_number(), 2);
+    assert!(seen.current_cluster_identity().is_none() && seen.open_claim().is_none());
+    assert_eq!(seen.next_generation_number(), 2);
 }
 
 #[tokio::test]
@@ -110,8 +113,11 @@ async fn the_lease_of_another_token_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
     let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));
     a.claim(1, &claim_of("a")).await.unwrap();
-    b.renew_lease(&generation(1, "b"), 9).await.unwrap();
-    assert_eq!(look(&mut a).await.open_claim().unwrap().1.lease, None);
+    b.renew_claim_lease(&generation(1, "b"), 9).await.unwrap();
+    assert_eq!(
+        look(&mut a).await.open_claim().unwrap().1.lease_heartbeat,
+        None
+    );
 }
 
 #[tokio::test]
@@ -121,7 +127,7 @@ async fn a_formed_record_is_stored_without_the_complete_flag() {
     a.claim(1, &claim_of("a")).await.unwrap();
     assert!(a.record_formed(&formed(1, "a")).await.unwrap().is_none());
     assert_eq!(
-        look(&mut a).await.formed(),
+        look(&mut a).await.current_cluster_identity(),
         Some(&ClusterIdentity {
             reached_initial_size: false,
             ..formed(1, "a")
@@ -140,9 +146,9 @@ async fn a_heartbeat_is_written_when_it_changes_or_is_due() {
     assert!(look(&mut a).await.own_heartbeat_seen);
     let heartbeat = |store: &Store| {
         store
-            .members
+            .heartbeat_records
             .get(&TaskId::from("a"))
-            .map(|m| (m.heartbeat, m.state))
+            .map(|m| (m.counter, m.state))
     };
     assert_eq!(heartbeat(&look(&mut b).await), Some((1, NodeState::Empty)));
     a.heartbeat(member(NodeState::Member), long).await.unwrap();
@@ -162,9 +168,9 @@ async fn an_emptied_store_is_detected_despite_cached_records() {
     let mut a = records(&root, "a");
     a.claim(1, &claim_of("a")).await.unwrap();
     a.record_formed(&formed(1, "a")).await.unwrap();
-    assert!(look(&mut a).await.formed().is_some());
+    assert!(look(&mut a).await.current_cluster_identity().is_some());
     std::fs::remove_dir_all(root.join("generations")).unwrap();
-    assert!(look(&mut a).await.formed().is_none());
+    assert!(look(&mut a).await.current_cluster_identity().is_none());
 }
 
 #[tokio::test]
@@ -187,7 +193,7 @@ async fn corrupt_and_newer_records_make_the_store_unknown_and_are_named() {
         ),
     ] {
         std::fs::write(&claim, text).unwrap();
-        match records(dir.path(), "b").observe(Depth::Full).await {
+        match records(dir.path(), "b").observe(ReadScope::Full).await {
             Observed::Unknown(why) => {
                 assert!(why.contains("generations/000001/claim.json"), "{why}");
                 assert!(why.contains(word) && why.contains("manually"), "{why}");
@@ -205,23 +211,23 @@ async fn a_manifest_is_a_backup_and_a_plan_is_not() {
     let backup = dir.path().join("sets/20260101T000000Z");
     std::fs::create_dir_all(&backup).unwrap();
     std::fs::write(backup.join("plan.json"), "{}").unwrap();
-    assert_eq!(look(&mut a).await.backups, Some(false));
+    assert_eq!(look(&mut a).await.has_backups, Some(false));
     std::fs::write(backup.join("manifest.json"), "{}").unwrap();
-    assert_eq!(look(&mut a).await.backups, Some(true));
+    assert_eq!(look(&mut a).await.has_backups, Some(true));
     // A shallow read does not check for backups and reports `None`.
-    let shallow = a.observe(Depth::Generations).await;
-    assert_eq!(shallow.known().unwrap().backups, None);
+    let shallow = a.observe(ReadScope::IdentityAndGenerations).await;
+    assert_eq!(shallow.known().unwrap().has_backups, None);
     // An unreadable manifest makes the store's state unknown, instead of counting as a missing backup.
     std::fs::remove_file(backup.join("manifest.json")).unwrap();
     std::fs::create_dir(backup.join("manifest.json")).unwrap();
-    assert!(a.observe(Depth::Full).await.known().is_none());
+    assert!(a.observe(ReadScope::Full).await.known().is_none());
 }
 
 #[tokio::test]
 async fn a_census_returns_our_heartbeat_and_omits_removed_members() {
     let dir = tempfile::tempdir().unwrap();
     let (mut us, mut other) = (records(dir.path(), "us"), records(dir.path(), "other"));
-    let mut beside = us.second_handle();
+    let mut beside = us.handle_for_other_loop();
     assert_eq!(beside.read_all().await.1, None, "nothing was written yet");
     for heartbeat in 1..=2 {
         us.heartbeat(member(NodeState::Member), Duration::ZERO)
@@ -234,15 +240,30 @@ async fn a_census_returns_our_heartbeat_and_omits_removed_members() {
         .await
         .unwrap();
     let task = TaskId::from("other");
-    assert!(look(&mut beside).await.members.contains_key(&task));
-    beside.forget(&task).await.unwrap();
-    assert!(!look(&mut beside).await.members.contains_key(&task));
+    assert!(
+        look(&mut beside)
+            .await
+            .heartbeat_records
+            .contains_key(&task)
+    );
+    beside.remove_member_record(&task).await.unwrap();
+    assert!(
+        !look(&mut beside)
+            .await
+            .heartbeat_records
+            .contains_key(&task)
+    );
     // A removed task that is still alive reappears with its next heartbeat.
     other
         .heartbeat(member(NodeState::Member), Duration::ZERO)
         .await
         .unwrap();
-    assert!(look(&mut beside).await.members.contains_key(&task));
+    assert!(
+        look(&mut beside)
+            .await
+            .heartbeat_records
+            .contains_key(&task)
+    );
 }
 
 #[tokio::test]
@@ -254,8 +275,8 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     let end = CleanShutdown {
         format: FORMAT,
         generation: generation(1, "a"),
-        backup: "20260228T190001Z".parse().unwrap(),
-        peer: PeerId(7),
+        final_backup: "20260228T190001Z".parse().unwrap(),
+        sole_peer: PeerId(7),
         task: "a".into(),
     };
     assert_eq!(look(&mut a).await.clean_shutdown, None);
@@ -263,7 +284,7 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     // A retry after a lost response succeeds, but a different record is rejected.
     assert_eq!(a.record_clean_shutdown(&end).await.unwrap(), None);
     let other = CleanShutdown {
-        peer: PeerId(8),
+        sole_peer: PeerId(8),
         ..end.clone()
     };
     assert_eq!(
@@ -273,7 +294,7 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     let is_newest = async |records: &mut StoreRecords| {
         let ended = look(records).await.clean_shutdown.unwrap();
         assert_eq!(ended.record, end);
-        ended.is_newest
+        ended.is_final_backup_newest
     };
     assert!(!is_newest(&mut a).await, "its backup does not exist");
     let file = |backup: &str, name: &str| {
@@ -316,7 +337,7 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
     std::fs::write(backup.join("manifest.json"), "{}").unwrap();
     // Add more files than one listing may return.
     std::fs::create_dir(backup.join("parts")).unwrap();
-    for part in 0..=crate::store::MAX_LISTED {
+    for part in 0..=crate::store::MAX_LISTED_KEYS {
         std::fs::write(backup.join(format!("parts/{part}.json")), "").unwrap();
     }
     for late in [
@@ -330,7 +351,7 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
         store.hide(late);
         let handle = StoreHandle::new(store, Duration::from_secs(10));
         match StoreRecords::new(handle, "b".into())
-            .observe(Depth::Full)
+            .observe(ReadScope::Full)
             .await
         {
             Observed::Unknown(why) => {
@@ -339,5 +360,5 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
             Observed::Known(store) => panic!("{late}: {store:?}"),
         }
     }
-    assert!(look(&mut writes).await.formed().is_some());
+    assert!(look(&mut writes).await.current_cluster_identity().is_some());
 }

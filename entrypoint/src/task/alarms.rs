@@ -15,18 +15,18 @@ use crate::runtime::status::Status;
 
 /// Returns the disk and memory alarms. If the number of local `replicas` is known, each says whether more tasks can
 /// help.
-pub(crate) fn resources(status: &Status, replicas: Option<usize>) -> Vec<ActiveAlarm> {
+pub(crate) fn resource_alarms(status: &Status, replicas: Option<usize>) -> Vec<ActiveAlarm> {
     let mut alarms = status.observations.resource_alarms.clone();
-    if let Some(advice) = replicas.map(scale_out::advice) {
+    if let Some(advice) = replicas.map(scale_out::low_capacity_advice) {
         for alarm in &mut alarms {
-            alarm.text = format!("{}; {advice}", alarm.text);
+            alarm.message = format!("{}; {advice}", alarm.message);
         }
     }
     alarms
 }
 
 /// Returns the other active alarms. `interval` is the backup interval, or `None` if backups are disabled.
-pub(crate) fn standing(
+pub(crate) fn non_resource_alarms(
     status: &Status,
     interval: Option<Duration>,
     now: Timestamp,
@@ -48,11 +48,11 @@ pub(crate) fn standing(
         &status.backups.summary,
     ) {
         let now = u64::try_from(now.as_second()).unwrap_or_default();
-        let age = |id: BackupId| Duration::from_secs(now.saturating_sub(id.time().unix()));
+        let age = |id: BackupId| Duration::from_secs(now.saturating_sub(id.time().unix_seconds()));
         alarms.extend(backup_overdue(
             interval,
             filled.elapsed(),
-            kept.newest.map(age),
+            kept.newest_complete.map(age),
         ));
     }
     if let Some(canary) = status.latest_canary() {
@@ -64,11 +64,11 @@ pub(crate) fn standing(
 }
 
 /// Whether the leader's jobs have a reason to wait that ends by itself: an operator's pause, or an advancing restore.
-pub(crate) fn jobs_are_excused(status: &Status) -> bool {
+pub(crate) fn jobs_have_reason_to_wait(status: &Status) -> bool {
     let cluster = status.controller.cluster.as_ref();
     let paused = cluster.and_then(|cluster| cluster.view.paused.as_ref());
     let restoring = !status.restore.activity.is_empty() && status.restore.alarm.is_none();
-    paused.is_some_and(pause::expires) || restoring
+    paused.is_some_and(pause::has_expiry) || restoring
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
     use planner::ids::PeerId;
     use planner::records::NodeDetails;
     use planner::repair::cluster_view::Peer;
-    use planner::repair::liveness::{Liveness, UnsureReason};
+    use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
     use planner::time::Utc;
 
     use super::*;
@@ -93,8 +93,8 @@ mod tests {
 
     fn peer(lasted: Duration, is_stopping: bool) -> Peer {
         Peer {
-            liveness: Liveness::Unsure {
-                why: UnsureReason::TooSoon,
+            liveness: Liveness::SuspectedDead {
+                why: DeathUnconfirmedReason::DeadTimeoutNotReached,
                 lasted,
             },
             zone: Some("a".into()),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn names(status: &Status, now: Timestamp) -> Vec<AlarmName> {
-        let all = standing(status, Some(MINUTE), now);
+        let all = non_resource_alarms(status, Some(MINUTE), now);
         all.into_iter().map(|raised| raised.name).collect()
     }
 
@@ -118,7 +118,7 @@ mod tests {
     fn a_disk_alarm_advises_more_tasks_only_if_they_can_take_a_replica() {
         let mut status = shared_status().status;
         status.observations.resource_alarms = vec![ActiveAlarm::new(AlarmName::DiskHigh, "full")];
-        let text = |replicas| resources(&status, replicas).remove(0).text;
+        let text = |replicas| resource_alarms(&status, replicas).remove(0).message;
         assert_eq!(text(None), "full");
         assert!(text(Some(1)).starts_with("full; more tasks cannot help"));
         assert!(text(Some(1)).contains("more shards"));
@@ -139,7 +139,7 @@ mod tests {
             };
             assert_eq!(names(&status, now), expected, "{lasted} {stopping}");
         }
-        let first = standing(&status, None, now);
+        let first = non_resource_alarms(&status, None, now);
         status.observations.peers = None;
         assert_eq!(
             names(&status, now),
@@ -151,14 +151,14 @@ mod tests {
     fn the_controller_raises_an_alarm_after_two_canary_failures() {
         let step = |name, problems: &[&str]| Step {
             name,
-            seconds: 0.1,
+            slowest_node_seconds: 0.1,
             problems: problems.iter().map(ToString::to_string).collect(),
         };
         let mut status = crate::api::metrics::tests::controller(0);
         let failed = |failed_in_a_row| Outcome {
-            at: Timestamp::now(),
+            started_at: Timestamp::now(),
             seconds: 0.2,
-            nodes: 3,
+            checked_nodes: 3,
             steps: vec![
                 step(StepName::Create, &[]),
                 step(StepName::Read, &["node 7: timed out"]),
@@ -168,12 +168,12 @@ mod tests {
         status.canary.last = Some(failed(1));
         assert_eq!(names(&status, Timestamp::now()), []);
         status.canary.last = Some(failed(2));
-        let alarms = standing(&status, None, Timestamp::now());
+        let alarms = non_resource_alarms(&status, None, Timestamp::now());
         assert_eq!(alarms.len(), 1);
         assert!(
-            alarms[0].text.contains("failed to read;"),
+            alarms[0].message.contains("failed to read;"),
             "{}",
-            alarms[0].text
+            alarms[0].message
         );
         status.controller = Default::default();
         assert_eq!(
@@ -188,7 +188,7 @@ mod tests {
         const NOW: u64 = 1_800_000_000;
         let now = Timestamp::from_second(NOW.cast_signed()).unwrap();
         let aged = |seconds: u64| BackupSummary {
-            newest: Some(BackupId::at(Utc::from_unix(NOW - seconds).unwrap())),
+            newest_complete: Some(BackupId::from_time(Utc::from_unix(NOW - seconds).unwrap())),
             ..BackupSummary::default()
         };
         // A backup is overdue after two intervals plus ten minutes: 720 s.
@@ -207,7 +207,7 @@ mod tests {
             let expected = Vec::from_iter(overdue.then_some(AlarmName::BackupOverdue));
             assert_eq!(names(&status, now), expected, "{case}");
             assert!(
-                standing(&status, None, now).is_empty(),
+                non_resource_alarms(&status, None, now).is_empty(),
                 "{case}, backups off"
             );
         }
@@ -216,17 +216,17 @@ mod tests {
     #[test]
     fn a_pause_or_an_advancing_restore_excuses_the_jobs() {
         let mut status = crate::api::metrics::tests::controller(0);
-        assert!(!jobs_are_excused(&status));
+        assert!(!jobs_have_reason_to_wait(&status));
         status.restore.activity = "restoring collection notes".to_owned();
-        assert!(jobs_are_excused(&status));
+        assert!(jobs_have_reason_to_wait(&status));
         status.restore.alarm = Some("the restore is stuck".to_owned());
-        assert!(!jobs_are_excused(&status));
+        assert!(!jobs_have_reason_to_wait(&status));
         let cluster = Arc::make_mut(status.controller.cluster.as_mut().unwrap());
         cluster.view.paused = Some(planner::repair::cluster_view::Pause {
-            owner: "on call".to_owned(),
+            requested_by: "on call".to_owned(),
             reason: "maintenance".to_owned(),
         });
-        assert!(jobs_are_excused(&status));
+        assert!(jobs_have_reason_to_wait(&status));
     }
 
     #[test]
@@ -239,6 +239,13 @@ mod tests {
         assert_eq!(names(&status, Timestamp::now()), [AlarmName::CopiesMissing]);
         status.controller.under_replication.observe(true);
         assert_eq!(names(&status, Timestamp::now()), []);
-        assert!(status.controller.under_replication.last.unwrap() >= ALARM_DELAY);
+        assert!(
+            status
+                .controller
+                .under_replication
+                .previous_duration
+                .unwrap()
+                >= ALARM_DELAY
+        );
     }
 }

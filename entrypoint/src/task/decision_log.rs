@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::events;
 
 /// Returns the decision record: one iteration's decision and observations as a JSON object.
-pub(crate) fn decision(observation: &Observation, decision: &Decision) -> Value {
+pub(crate) fn decision_as_json(observation: &Observation, decision: &Decision) -> Value {
     json!({
         "phase": decision.phase.to_string(),
         "action": action(&decision.action),
@@ -36,54 +36,54 @@ pub(crate) fn reason(observation: &Observation, decision: &Decision) -> String {
 fn action(action: &Action) -> String {
     match action {
         Action::Wait => "wait".to_owned(),
-        Action::Claim { number, .. } => format!("claim generation {number}"),
-        Action::RepeatClaim => "repeat the claim".to_owned(),
-        Action::Abandon { number, .. } => format!("abandon the claim to generation {number}"),
-        Action::FormGeneration => "form the generation".to_owned(),
+        Action::ClaimBootstrap { number, .. } => format!("claim generation {number}"),
+        Action::RetryClaimWrite => "repeat the claim".to_owned(),
+        Action::AbandonClaim { number, .. } => format!("abandon the claim to generation {number}"),
+        Action::RecordGenerationFormed => "form the generation".to_owned(),
         Action::RecordMembership(formed) => {
             format!("become a member of generation {}", formed.generation.number)
         }
         Action::StartBootstrap => "start Qdrant to bootstrap the cluster".to_owned(),
         Action::StartJoiner { via, .. } => format!("start Qdrant to join through {via}"),
         Action::StartMember => "start Qdrant with its existing data".to_owned(),
-        Action::ClaimRecovery { number, .. } => {
+        Action::ClaimQuorumRecovery { number, .. } => {
             format!("claim generation {number} for quorum recovery")
         }
-        Action::StartReinit => "reinitialize Raft with the local data".to_owned(),
-        Action::Resume => "resume the previous generation".to_owned(),
+        Action::ReinitAsSoleVoter => "reinitialize Raft with the local data".to_owned(),
+        Action::ClearFailedRecoveryClaim => "resume the previous generation".to_owned(),
         Action::StartRejoin { via, .. } => {
             format!("reinitialize Raft and rejoin through {via} with the local data")
         }
         Action::FinishRejoin { formed, .. } => {
             format!("finish rejoining generation {}", formed.generation.number)
         }
-        Action::PublishIdentity(formed) => {
+        Action::PublishClusterIdentity(formed) => {
             format!("publish generation {}", formed.generation.number)
         }
-        Action::RecreateRecords(formed) => {
+        Action::RecreateStoreRecords(formed) => {
             format!(
                 "re-create the records of generation {}",
                 formed.generation.number
             )
         }
-        Action::FinishRestore => "record that the restore has finished".to_owned(),
+        Action::ClearRestoreFlag => "record that the restore has finished".to_owned(),
         Action::RequestRaftSnapshot => "request a Raft snapshot".to_owned(),
         Action::KillQdrant => "kill Qdrant".to_owned(),
-        Action::Discard(_) => "delete Qdrant's local files".to_owned(),
-        Action::Quarantine(QuarantineReason::Superseded { newer }) => {
+        Action::DeleteLocalData(_) => "delete Qdrant's local files".to_owned(),
+        Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }) => {
             format!(
                 "quarantine the local data, which is superseded by generation {}",
                 newer.number
             )
         }
-        Action::StopForClaim(held) => format!(
+        Action::StopForQuorumRecovery(held) => format!(
             "stop Qdrant while task {} claims generation {}",
-            held.task, held.claim.number
+            held.claimant, held.claimed_generation.number
         ),
-        Action::Quarantine(QuarantineReason::Permitted { leader }) => {
+        Action::Quarantine(QuarantineReason::PermittedByController { leader }) => {
             format!("quarantine the local data, as permitted by the controller at {leader}")
         }
-        Action::Quarantine(QuarantineReason::Removed { leader }) => {
+        Action::Quarantine(QuarantineReason::PeerRemoved { leader }) => {
             format!(
                 "quarantine the local data, because {leader} reports that the cluster is complete without it"
             )
@@ -95,10 +95,10 @@ fn observed(observation: &Observation) -> Value {
     let disk = &observation.disk;
     json!({
         "disk": {
-            "stage": disk.label.as_ref().map(|label| format!("{:?}", label.stage).to_lowercase()),
+            "stage": disk.label.as_ref().map(|label| format!("{:?}", label.membership_stage).to_lowercase()),
             "generation": disk.label.as_ref().map(|label| label.generation.number),
-            "collections": disk.collections,
-            "aside": disk.quarantined,
+            "collections": disk.has_collections,
+            "aside": disk.has_quarantined_data,
         },
         "store": match &observation.store {
             Observed::Known(store) => stored(store),
@@ -110,7 +110,7 @@ fn observed(observation: &Observation) -> Value {
             Dns::Failed(why) => json!({ "failed": why }),
         },
         "peers": observation
-            .peers
+            .probes
             .iter()
             .map(|(address, probe)| (address.to_string(), peer(probe)))
             .collect::<BTreeMap<_, _>>(),
@@ -138,17 +138,17 @@ fn stored(store: &Store) -> Value {
         .map(|(number, generation)| {
             let outcome = match &generation.outcome {
                 None => "undecided",
-                Some(ClaimOutcome::Formed(_)) => "formed",
+                Some(ClaimOutcome::GenerationFormed(_)) => "formed",
                 Some(ClaimOutcome::Abandoned { .. }) => "abandoned",
             };
             json!({ "number": number, "claimant": generation.claim.task, "outcome": outcome })
         });
     json!({
-        "formed": store.formed().map(|formed| formed.generation.number),
+        "formed": store.current_cluster_identity().map(|formed| formed.generation.number),
         "highest_claim": top,
-        "members": store.members.len(),
+        "members": store.heartbeat_records.len(),
         "own_beat_seen": store.own_heartbeat_seen,
-        "sets": store.backups,
+        "sets": store.has_backups,
     })
 }
 
@@ -156,8 +156,8 @@ fn peer(probe: &Probe) -> Value {
     match probe {
         Probe::Unreachable => json!("silent"),
         Probe::Inconclusive(what) => json!({ "alive": what }),
-        Probe::NotProbed(why) => json!({ "not_asked": why }),
-        Probe::Task {
+        Probe::FailedLocally(why) => json!({ "not_asked": why }),
+        Probe::Reported {
             report,
             cluster_identity,
             ..
@@ -186,7 +186,7 @@ pub(crate) struct DecisionLog {
 
 impl DecisionLog {
     /// Logs the decision, alarms and readiness if they changed, and returns whether the decision changed. `record` is
-    /// the result of [`decision`]; `alarms` includes those of the background jobs.
+    /// the result of [`decision_as_json`]; `alarms` includes those of the background jobs.
     pub(crate) fn log_decision(
         &mut self,
         observation: &Observation,
@@ -215,18 +215,18 @@ impl DecisionLog {
             self.last_logged = Some(now);
         }
         for alarm in alarms.iter().filter(|alarm| !self.alarms.contains(alarm)) {
-            let (name, text) = (alarm.name, &alarm.text);
+            let (name, text) = (alarm.name, &alarm.message);
             // Operators alert on ERROR and WARN lines.
             match name.entry().severity {
                 Severity::Critical => tracing::error!(event = events::ALARM, %name, "{text}"),
-                Severity::Warning if name.is_routine() => {
+                Severity::Warning if name.is_routine_warning() => {
                     tracing::info!(event = events::ALARM_WARNING, %name, "{text}")
                 }
                 Severity::Warning => tracing::warn!(event = events::ALARM_WARNING, %name, "{text}"),
             }
         }
         for cleared in self.alarms.iter().filter(|alarm| !alarms.contains(alarm)) {
-            tracing::info!(event = events::ALARM_OVER, name = %cleared.name, "Alarm cleared: {}", cleared.text);
+            tracing::info!(event = events::ALARM_OVER, name = %cleared.name, "Alarm cleared: {}", cleared.message);
         }
         self.alarms = alarms;
         if decided.ready.is_ok() && !self.ready {
@@ -234,15 +234,15 @@ impl DecisionLog {
             self.ready = true;
         }
         if let Observed::Known(_) = observation.store {
-            self.store("read the store", None);
+            self.record_store_result("read the store", None);
         } else if let Observed::Unknown(why) = &observation.store {
-            self.store("read the store", Some(why.clone()));
+            self.record_store_result("read the store", Some(why.clone()));
         }
         changed
     }
 
     /// Records a successful action, so that the next failure is logged again.
-    pub(crate) fn log_action(&mut self) {
+    pub(crate) fn record_action_success(&mut self) {
         self.failure = None;
     }
 
@@ -257,14 +257,14 @@ impl DecisionLog {
     }
 
     /// Returns one alarm text for each store operation that is currently failing.
-    pub(crate) fn store_troubles(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn store_failure_alarms(&self) -> impl Iterator<Item = String> {
         self.store
             .iter()
             .map(|(what, why)| format!("failed to {what}: {why}"))
     }
 
     /// Records the result of a store operation, and logs when it starts failing or recovers.
-    pub(crate) fn store(&mut self, what: &'static str, error: Option<String>) {
+    pub(crate) fn record_store_result(&mut self, what: &'static str, error: Option<String>) {
         match error {
             Some(why) => {
                 if self.store.insert(what, why.clone()).is_none() {

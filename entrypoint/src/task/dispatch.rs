@@ -22,12 +22,12 @@ use super::Task;
 
 impl Task {
     /// Updates peer liveness on every member. On a healthy leader, also publishes the context for the leader jobs.
-    pub(super) fn dispatch(
+    pub(super) fn update_liveness_and_leadership(
         &mut self,
         observation: &Observation,
         decision: &Decision,
         passed: ElapsedTime,
-        heartbeats: bool,
+        has_read_heartbeats: bool,
     ) {
         let (ChildView::Running(Observed::Known(qdrant)), Some(cluster_info), Some(generation)) = (
             &observation.qdrant_process,
@@ -35,7 +35,7 @@ impl Task {
             &decision.generation,
         ) else {
             self.leadership.send_replace(None);
-            self.peer_watch.interrupt();
+            self.peer_liveness.record_observation_gap();
             self.publish_peers(None);
             match observation.qdrant_process {
                 // Qdrant is running but did not respond, which may be transient.
@@ -50,29 +50,30 @@ impl Task {
             }
             return;
         };
-        let peers = self.peer_watch.observe(PeerObservations {
-            elapsed: (passed.time <= self.settings.max_iteration_gap).then_some(passed.time),
+        let other_peers = self.peer_liveness.observe(PeerObservations {
+            since_last_iteration: (passed.total <= self.settings.max_iteration_gap)
+                .then_some(passed.total),
             generation,
             cluster_info,
             observation,
-            heartbeats,
+            has_read_heartbeats,
         });
-        self.publish_peers(Some(&peers));
+        self.publish_peers(Some(&other_peers));
         let healthy_leader = decision.phase == Phase::Member
-            && decision.state == NodeState::Member
-            && self.membership.verified
+            && decision.reported_state == NodeState::Member
+            && self.membership.is_membership_verified
             && qdrant.is_leader
             && self.health.fault().is_none()
             && qdrant.can_commit != Some(false)
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         // The leader takes its assignments from its own node report, as the other tasks do.
-        let own = self.shared_state.borrow().status.report();
-        let own_order = own.details.verification.assignment.clone();
+        let own = self.shared_state.borrow().status.node_report();
+        let own_order = own.details.verification.issued_assignment.clone();
         let local_peer = {
             let zone = self.identity.zone.as_deref();
             let mut details = own.details;
             // The report is that of the previous iteration, in which Qdrant may not have run yet.
-            details.health.unloaded_replicas = self.unloaded_replicas();
+            details.health.replicas_failed_to_load = self.unloaded_replicas();
             crate::runtime::cluster::local_peer(
                 &self.settings.task,
                 zone,
@@ -86,11 +87,17 @@ impl Task {
         let ordered = match leads {
             Some(_) => own_order,
             None => leader(cluster_info, observation, service, generation)
-                .and_then(|leader| leader.details.verification.assignment.clone()),
+                .and_then(|leader| leader.details.verification.issued_assignment.clone()),
         };
         let ordered = ordered.filter(|order| order.peer == PeerId(cluster_info.peer_id));
-        let known = decision.state == NodeState::Member && self.membership.verified;
-        let closed_to_clients = self.shared_state.borrow().status.closed_at.is_some();
+        let known =
+            decision.reported_state == NodeState::Member && self.membership.is_membership_verified;
+        let closed_to_clients = self
+            .shared_state
+            .borrow()
+            .status
+            .closed_to_clients_at
+            .is_some();
         match known && (!self.is_stopping || closed_to_clients) {
             true => self.current_backup.update(call),
             false => self.current_backup.cancel(),
@@ -107,8 +114,8 @@ impl Task {
             .disk
             .label
             .as_ref()
-            .is_some_and(|label| label.restore);
-        let restoring = began && qdrant.is_restore_finished != Observed::Known(true);
+            .is_some_and(|label| label.has_unfinished_restore);
+        let may_be_restoring = began && qdrant.is_restore_finished != Observed::Known(true);
         let ids = cluster_info.peers.keys().map(|id| PeerId(*id)).collect();
         let waiting_tasks = repair::service_view::waiting_tasks(observation, service, &ids);
         let others = repair::service_view::node_reports(observation, service);
@@ -117,16 +124,18 @@ impl Task {
         self.leadership.send_replace(
             healthy_leader.then_some(LeaderContext {
                 local_peer,
-                peers,
+                other_peers,
                 waiting_tasks,
                 desired_revision: desired.revision,
-                deployment: desired.deployment,
-                from_ecs: desired.from_ecs,
-                at_capacity: desired.at_capacity,
-                restoring,
-                desired_tasks: usize::try_from(desired.tasks.unwrap_or(self.config.cluster_size))
-                    .unwrap_or(usize::MAX),
-                at: Instant::now(),
+                primary_deployment_id: desired.primary_deployment_id,
+                is_desired_state_from_ecs: desired.is_from_ecs_api,
+                is_at_ecs_task_limit: desired.is_at_ecs_task_limit,
+                may_be_restoring,
+                desired_tasks: usize::try_from(
+                    desired.task_count.unwrap_or(self.config.cluster_size),
+                )
+                .unwrap_or(usize::MAX),
+                observed_at: Instant::now(),
                 fresh_for: self.settings.max_iteration_gap,
             }),
         );

@@ -12,7 +12,7 @@ mod start;
 
 pub(crate) use self::observe::Observer;
 pub(crate) use self::planner_settings::freeze_threshold;
-pub(crate) use self::rescue::RescueOrder;
+pub(crate) use self::rescue::QueuedRemedy;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use planner::alarms::{ActiveAlarm, AlarmName};
 use planner::backup::verify::plan::VerificationAssignment;
 use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
-use planner::membership::health::{Fault, HealthMemory};
+use planner::membership::health::{Fault, QdrantHealthTracker};
 use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
-use planner::records::{FORMAT, MemberRecord, NodeState, RescueStatus};
+use planner::records::{FORMAT, HeartbeatRecord, NodeState, RescueStatus};
 use planner::settings::Settings;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -46,18 +46,18 @@ use crate::platform::disk::{Disk, DiskError};
 use crate::platform::identity::Identity;
 use crate::qdrant::Qdrant;
 use crate::qdrant::process::StopBudget;
-use crate::repair::PeerWatch;
+use crate::repair::PeerLivenessTracker;
 use crate::runtime::leader::{JobDriver, LeaderContext};
 use crate::runtime::status::SharedState;
 use crate::store::records::StoreRecords;
-use crate::verify::Verification;
+use crate::verify::VerificationHandle;
 
 /// In a stable cluster, the leader reads the member records from the store at this interval, counted in reconcile
 /// iterations.
 const MEMBERS_EVERY: u32 = 10;
 
 /// The dependencies that [`Task::new`] takes.
-pub(crate) struct TaskParts {
+pub(crate) struct TaskDependencies {
     pub config: Arc<Config>,
     pub identity: Identity,
     pub disk: Disk,
@@ -81,7 +81,7 @@ pub(crate) struct TaskParts {
     /// The stores that a restore can read.
     pub restore_sources: crate::restore::sources::RestoreSources,
     pub saved_points: crate::repair::saved_points::SavedPoints,
-    pub rescue_orders: mpsc::Receiver<RescueOrder>,
+    pub queued_remedies: mpsc::Receiver<QueuedRemedy>,
 }
 
 enum Iteration {
@@ -93,8 +93,7 @@ enum Iteration {
 pub(crate) struct ObservedIteration {
     pub(crate) observation: Observation,
     pub(crate) decision: Decision,
-    /// The time since the previous observation.
-    pub(crate) elapsed: Duration,
+    pub(crate) since_last_observation: Duration,
 }
 
 /// The state that the reconcile loop keeps between iterations.
@@ -103,11 +102,11 @@ pub(crate) struct Task {
     pub(crate) identity: Identity,
     pub(crate) settings: Settings,
     pub(crate) membership: MembershipState,
-    pub(crate) health: HealthMemory,
+    pub(crate) health: QdrantHealthTracker,
     /// `None` until the disk has been searched for collections that are set aside.
     pub(crate) rescue: Option<RescueStatus>,
-    pub(crate) set_aside: BTreeSet<ShardRef>,
-    pub(crate) rescue_orders: mpsc::Receiver<RescueOrder>,
+    pub(crate) set_aside_replicas: BTreeSet<ShardRef>,
+    pub(crate) queued_remedies: mpsc::Receiver<QueuedRemedy>,
     pub(crate) disk: Disk,
     pub(crate) store_records: StoreRecords,
     pub(crate) qdrant: Qdrant,
@@ -118,22 +117,22 @@ pub(crate) struct Task {
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
     pub(crate) is_stopping: bool,
     pub(crate) generation: Option<GenerationId>,
-    pub(crate) lease: u64,
-    pub(crate) probe_commit: bool,
+    pub(crate) claim_lease_counter: u64,
+    pub(crate) should_probe_commit: bool,
     pub(crate) last_iteration: Option<Instant>,
     pub(crate) freeze_detector: FreezeDetector,
     /// When the task last acted or changed its decision. The loop slows down while it is idle.
     pub(crate) last_activity: Instant,
     pub(crate) stop_budget: StopBudget,
     pub(crate) decision_log: decision_log::DecisionLog,
-    pub(crate) peer_watch: PeerWatch,
+    pub(crate) peer_liveness: PeerLivenessTracker,
     pub(crate) leadership: watch::Sender<Option<LeaderContext>>,
-    pub(crate) driver: JobDriver,
+    pub(crate) leader_job_driver: JobDriver,
     pub(crate) protection: Option<ProtectionKeeper>,
     pub(crate) service_poller: Option<WantedByEcs>,
     pub(crate) waiting_tasks: WaitingTasks,
     /// The number of iterations since the member records were last read from the store.
-    pub(crate) members_read: u32,
+    pub(crate) iterations_since_members_read: u32,
     pub(crate) controller: AbortOnDropHandle<()>,
     /// The backup that this task currently takes part in.
     pub(crate) current_backup: CurrentAssignment,
@@ -141,7 +140,7 @@ pub(crate) struct Task {
     pub(crate) backup_store: BackupStore,
     /// The backup verification that is currently assigned to this task.
     pub(crate) current_verification: CurrentAssignment<VerificationAssignment>,
-    pub(crate) _verifications: Option<Verification>,
+    pub(crate) _verifications: Option<VerificationHandle>,
     pub(crate) restorer: AbortOnDropHandle<()>,
     /// The jobs that run until the task ends.
     pub(crate) _jobs: Vec<AbortOnDropHandle<()>>,
@@ -176,14 +175,14 @@ impl Task {
                 // Admission requests wake the leader early, but at most once per `ENTRYPOINT_ROUND`.
                 tokio::time::sleep(round).await;
                 match leads {
-                    true => self.waiting_tasks.next().await,
+                    true => self.waiting_tasks.wait_for_request().await,
                     false => std::future::pending().await,
                 }
             };
             tokio::select! {
                 _ = timeout(pause, Qdrant::wait_for_exit(child)) => {}
                 () = admission_requested => {}
-                Some(received) = self.rescue_orders.recv() => order = Some(received),
+                Some(received) = self.queued_remedies.recv() => order = Some(received),
             }
         }
     }
@@ -198,25 +197,25 @@ impl Task {
     fn report_unreadable_disk(&mut self, error: &DiskError) {
         let why = crate::log::error_chain(error);
         let alarm = format!("cannot read this task's disk: {why}");
-        if self.shared_state.borrow().status.alarms.first() != Some(&alarm) {
+        if self.shared_state.borrow().status.alarm_texts.first() != Some(&alarm) {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
         }
         self.leadership.send_replace(None);
         self.current_backup.cancel();
         self.current_verification.cancel();
-        self.peer_watch.interrupt();
+        self.peer_liveness.record_observation_gap();
         self.shared_state.send_modify(|shared_state| {
-            shared_state.last_progress = Instant::now();
+            shared_state.last_loop_progress_at = Instant::now();
             shared_state.status.reachable_peers.clear();
             // Clear the Raft role: Qdrant is not observed while the disk is unreadable, so other tasks cannot trust it.
-            (shared_state.status.is_voter, shared_state.status.role) = (None, None);
+            (shared_state.status.is_voter, shared_state.status.raft_role) = (None, None);
             shared_state.status.controller.is_fully_replicated = false;
             shared_state.signals.controller.is_fully_replicated = false;
-            shared_state.status.reason = "cannot read this task's disk".to_owned();
+            shared_state.status.phase_reason = "cannot read this task's disk".to_owned();
             shared_state.status.active_alarms =
                 vec![ActiveAlarm::new(AlarmName::DiskUnreadable, &alarm)];
-            shared_state.status.alarms = vec![alarm];
+            shared_state.status.alarm_texts = vec![alarm];
             shared_state.status.observations.raft = None;
             shared_state.status.observations.peers = None;
         });
@@ -239,7 +238,10 @@ impl Task {
         }
         if self.settled() {
             // Wake up exactly when an unreachable peer's timeout expires, rather than up to a heartbeat later.
-            let due = self.peer_watch.due().unwrap_or(longest);
+            let due = self
+                .peer_liveness
+                .time_until_next_timeout()
+                .unwrap_or(longest);
             return due.clamp(shortest, longest);
         }
         (self.last_activity.elapsed() / 20).clamp(shortest, longest)
@@ -247,19 +249,19 @@ impl Task {
 
     /// Whether this task is a ready member of a working cluster, which can reconcile less often.
     fn settled(&self) -> bool {
-        self.membership.ready
-            && self.membership.verified
+        self.membership.has_become_ready
+            && self.membership.is_membership_verified
             && self.state == NodeState::Member
-            && !self.probe_commit
+            && !self.should_probe_commit
             // No test writes are made while Qdrant cannot start, so `probe_commit` alone would miss a quorum loss.
             // Quorum recovery needs a full read of the store.
             && self.membership.without_commit_for.is_zero()
             && self.health.fault().is_none()
     }
 
-    async fn round(&mut self, order: Option<RescueOrder>) -> Result<Iteration, DiskError> {
+    async fn round(&mut self, order: Option<QueuedRemedy>) -> Result<Iteration, DiskError> {
         self.shared_state
-            .send_modify(|shared_state| shared_state.last_progress = Instant::now());
+            .send_modify(|shared_state| shared_state.last_loop_progress_at = Instant::now());
         if self.disk.finish_interrupted_cleanup()? {
             tracing::warn!(
                 event = events::FREED_LATE,
@@ -285,12 +287,12 @@ impl Task {
             (false, true) => self.disk.unmark_ready()?,
             _ => {}
         }
-        self.observe_failure(observation, decision)?;
+        self.update_rescue_status(observation, decision)?;
         // Publish the decision before acting on it, or other tasks could assume during the action that this task has no
         // data.
-        let record = decision_log::decision(observation, decision);
+        let record = decision_log::decision_as_json(observation, decision);
         let alarms = self.alarms(observation, decision);
-        self.publish(observation, decision, &record, alarms.clone());
+        self.publish_status(observation, decision, &record, alarms.clone());
         if self
             .decision_log
             .log_decision(observation, decision, &record, alarms)
@@ -300,10 +302,10 @@ impl Task {
         if decision.ready == Err(NotReady::QdrantHung) && self.identity.ecs_service.is_some() {
             return Ok(Iteration::Replace);
         }
-        self.renew(observation, decision.renew_lease).await;
+        self.renew(observation, decision.renew_claim_lease).await;
         // The decision is outdated once a remedy has changed the disk.
         let is_rescued = match order {
-            Some(order) => self.follow(order, observation).await,
+            Some(order) => self.apply_queued_remedy(order, observation).await,
             None => false,
         };
         let acted = is_rescued || self.act(&decision.action, observation).await;
@@ -316,18 +318,21 @@ impl Task {
         let label = disk.label.clone();
         let desired_settled = self.settled();
         // The controller periodically reads all member records to find new tasks that DNS does not list.
-        let all_members = self.leads() && self.members_read >= MEMBERS_EVERY;
-        self.members_read = match all_members || !desired_settled {
+        let reads_all_member_records =
+            self.leads() && self.iterations_since_members_read >= MEMBERS_EVERY;
+        self.iterations_since_members_read = match reads_all_member_records || !desired_settled {
             true => 0,
-            false => self.members_read.saturating_add(1),
+            false => self.iterations_since_members_read.saturating_add(1),
         };
-        let knocked = self.waiting_tasks.waiting();
+        let knocked = self.waiting_tasks.addresses();
         let desired = ObservationScope {
-            stage: label.as_ref().map(|label| (label.stage, &label.generation)),
-            is_established: desired_settled,
-            probe_commit: self.probe_commit,
-            awaits_admission: !self.membership.ready,
-            all_members,
+            stage: label
+                .as_ref()
+                .map(|label| (label.membership_stage, &label.generation)),
+            is_ready_verified_member: desired_settled,
+            should_probe_commit: self.should_probe_commit,
+            awaits_admission: !self.membership.has_become_ready,
+            reads_all_member_records,
             admission_requesters: &knocked,
         };
         let observation = self
@@ -337,13 +342,13 @@ impl Task {
         let now = Instant::now();
         let wakes = self.qdrant.suspension().freeze_count();
         let passed = ElapsedTime {
-            time: self
+            total: self
                 .last_iteration
                 .map_or(Duration::ZERO, |last| now - last),
-            frozen_for: self.freeze_detector.longest_freeze(),
+            longest_freeze: self.freeze_detector.take_longest_freeze(),
         };
         self.last_iteration = Some(now);
-        let own = self.qdrant.inspection();
+        let own = self.qdrant.latest_health_inspection();
         let decision = (self.health).decide(
             &self.settings,
             &mut self.membership,
@@ -352,18 +357,18 @@ impl Task {
             &own,
         );
         if self.health.fault() == Some(Fault::LayoutDiffers) {
-            self.qdrant.inspect_again();
+            self.qdrant.force_next_inspection();
         }
         let suspension = self.qdrant.suspension();
-        suspension.apply_decision(decision.suspend, wakes);
-        self.state = decision.state;
+        suspension.suspend_or_resume(decision.suspend_qdrant, wakes);
+        self.state = decision.reported_state;
         self.generation.clone_from(&decision.generation);
-        self.probe_commit = decision.probe_commit;
-        self.dispatch(&observation, &decision, passed, !desired_settled);
+        self.should_probe_commit = decision.make_probe_write;
+        self.update_liveness_and_leadership(&observation, &decision, passed, !desired_settled);
         ObservedIteration {
             observation,
             decision,
-            elapsed: passed.time,
+            since_last_observation: passed.total,
         }
     }
 
@@ -381,7 +386,7 @@ impl Task {
         };
         match runner.act(action, observation).await {
             Ok(()) => {
-                self.decision_log.log_action();
+                self.decision_log.record_action_success();
                 true
             }
             Err(error) => {
@@ -393,13 +398,13 @@ impl Task {
     }
 
     async fn heartbeat(&mut self, disk: &DiskView) {
-        let member = MemberRecord {
+        let member = HeartbeatRecord {
             format: FORMAT,
-            heartbeat: 0,
+            counter: 0,
             state: self.state,
             address: self.settings.address,
             generation: self.generation.clone(),
-            quarantined: disk.quarantined,
+            has_quarantined_data: disk.has_quarantined_data,
             peer_id: disk.peer_id,
             zone: self.identity.zone.clone(),
             revision: self.identity.revision.clone(),
@@ -408,7 +413,7 @@ impl Task {
             .store_records
             .heartbeat(member, self.config.heartbeat)
             .await;
-        self.decision_log.store(
+        self.decision_log.record_store_result(
             "write the heartbeat to the store",
             heartbeat.err().map(|e| crate::log::error_chain(&e)),
         );
@@ -417,14 +422,17 @@ impl Task {
     async fn renew(&mut self, observation: &Observation, desired: bool) {
         let mut failure = None;
         if let (true, Some(label)) = (desired, &observation.disk.label) {
-            self.lease += 1;
+            self.claim_lease_counter += 1;
             let claim = label
                 .claimed_generation()
                 .map_or(&label.generation, |(claim, _)| claim);
-            let renewed = self.store_records.renew_lease(claim, self.lease).await;
+            let renewed = self
+                .store_records
+                .renew_claim_lease(claim, self.claim_lease_counter)
+                .await;
             failure = renewed.err().map(|error| crate::log::error_chain(&error));
         }
         self.decision_log
-            .store("renew the claim's lease in the store", failure);
+            .record_store_result("renew the claim's lease in the store", failure);
     }
 }

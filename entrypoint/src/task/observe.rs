@@ -9,17 +9,19 @@ use futures::StreamExt;
 use planner::ids::GenerationId;
 use planner::observation::{Disk as DiskView, Dns, Observation, Probe as Seen, Store};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders, NodeReport, NodeState, Stage};
-use planner::settings::DNS_LIMIT;
+use planner::records::{AdmissionAndDrain, ClusterIdentity, NodeReport, NodeState, Stage};
+use planner::settings::MAX_ADDRESSES_PER_DNS_RESPONSE;
 use qdrant_api::Client;
 use qdrant_api::wire::Tls;
 
 use crate::config::Config;
+use crate::platform::discovery::{
+    AddressTrust, LiveAddresses, ip_of_peer_uri, planner_probe_without_identity,
+};
 use crate::platform::discovery::{DiscoveryError, DnsAnswer, Ports, Probe, Prober, Resolver};
-use crate::platform::discovery::{LiveAddresses, Trust, host_of, without_cluster_identity};
 use crate::qdrant::other_qdrant;
 use crate::qdrant::{Qdrant, metadata};
-use crate::store::records::{Depth, StoreRecords};
+use crate::store::records::{ReadScope, StoreRecords};
 
 const CONCURRENT_IDENTITY_READS: usize = 8;
 /// The maximum number of addresses from the store to probe, in addition to those from DNS.
@@ -46,13 +48,13 @@ pub(crate) struct ObservationScope<'a> {
     /// The lifecycle stage and cluster generation of the local data, as recorded on disk.
     pub stage: Option<(Stage, &'a GenerationId)>,
     /// This task is a ready member whose data is verified to belong to the cluster.
-    pub is_established: bool,
+    pub is_ready_verified_member: bool,
     /// Make a test write to check that Raft commits.
-    pub probe_commit: bool,
+    pub should_probe_commit: bool,
     /// This task is waiting for the controller's permission to join or to become ready.
     pub awaits_admission: bool,
     /// Read all member records even if `settled` is true, to find tasks that DNS does not list.
-    pub all_members: bool,
+    pub reads_all_member_records: bool,
     /// The addresses of the tasks that have asked the local task for admission.
     pub admission_requesters: &'a [IpAddr],
 }
@@ -66,7 +68,7 @@ impl Observer {
         qdrant: &Client,
         tls: Option<&Tls>,
     ) -> Result<Self, DiscoveryError> {
-        let resolver = Resolver::configured(config)?;
+        let resolver = Resolver::from_config(config)?;
         let key = config.qdrant.api_key.as_ref().map(|key| key.expose());
         let ports = Ports {
             control: config.control_port,
@@ -97,21 +99,22 @@ impl Observer {
         qdrant: &mut Qdrant,
         desired: ObservationScope<'_>,
     ) -> Observation {
-        let depth = if desired.is_established && !desired.all_members {
-            Depth::Generations
+        let depth = if desired.is_ready_verified_member && !desired.reads_all_member_records {
+            ReadScope::IdentityAndGenerations
         } else {
-            Depth::Full
+            ReadScope::Full
         };
         let label = disk.label.as_ref();
-        let restoring = label.filter(|label| label.restore);
+        let restoring = label.filter(|label| label.has_unfinished_restore);
         let (answer, store, qdrant_process) = tokio::join!(
             lookup(self.resolver.as_ref()),
             store_records.observe(depth),
-            qdrant.observe(desired.probe_commit, restoring),
+            qdrant.observe(desired.should_probe_commit, restoring),
         );
-        if let (Observed::Known(store), Depth::Full) = (&store, depth) {
+        if let (Observed::Known(store), ReadScope::Full) = (&store, depth) {
             self.known = addresses_in(store);
-            self.live.observe_heartbeats(&store.members, Instant::now());
+            self.live
+                .observe_heartbeats(&store.heartbeat_records, Instant::now());
         }
         let mut addresses: BTreeSet<IpAddr> =
             desired.admission_requesters.iter().copied().collect();
@@ -127,25 +130,25 @@ impl Observer {
             addresses.extend(
                 info.peers
                     .values()
-                    .filter_map(|uri| host_of(uri.address()?)),
+                    .filter_map(|uri| ip_of_peer_uri(uri.address()?)),
             );
         }
         self.last_probed_at = Instant::now();
-        let peers = self.request(addresses, desired).await;
+        let probes = self.request(addresses, desired).await;
         Observation {
             disk,
             store,
             dns,
-            peers,
+            probes,
             qdrant_process,
-            crash_loop: qdrant.crash_loop(),
+            crash_loop_last_exit: qdrant.last_exit_if_crash_looping(),
         }
     }
 
     /// A DNS response that may be a random sample says nothing about the tasks that it omits, so this adds those that
     /// were recently alive. Otherwise a task could lose sight of a running member and bootstrap a second cluster.
     fn with_earlier_samples(&self, mut in_dns: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        if in_dns.len() >= DNS_LIMIT {
+        if in_dns.len() >= MAX_ADDRESSES_PER_DNS_RESPONSE {
             in_dns.extend(self.live.all(Instant::now()));
         }
         in_dns
@@ -161,8 +164,8 @@ impl Observer {
         let mut targets = BTreeMap::new();
         for &address in self.known.union(&listed) {
             let trust = match listed.contains(&address) || self.live.contains(address, now) {
-                true => Trust::Confirmed,
-                false => Trust::RecordOnly,
+                true => AddressTrust::Confirmed,
+                false => AddressTrust::StoreRecordOnly,
             };
             targets.insert(address, trust);
         }
@@ -171,10 +174,13 @@ impl Observer {
         let probes = self.prober.probe_all(targets.clone(), waits).await;
         let mut answers = Vec::new();
         for (address, probe) in probes {
-            let trust = targets.get(&address).copied().unwrap_or(Trust::RecordOnly);
+            let trust = targets
+                .get(&address)
+                .copied()
+                .unwrap_or(AddressTrust::StoreRecordOnly);
             // Keep sending the API key to a trusted address for as long as it responds, even if DNS and the store are
             // down.
-            if let (Trust::Confirmed, Probe::Report(_)) = (trust, &probe) {
+            if let (AddressTrust::Confirmed, Probe::Report(_)) = (trust, &probe) {
                 self.live.confirm(address, now);
             }
             answers.push((address, probe, trust));
@@ -193,48 +199,50 @@ impl Observer {
         &self,
         address: IpAddr,
         probe: Probe,
-        trust: Trust,
+        trust: AddressTrust,
         desired: ObservationScope<'_>,
     ) -> Seen {
         match probe {
             // Reading a peer's cluster metadata sends the API key to that peer, so its address must be trusted.
-            Probe::Report(report) if !self.prober.withholds_key(trust) => {
+            Probe::Report(report) if !self.prober.withholds_api_key(trust) => {
                 let same = desired.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)
                 });
                 // A ready, verified member does not need the cluster identity of a peer in its own generation.
-                let needs_identity =
-                    report.state == NodeState::Member && !(same && desired.is_established);
+                let needs_identity = report.state == NodeState::Member
+                    && !(same && desired.is_ready_verified_member);
                 // A ready, verified member reads the controller's admissions and drains from its own cluster metadata.
                 // Any other task reads them from its peers.
-                let outside = !desired.is_established;
+                let outside = !desired.is_ready_verified_member;
                 let (cluster_identity, orders) = match needs_identity {
                     true => self.read_metadata(address, outside).await,
                     false => (None, None),
                 };
-                Seen::Task {
+                Seen::Reported {
                     report,
                     cluster_identity,
                     orders,
                 }
             }
-            other => without_cluster_identity(other),
+            other => planner_probe_without_identity(other),
         }
     }
 
     /// The node reports of this service's tasks at the addresses that may be sent the API key.
-    pub(crate) fn confirmed_tasks(
+    pub(crate) fn reports_at_confirmed_addresses(
         &self,
         observation: &Observation,
         service: &str,
     ) -> BTreeMap<IpAddr, NodeReport> {
         let now = Instant::now();
         let confirmed = observation
-            .peers
+            .probes
             .iter()
             .filter(|(at, _)| self.live.contains(**at, now));
         let reports = confirmed.filter_map(|(at, probe)| match probe {
-            Seen::Task { report, .. } if report.service == service => Some((*at, *report.clone())),
+            Seen::Reported { report, .. } if report.service == service => {
+                Some((*at, *report.clone()))
+            }
             _ => None,
         });
         reports.collect()
@@ -250,8 +258,8 @@ impl Observer {
         &self,
         address: IpAddr,
         orders: bool,
-    ) -> (Option<ClusterIdentity>, Option<ControllerOrders>) {
-        let Ok(qdrant) = other_qdrant::at(&self.qdrants, address) else {
+    ) -> (Option<ClusterIdentity>, Option<AdmissionAndDrain>) {
+        let Ok(qdrant) = other_qdrant::rest_client_at(&self.qdrants, address) else {
             return (None, None);
         };
         let log_failure = |what: &str, error: metadata::MetadataError| {
@@ -264,7 +272,7 @@ impl Observer {
             .ok()
             .flatten();
         let orders = match (orders, &cluster_identity) {
-            (true, Some(_)) => metadata::ORDERS
+            (true, Some(_)) => metadata::ADMISSION_AND_DRAIN
                 .read_or_default(&qdrant)
                 .await
                 .map_err(|why| log_failure("controller's permissions", why)),
@@ -295,10 +303,10 @@ fn addresses_in(store: &Store) -> BTreeSet<IpAddr> {
         .generations
         .values()
         .rev()
-        .filter_map(|g| host_of(&g.claim.uri));
+        .filter_map(|g| ip_of_peer_uri(&g.claim.claimant_peer_uri));
     // Only the first `STORE_ADDRESSES` addresses are probed, so put the tasks that claimed a generation first, then the
     // members that hold data.
-    let mut members: Vec<_> = store.members.values().collect();
+    let mut members: Vec<_> = store.heartbeat_records.values().collect();
     members.sort_by_key(|member| member.state == NodeState::Empty);
     let members = members.into_iter().map(|member| member.address);
     let mut seen = BTreeSet::new();
@@ -320,10 +328,10 @@ mod tests {
         "peers":[],"uri":"http://127.0.0.1:6335/","state":"member","generation":null}"#;
     const WANTED: ObservationScope<'static> = ObservationScope {
         stage: None,
-        is_established: false,
-        probe_commit: false,
+        is_ready_verified_member: false,
+        should_probe_commit: false,
         awaits_admission: true,
-        all_members: false,
+        reads_all_member_records: false,
         admission_requesters: &[],
     };
 
@@ -380,7 +388,7 @@ mod tests {
         // A node report that was fetched without the API key does not make the address trusted.
         for _ in 0..2 {
             let peers = observer.request(BTreeSet::new(), WANTED).await;
-            assert!(matches!(peers[&PEER], Seen::Task { .. }), "{peers:?}");
+            assert!(matches!(peers[&PEER], Seen::Reported { .. }), "{peers:?}");
             assert_eq!(take(), [false]);
         }
         // DNS lists the address once. Both the node report and the cluster identity are read.

@@ -9,7 +9,7 @@ use planner::ids::PeerId;
 use planner::observation::{Dns, Observation, QdrantProcess as ChildView, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
-use planner::release::oldest;
+use planner::release::oldest_qdrant_version;
 use planner::shutdown::protection::{DesiredProtection, NoProtectionReason, desired_protection};
 
 use qdrant_api::ClusterInfo;
@@ -53,7 +53,7 @@ impl Task {
             let alarm = keeper.alarm();
             alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::NotProtected, text)));
         }
-        let alarm = self.qdrant.alarm();
+        let alarm = self.qdrant.tls_or_api_key_alarm();
         alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::KeyRefused, text)));
         let status = &self.shared_state.borrow().status;
         alarms.extend(status.controller.alarms.iter().cloned());
@@ -64,11 +64,11 @@ impl Task {
         ] {
             alarms.extend(alarm.iter().map(|text| ActiveAlarm::new(name, text)));
         }
-        let attention = status.verification.attention_messages.iter();
+        let attention = status.verification.backup_alarm_messages.iter();
         alarms
             .extend(attention.map(|text| ActiveAlarm::new(AlarmName::BackupsNeedAttention, text)));
-        if let Some(exit) = self.qdrant.crash_loop() {
-            let text = match self.rescue.as_ref().and_then(|it| it.cause.as_ref()) {
+        if let Some(exit) = self.qdrant.last_exit_if_crash_looping() {
+            let text = match self.rescue.as_ref().and_then(|it| it.crash_cause.as_ref()) {
                 Some(cause) => format!("Qdrant is in a crash loop while {cause}: {exit}"),
                 None => format!("Qdrant is in a crash loop: {exit}"),
             };
@@ -78,21 +78,21 @@ impl Task {
             BackupInterval::Every(interval) => Some(interval.length()),
             BackupInterval::Off => None,
         };
-        alarms.extend(crate::task::alarms::standing(
+        alarms.extend(crate::task::alarms::non_resource_alarms(
             status,
             interval,
             Timestamp::now(),
         ));
         alarms.extend(
-            self.driver
-                .alarm(crate::task::alarms::jobs_are_excused(status)),
+            self.leader_job_driver
+                .stalled_job_alarm(crate::task::alarms::jobs_have_reason_to_wait(status)),
         );
-        let replicas = self.qdrant.replicas();
-        alarms.extend(crate::task::alarms::resources(status, replicas));
+        let replicas = self.qdrant.local_replica_count();
+        alarms.extend(crate::task::alarms::resource_alarms(status, replicas));
         keep_messages_stable(&status.active_alarms, alarms)
     }
 
-    pub(crate) fn publish(
+    pub(crate) fn publish_status(
         &mut self,
         observation: &Observation,
         decision: &Decision,
@@ -108,50 +108,53 @@ impl Task {
         let undecided = self
             .service_poller
             .as_ref()
-            .and_then(WantedByEcs::desired_count_only);
+            .and_then(WantedByEcs::count_if_revision_unknown);
         // During shutdown, keep the phase, reason and readiness that the shutdown code has set.
         let stopping = self.is_stopping;
         let info = self.qdrant.last_cluster_info();
         let suspended = self.qdrant.suspension().is_suspended();
-        let child = self.qdrant.describe();
+        let child = self.qdrant.process_status_json();
         let restarts = self.qdrant.restarts();
-        let hears = self.peer_watch.reachable_peers();
-        let store_failures: Vec<_> = self.decision_log.store_troubles().collect();
+        let hears = self.peer_liveness.reachable_peers();
+        let store_failures: Vec<_> = self.decision_log.store_failure_alarms().collect();
         let oldest_qdrant = self.oldest_qdrant(observation, decision);
         let outdated_member = node_reports(observation, &self.settings.service)
             .find(|report| {
-                report.state == NodeState::Member && !report.details.supports_other_stores
+                report.state == NodeState::Member && !report.details.can_restore_from_other_stores
             })
             .map(|report| report.task.clone());
         let health = NodeHealth {
-            fault: self.health.fault().map(|fault| fault.to_string()),
-            layout: self.qdrant.inspection().layout,
-            unloaded_replicas: self.unloaded_replicas(),
+            not_serving_reason: self.health.fault().map(|fault| fault.to_string()),
+            layout: self.qdrant.latest_health_inspection().layout,
+            replicas_failed_to_load: self.unloaded_replicas(),
         };
         let on_ecs = self.identity.task_arn.is_some();
         let refuses_traffic = decision.ready.is_ok()
             && self
                 .health
-                .refuses_traffic(observation, on_ecs, desired.as_ref());
+                .fails_readiness_check(observation, on_ecs, desired.as_ref());
         let tasks = self
             .observer
-            .confirmed_tasks(observation, &self.settings.service);
-        let formed = observation.store.known().and_then(Store::formed);
-        let store_write = self.store_records.heartbeat_took();
+            .reports_at_confirmed_addresses(observation, &self.settings.service);
+        let formed = observation
+            .store
+            .known()
+            .and_then(Store::current_cluster_identity);
+        let store_write = self.store_records.last_heartbeat_latency();
         self.shared_state.send_modify(|shared_state| {
-            shared_state.last_progress = Instant::now();
+            shared_state.last_loop_progress_at = Instant::now();
             let status = &mut shared_state.status;
             let phase = decision.phase.to_string();
             if !stopping && status.phase != phase {
-                status.since = Timestamp::now();
+                status.phase_since = Timestamp::now();
             }
             if !stopping {
                 status.phase = phase;
-                status.reason = decision_log::reason(observation, decision);
+                status.phase_reason = decision_log::reason(observation, decision);
             }
             status.generation.clone_from(&decision.generation);
-            status.state = decision.state;
-            status.quarantined = observation.disk.quarantined;
+            status.state = decision.reported_state;
+            status.has_quarantined_data = observation.disk.has_quarantined_data;
             status.store_id = match (&observation.disk.label, &observation.store) {
                 (Some(label), _) => Some(label.store_id.clone()),
                 (None, Observed::Known(store)) => store
@@ -161,7 +164,7 @@ impl Task {
                 (None, Observed::Unknown(_)) => None,
             };
             status.peer_id = observation.disk.peer_id;
-            status.role = None;
+            status.raft_role = None;
             status.is_voter = None;
             status.peers.clear();
             let answers = matches!(
@@ -172,16 +175,20 @@ impl Task {
             status.observations.raft = info.filter(|_| answers).map(|info| raft(info, before));
             status.details.health = health;
             status.details.rescue = self.rescue.clone().unwrap_or_default();
-            status.observations.tasks = tasks.into();
-            status.observations.formed = formed.map(|formed| formed.generation.clone());
-            status.details.restarts = restarts;
+            status.observations.other_node_reports = tasks.into();
+            status.observations.highest_formed_generation =
+                formed.map(|formed| formed.generation.clone());
+            status.details.qdrant_restarts = restarts;
             status.details.commit_index = decision.commit_index;
             status.details.quorum_lost = decision.quorum_lost;
-            status.details.recovery.clone_from(&decision.recovery);
+            status
+                .details
+                .recovery
+                .clone_from(&decision.recovery_status);
             if let (ChildView::Running(Observed::Known(_)), Some(info)) =
                 (&observation.qdrant_process, info)
             {
-                status.role = info.raft.role.as_ref().map(|role| format!("{role:?}"));
+                status.raft_role = info.raft.role.as_ref().map(|role| format!("{role:?}"));
                 status.is_voter = Some(info.raft.is_voter);
             }
             // Keep reporting the last known peers while Qdrant is suspended. Other tasks that were frozen at the same
@@ -203,9 +210,9 @@ impl Task {
                     })
                     .collect();
             }
-            status.verified = self.membership.verified;
+            status.is_membership_verified = self.membership.is_membership_verified;
             if !stopping {
-                status.observations.refuses_traffic = refuses_traffic;
+                status.observations.is_admitted_but_cannot_serve = refuses_traffic;
                 status.ready = decision.ready.is_ok() && !refuses_traffic;
                 status.ready_reason = match &decision.ready {
                     Ok(()) if refuses_traffic => "Qdrant on this task cannot serve".to_owned(),
@@ -214,14 +221,14 @@ impl Task {
                 };
             }
             status.active_alarms = alarms;
-            status.details.protection = protection;
+            status.details.scale_in_protection = protection;
             status.details.desired_service = desired;
-            status.details.desired_count_only = undecided;
+            status.details.desired_count_without_revision = undecided;
             status.details.backup_bytes_served =
                 Some(self.backup_store.bytes_served()).filter(|bytes| *bytes > 0);
             status.reachable_peers = hears;
-            status.oldest_qdrant = oldest_qdrant;
-            status.outdated_member = outdated_member;
+            status.oldest_qdrant_version = oldest_qdrant;
+            status.member_with_old_entrypoint = outdated_member;
             let store_failures = store_failures.iter();
             let store_failures =
                 store_failures.map(|text| ActiveAlarm::new(AlarmName::StoreFails, text));
@@ -230,23 +237,27 @@ impl Task {
                 let text = format!("replicas have diverged: {shard}");
                 ActiveAlarm::new(AlarmName::CopiesDiverged, text)
             };
-            status
-                .active_alarms
-                .extend(status.comparison.diverged.iter().map(differ));
-            status.alarms = status
+            status.active_alarms.extend(
+                status
+                    .comparison
+                    .confirmed_diverged_shards
+                    .iter()
+                    .map(differ),
+            );
+            status.alarm_texts = status
                 .active_alarms
                 .iter()
-                .map(|alarm| alarm.text.clone())
+                .map(|alarm| alarm.message.clone())
                 .collect();
             status.details.resources = resources(status);
-            status.observations.store_write = store_write;
-            status.observations.backup_bytes = Some(self.backup_store.bytes());
-            status.observations.dns = match &observation.dns {
+            status.observations.heartbeat_write_latency = store_write;
+            status.observations.backup_bytes = Some(self.backup_store.upload_byte_counts());
+            status.observations.dns_address_count = match &observation.dns {
                 Dns::NotConfigured => None,
                 Dns::Resolved(addresses) => Some(Observed::Known(addresses.len())),
                 Dns::Failed(why) => Some(Observed::Unknown(why.clone())),
             };
-            status.lost_log_lines = crate::log::lost_lines();
+            status.lost_log_lines = crate::log::dropped_line_count();
             status.qdrant_process = child;
             status.decision.clone_from(record);
         });
@@ -257,9 +268,9 @@ impl Task {
         let members = node_reports(observation, &self.settings.service).filter(|report| {
             report.state == NodeState::Member && report.generation == decision.generation
         });
-        let others = members.map(|report| (&report.task, report.details.qdrant.as_deref()));
+        let others = members.map(|report| (&report.task, report.details.qdrant_version.as_deref()));
         let ourselves = (&self.settings.task, self.qdrant.version());
-        match oldest(others.chain([ourselves])) {
+        match oldest_qdrant_version(others.chain([ourselves])) {
             Ok(release) => Observed::Known(release),
             Err(why) => Observed::Unknown(why.into()),
         }
@@ -276,10 +287,11 @@ fn raft(info: &ClusterInfo, before: Option<Raft>) -> Raft {
     Raft {
         term: info.raft.term,
         commit_index: info.raft.commit,
-        committed: unchanged.map_or_else(Instant::now, |before| before.committed),
-        pending: info.raft.pending_operations,
+        commit_index_changed_at: unchanged
+            .map_or_else(Instant::now, |before| before.commit_index_changed_at),
+        unapplied_entries: info.raft.pending_operations,
         leader: info.raft.leader.map(PeerId),
-        failing_peers: failing.count(),
+        peers_with_send_failures: failing.count(),
     }
 }
 
@@ -299,7 +311,7 @@ fn resources(status: &Status) -> NodeResources {
         disk_free: disk.map(|disk| disk.free),
         memory_limit: vitals.memory.and_then(|memory| memory.limit),
         memory_used: vitals.memory.and_then(|memory| memory.anonymous),
-        busy: status.observations.busy,
+        is_overloaded: status.observations.is_busy_with_clients,
         alarms: alarms.iter().map(ToString::to_string).collect(),
     }
 }

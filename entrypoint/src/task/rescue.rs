@@ -19,54 +19,62 @@ use crate::platform::disk::DiskError;
 use crate::platform::disk::rescue::CollectionFiles;
 
 /// A remedy that waits for the reconcile loop.
-pub(crate) struct RescueOrder {
+pub(crate) struct QueuedRemedy {
     pub remedy: Remedy,
     pub dry_run: bool,
     /// Receives what the task does, or why it refuses.
-    pub outcome: oneshot::Sender<Result<&'static str>>,
+    pub outcome_sender: oneshot::Sender<Result<&'static str>>,
 }
 
 impl Task {
-    pub(super) fn observe_failure(
+    pub(super) fn update_rescue_status(
         &mut self,
         observation: &Observation,
         decision: &Decision,
     ) -> Result<(), DiskError> {
         let before = self.rescue.take();
-        let known = before.as_ref().map(|before| &before.set_aside);
-        self.set_aside = self.disk.set_aside_replicas(known);
-        let set_aside = self
-            .set_aside
+        let known = before.as_ref().map(|before| &before.set_aside_collections);
+        self.set_aside_replicas = self.disk.list_set_aside_replicas(known);
+        let set_aside_collections = self
+            .set_aside_replicas
             .iter()
             .map(|it| it.collection.clone())
             .collect();
-        let (cause, hangs_on_cause) = match observation.qdrant_process {
+        let (crash_cause, hangs_on_cause) = match observation.qdrant_process {
             QdrantProcess::Running(_) if self.health.is_serving() => (None, false),
             QdrantProcess::Running(Observed::Unknown(_)) => {
-                let cause = before.and_then(|before| before.cause);
-                let is_late = cause.is_some() && self.health.cannot_serve(observation);
-                let hangs = is_late && self.disk.work_in_progress()? == cause;
-                (cause, hangs)
+                let crash_cause = before.and_then(|before| before.crash_cause);
+                let is_late = crash_cause.is_some() && self.health.cannot_serve(observation);
+                let hangs = is_late && self.disk.unfinished_qdrant_work()? == crash_cause;
+                (crash_cause, hangs)
             }
             // It has exited, or its consensus thread has.
-            _ => (self.disk.work_in_progress()?, false),
+            _ => (self.disk.unfinished_qdrant_work()?, false),
         };
         self.rescue = Some(RescueStatus {
-            failing: rescue::is_failing(observation, decision, hangs_on_cause),
-            cause,
-            set_aside,
+            is_failing_despite_restarts: rescue::fails_despite_restarts(
+                observation,
+                decision,
+                hangs_on_cause,
+            ),
+            crash_cause,
+            set_aside_collections,
         });
         Ok(())
     }
 
     /// The replicas that must not be a source. Those that are set aside are known before Qdrant has been inspected.
     pub(super) fn unloaded_replicas(&self) -> BTreeSet<ShardRef> {
-        &self.qdrant.unloaded() | &self.set_aside
+        &self.qdrant.unloaded_active_replicas() | &self.set_aside_replicas
     }
 
     /// Applies an order, unless its client has stopped waiting. Returns whether it has changed the disk.
-    pub(super) async fn follow(&mut self, order: RescueOrder, observation: &Observation) -> bool {
-        if order.outcome.is_closed() {
+    pub(super) async fn apply_queued_remedy(
+        &mut self,
+        order: QueuedRemedy,
+        observation: &Observation,
+    ) -> bool {
+        if order.outcome_sender.is_closed() {
             return false;
         }
         let outcome = self.apply(&order.remedy, order.dry_run, observation).await;
@@ -78,10 +86,10 @@ impl Task {
                 order.remedy
             );
             self.rescue = None;
-            self.membership.allow_restart();
-            self.qdrant.end_backoff();
+            self.membership.allow_restart_after_rescue();
+            self.qdrant.end_restart_backoff();
         }
-        let _client_has_left = order.outcome.send(outcome);
+        let _client_has_left = order.outcome_sender.send(outcome);
         applied.is_some()
     }
 
@@ -91,19 +99,19 @@ impl Task {
         dry_run: bool,
         observation: &Observation,
     ) -> Result<&'static str> {
-        let own = self.shared_state.borrow().status.report();
-        let is_target = rescue::may_apply(remedy, &own, observation);
+        let own = self.shared_state.borrow().status.node_report();
+        let is_target = rescue::is_still_rescue_target(remedy, &own, observation);
         ensure!(is_target, "it no longer needs this");
         match remedy {
-            Remedy::SetAside(name) => self.set_aside(name, &own, dry_run).await,
-            Remedy::Load(name) => {
+            Remedy::SetCollectionAside(name) => self.set_aside(name, &own, dry_run).await,
+            Remedy::LoadSetAsideCollection(name) => {
                 if !dry_run {
                     self.stop_for_remedy().await?;
-                    self.files_of(name)?.load_again()?;
+                    self.files_of(name)?.undo_set_aside()?;
                 }
                 Ok("restarts Qdrant with its replicas of the collection")
             }
-            Remedy::Quarantine(name) => {
+            Remedy::QuarantineCollection(name) => {
                 self.files_to_quarantine(name, &own)?;
                 if !dry_run {
                     self.stop_for_remedy().await?;
@@ -113,21 +121,22 @@ impl Task {
                 }
                 Ok("quarantines the whole collection, which cannot be undone, and restarts Qdrant")
             }
-            Remedy::SkipEntry(id) => {
+            Remedy::SkipRaftEntry(id) => {
                 let can_skip = self.qdrant.has_patch("crash-causes");
                 ensure!(can_skip, "its Qdrant lacks the patch crash-causes");
                 if !dry_run {
                     self.stop_for_remedy().await?;
-                    self.disk.skip_entry(*id)?;
+                    self.disk.skip_raft_entry(*id)?;
                 }
                 Ok("restarts Qdrant and skips the entry")
             }
-            Remedy::Release(_) => {
-                rescue::may_release(&self.settings, observation).map_err(|why| anyhow!("{why}"))?;
+            Remedy::StopWaitingForLostClaim(_) => {
+                rescue::may_stop_waiting_for_claim(&self.settings, observation)
+                    .map_err(|why| anyhow!("{why}"))?;
                 if let (Some(label), false) = (observation.disk.label.clone(), dry_run) {
-                    let stopped_for_claim = None;
+                    let stopped_for_recovery_claim = None;
                     self.disk.write_label(&DataLabel {
-                        stopped_for_claim,
+                        stopped_for_recovery_claim,
                         ..label
                     })?;
                 }
@@ -143,7 +152,7 @@ impl Task {
         dry_run: bool,
     ) -> Result<&'static str> {
         ensure!(
-            self.files_of(name)?.loaded_replicas() > 0,
+            self.files_of(name)?.loadable_replica_count() > 0,
             "it already loads no replica of it; if Qdrant still fails on it, use `entrypoint rescue quarantine`"
         );
         if !dry_run {
@@ -151,7 +160,7 @@ impl Task {
             // Qdrant may have changed the markers until it was stopped.
             self.files_of(name)?.set_aside()?;
         }
-        let cause = own.details.rescue.cause.as_ref();
+        let cause = own.details.rescue.crash_cause.as_ref();
         Ok(match cause.and_then(|it| it.collection.as_ref()) {
             Some(other) if other != name => {
                 "restarts Qdrant without its replicas of the collection, although it fails on ANOTHER one"
@@ -166,7 +175,7 @@ impl Task {
         own: &NodeReport,
     ) -> Result<CollectionFiles> {
         let files = self.files_of(name)?;
-        rescue::may_quarantine_collection(name, own, files.loaded_replicas())
+        rescue::may_quarantine_collection(name, own, files.loadable_replica_count())
             .map_err(anyhow::Error::msg)?;
         Ok(files)
     }
@@ -174,11 +183,11 @@ impl Task {
     /// Also clears the cause, so that only a new exit can justify the next remedy.
     async fn stop_for_remedy(&mut self) -> Result<(), DiskError> {
         self.qdrant.kill().await;
-        self.disk.clear_work_in_progress()
+        self.disk.clear_unfinished_work_marker()
     }
 
     fn files_of(&self, name: &CollectionName) -> Result<CollectionFiles> {
-        let files = self.disk.collection(name)?;
+        let files = self.disk.find_collection(name)?;
         files.with_context(|| format!("its disk has no collection {:?}", name.0))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use planner::membership::health::HealthMemory;
+use planner::membership::health::QdrantHealthTracker;
 use planner::membership::memory::MembershipState;
 use planner::records::NodeDetails;
 use qdrant_api::Client;
@@ -15,17 +15,19 @@ use crate::backup::retention_settings;
 use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::worker::BackupWorker;
 use crate::canary::Canary;
-use crate::platform::vitals::{ClientPressure, Sampler};
-use crate::repair::content::ContentVerifier;
-use crate::repair::{ClockComparer, Controller, Findings, PeerWatch, StaleRecordRemover};
+use crate::platform::vitals::{ClientLoadDetector, Sampler};
+use crate::repair::content::ContentComparer;
+use crate::repair::{
+    ClockComparer, ComparisonFindings, Controller, PeerLivenessTracker, StaleRecordRemover,
+};
 use crate::restore::Restorer;
 use crate::runtime::leader::JobDriver;
 use crate::runtime::status::{SharedState, Status};
 use crate::task::decision_log;
 use crate::verify;
 
-use super::planner_settings::{controller_settings, settings};
-use super::{BackupHandles, Task, TaskParts};
+use super::planner_settings::{controller_settings, membership_settings};
+use super::{BackupHandles, Task, TaskDependencies};
 
 /// Builds a closure that clones the named values on each call and then evaluates `$job`.
 macro_rules! cloning {
@@ -47,7 +49,7 @@ async fn sample_vitals(
     qdrant: Client,
     shared_state: watch::Sender<SharedState>,
 ) {
-    let mut pressure = ClientPressure::new();
+    let mut pressure = ClientLoadDetector::new();
     loop {
         crate::platform::heap::trim();
         let pid = shared_state.borrow().status.qdrant_pid();
@@ -59,7 +61,7 @@ async fn sample_vitals(
                 shared_state.status.vitals,
                 shared_state.status.observations.resource_alarms,
             ) = (vitals, alarms);
-            shared_state.status.observations.busy = busy;
+            shared_state.status.observations.is_busy_with_clients = busy;
             false
         });
         tokio::time::sleep(VITALS_PAUSE).await;
@@ -68,8 +70,8 @@ async fn sample_vitals(
 
 impl Task {
     /// Starts the background jobs. Returns the task, a receiver for its status, and the canary runner.
-    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<SharedState>, Canary) {
-        let TaskParts {
+    pub(crate) fn new(parts: TaskDependencies) -> (Self, watch::Receiver<SharedState>, Canary) {
+        let TaskDependencies {
             config,
             identity,
             disk,
@@ -85,24 +87,24 @@ impl Task {
             backup_store,
             restore_sources,
             saved_points,
-            rescue_orders,
+            queued_remedies,
         } = parts;
-        let settings = settings(&config, &identity);
+        let settings = membership_settings(&config, &identity);
         let status = Status {
             zone: identity.zone.clone(),
             details: NodeDetails {
                 revision: identity.revision.clone(),
-                qdrant: qdrant.version().map(str::to_owned),
-                created: identity.created,
-                cluster_size: Some(config.cluster_size),
-                supports_repository: true,
-                supports_other_stores: true,
-                supports_comparison: true,
-                mixes_tls: qdrant.mixes_tls(),
-                write_fence: qdrant.has_write_fence(),
+                qdrant_version: qdrant.version().map(str::to_owned),
+                task_created_unix_ms: identity.created_at_unix_ms,
+                configured_cluster_size: Some(config.cluster_size),
+                supports_restic_repository: true,
+                can_restore_from_other_stores: true,
+                supports_replica_comparison: true,
+                supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
+                acks_after_all_replicas: qdrant.acks_after_all_replicas(),
                 ..NodeDetails::default()
             },
-            qdrant_process: qdrant.describe(),
+            qdrant_process: qdrant.process_status_json(),
             ..Status::starting(
                 &settings.service,
                 &settings.task,
@@ -114,32 +116,32 @@ impl Task {
         let (shared_state, reader) = watch::channel(SharedState {
             signals: Default::default(),
             status,
-            last_progress: Instant::now(),
+            last_loop_progress_at: Instant::now(),
         });
         let repair_settings = controller_settings(&config);
         let (leadership_sender, leadership) = watch::channel(None);
-        let driver = JobDriver::new(leadership.clone());
+        let leader_job_driver = JobDriver::new(leadership.clone());
         let (client, mode) = (qdrant.client(), config.repair_mode);
         let prober = observer.prober();
-        let findings = Findings::new(shared_state.clone());
-        let controller = driver.spawn(
+        let findings = ComparisonFindings::new(shared_state.clone());
+        let controller = leader_job_driver.spawn(
             "controller",
             cloning!(client, prober, repair_settings, findings, leadership => Controller::new(client, prober, repair_settings, mode, findings, leadership)),
         );
-        let (records, loss_timeout) = (store_records.second_handle(), config.loss_timeout);
-        let sweeper = driver.spawn(
+        let (records, loss_timeout) = (store_records.handle_for_other_loop(), config.loss_timeout);
+        let sweeper = leader_job_driver.spawn(
             "member cleanup",
-            cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.second_handle(), prober, ecs, mode, loss_timeout)),
+            cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.handle_for_other_loop(), prober, ecs, mode, loss_timeout)),
         );
         let (interval, ordered_writes) = (
             config.divergence_interval,
             qdrant.has_patch("ordered-writes"),
         );
-        let comparer = driver.spawn(
+        let comparer = leader_job_driver.spawn(
             "clock comparison",
             cloning!(client, findings, leadership => ClockComparer::new(client, interval, ordered_writes, findings, leadership)),
         );
-        let content = Arc::new(ContentVerifier::new(
+        let content = Arc::new(ContentComparer::new(
             client.clone(),
             prober.clone(),
             interval,
@@ -148,10 +150,10 @@ impl Task {
             saved_points,
             leadership.clone(),
         ));
-        let content = driver.spawn("comparison", move || content.job());
+        let content = leader_job_driver.spawn("comparison", move || content.leader_job());
         let (current_backup, called) = CurrentAssignment::new();
         // The restore job runs even if backups are disabled, because the store may hold earlier backups.
-        let restorer = driver.spawn(
+        let restorer = leader_job_driver.spawn(
             "restore",
             cloning!(config, client, prober, restore_sources, shared_state, leadership => Restorer::new(&config, client, prober, restore_sources, shared_state, leadership)),
         );
@@ -163,9 +165,9 @@ impl Task {
                 client: qdrant.client().clone(),
                 task: settings.task.clone(),
                 shared_state: shared_state.clone(),
-                current_backup: called.clone(),
+                running_backup: called.clone(),
             },
-            &driver,
+            &leader_job_driver,
             leadership.clone(),
             ordered,
         );
@@ -173,9 +175,9 @@ impl Task {
             let scheduled = scheduler::Settings {
                     retention,
                     task: settings.task.clone(),
-                    repository: config.uses_repository(),
-                    storage: config.qdrant.storage_path.clone(),
-                    final_backup_time: stop_budget.hand_over_left(Duration::ZERO),
+                    use_restic_repository: config.uses_restic(),
+                    storage_dir: config.qdrant.storage_path.clone(),
+                    final_backup_time_limit: stop_budget.hand_over_time_left(Duration::ZERO),
                 };
 let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadership => BackupScheduler::new(scheduled, client, backup_store, shared_state, leadership));
             let worker = BackupWorker::new(
@@ -185,7 +187,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
                 config.qdrant.storage_path.clone(),
             );
             BackupHandles {
-                _scheduler: driver.spawn("backup", scheduler),
+                _scheduler: leader_job_driver.spawn("backup", scheduler),
                 _worker: AbortOnDropHandle::new(tokio::spawn(worker.run(called))),
             }
         });
@@ -194,7 +196,9 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             qdrant.client().clone(),
             shared_state.clone(),
         );
-        let reserve = crate::platform::disk::reserve::maintain(config.qdrant.storage_path.clone());
+        let reserve = crate::platform::disk::reserve::maintain_reserved_space(
+            config.qdrant.storage_path.clone(),
+        );
         let vitals = AbortOnDropHandle::new(tokio::spawn(async {
             tokio::join!(sampling, reserve);
         }));
@@ -205,10 +209,10 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             leadership.clone(),
         );
         let task = Self {
-            health: HealthMemory::new(config.dead_timeout),
+            health: QdrantHealthTracker::new(config.dead_timeout),
             rescue: None,
-            set_aside: Default::default(),
-            rescue_orders,
+            set_aside_replicas: Default::default(),
+            queued_remedies,
             config,
             identity,
             settings,
@@ -221,19 +225,19 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             state,
             is_stopping: false,
             generation: None,
-            lease: 0,
-            probe_commit: false,
+            claim_lease_counter: 0,
+            should_probe_commit: false,
             last_iteration: None,
             freeze_detector,
             last_activity: Instant::now(),
             stop_budget,
             decision_log: decision_log::DecisionLog::default(),
-            peer_watch: PeerWatch::new(repair_settings),
+            peer_liveness: PeerLivenessTracker::new(repair_settings),
             leadership: leadership_sender,
             protection,
             service_poller,
             waiting_tasks,
-            members_read: 0,
+            iterations_since_members_read: 0,
             controller,
             current_backup,
             backups,
@@ -246,9 +250,9 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
                 comparer,
                 content,
                 vitals,
-                driver.spawn("canary", cloning!(canary => canary)),
+                leader_job_driver.spawn("canary", cloning!(canary => canary)),
             ],
-            driver,
+            leader_job_driver,
         };
         (task, reader, canary)
     }

@@ -24,14 +24,17 @@ pub(super) struct AwaitedTestRestore {
 }
 
 /// The backup that disaster recovery cannot use until it passes a test restore, if any.
-pub(super) async fn awaited(
+pub(super) async fn backup_awaiting_test_restore(
     client: &Client,
     backup_store: &BackupStore,
     shared_state: &channel::Sender<SharedState>,
 ) -> Result<Option<AwaitedTestRestore>> {
     let (store, generation) = cluster_view::store_and_generation(shared_state)?;
-    let record = progress_of_generation(metadata::RESTORE.read(client).await?, &generation)?;
-    let oldest = shared_state.borrow().status.oldest_qdrant.clone();
+    let record = progress_of_generation(
+        metadata::DISASTER_RECOVERY_PROGRESS.read(client).await?,
+        &generation,
+    )?;
+    let oldest = shared_state.borrow().status.oldest_qdrant_version.clone();
     let (RestoreStep::ChooseBackup, Some(qdrant_version)) =
         (next_restore_step(&record), oldest.known())
     else {
@@ -41,10 +44,10 @@ pub(super) async fn awaited(
     let choice = choose_backup_to_restore(
         catalog.backups(),
         &DesiredCollections::All,
-        &record.abandoned,
+        &record.abandoned_backups,
     );
-    let mut skipped = choice.skipped.into_iter();
-    let first = skipped.find(|(_, why)| !why.is_settled());
+    let mut skipped = choice.skipped_newer_backups.into_iter();
+    let first = skipped.find(|(_, why)| !why.allows_automatic_fallback());
     Ok(first.and_then(|(backup, why)| {
         let qdrant_version = qdrant_version.clone();
         matches!(why, SkipReason::NewerQdrant(..)).then_some(AwaitedTestRestore {

@@ -8,15 +8,15 @@ use anyhow::{Context, Result};
 use planner::backup::verify::capacity::largest_restorable_file;
 
 use super::scratch_folder::ScratchFolder;
-use crate::platform::vitals::Process;
+use crate::platform::vitals::ProcessUsage;
 
 /// The interval at which the memory use of the temporary Qdrant is sampled.
 const SAMPLE: Duration = Duration::from_millis(50);
 
 /// Returns the size of the largest shard file that this task currently has the disk space and memory to test-restore.
-pub(crate) fn test_restore_capacity(scratch_folder: &ScratchFolder) -> Result<u64> {
+pub(crate) fn max_test_restore_file_bytes(scratch_folder: &ScratchFolder) -> Result<u64> {
     Ok(largest_restorable_file(
-        scratch_folder.free()?,
+        scratch_folder.free_disk_bytes()?,
         free_memory()?,
     ))
 }
@@ -30,12 +30,13 @@ pub(super) fn free_memory() -> Result<u64> {
 ///
 /// # Errors
 /// The process's memory use cannot be read, for example because it has exited.
-pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
+pub(super) async fn wait_until_memory_exceeds(pid: u32, limit: u64) -> Result<()> {
     let mut samples = tokio::time::interval(SAMPLE);
     samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         samples.tick().await;
-        let used = Process::observe(pid.into()).and_then(|process| process.anonymous);
+        let used =
+            ProcessUsage::observe(pid.into()).and_then(|process| process.anonymous_memory_bytes);
         let used = used.context(
             "the temporary Qdrant used for test restores has exited, or its memory usage cannot be \
             read",
@@ -105,10 +106,10 @@ mod tests {
     #[tokio::test]
     async fn a_process_is_watched_until_it_exceeds_its_limit() {
         let us = std::process::id();
-        until_above(us, 1).await.unwrap();
-        let within = tokio::time::timeout(SAMPLE * 3, until_above(us, u64::MAX));
+        wait_until_memory_exceeds(us, 1).await.unwrap();
+        let within = tokio::time::timeout(SAMPLE * 3, wait_until_memory_exceeds(us, u64::MAX));
         assert!(within.await.is_err());
-        assert!(until_above(u32::MAX, u64::MAX).await.is_err());
+        assert!(wait_until_memory_exceeds(u32::MAX, u64::MAX).await.is_err());
     }
 
     #[test]

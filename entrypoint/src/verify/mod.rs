@@ -25,26 +25,26 @@ pub(crate) mod scratch_folder;
 mod tests;
 pub(crate) mod worker;
 
-use planner::backup::verify::plan::{VerificationAssignment, VerificationPace};
+use planner::backup::verify::plan::{VerificationAssignment, VerificationIntervals};
 use planner::ids::TaskId;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::scheduler::VerificationScheduler;
-use self::scratch::Program;
+use self::scratch::ScratchQdrantCommand;
 use self::scratch_folder::ScratchFolder;
-use self::worker::Verifier;
+use self::worker::VerificationWorker;
 use crate::backup::BackupStore;
 use crate::backup::worker::BackupAssignment;
-use crate::config::{Config, Period};
+use crate::config::{Config, JobInterval};
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::leader::{JobDriver, Leadership};
 use crate::runtime::status::SharedState;
 
 /// Owns the verification scheduler and worker. Dropping it stops both.
-pub(crate) struct Verification {
+pub(crate) struct VerificationHandle {
     _scheduler: AbortOnDropHandle<()>,
     _verifier: AbortOnDropHandle<()>,
 }
@@ -59,7 +59,7 @@ pub(crate) struct Dependencies {
     /// The status that this task publishes.
     pub shared_state: channel::Sender<SharedState>,
     /// The running backup, if any. Verification reads pause while there is one.
-    pub current_backup: channel::Receiver<Option<BackupAssignment>>,
+    pub running_backup: channel::Receiver<Option<BackupAssignment>>,
 }
 
 /// Starts the scheduler and the worker. Returns `None` if verification is disabled or the temporary Qdrant for test
@@ -70,20 +70,20 @@ pub(crate) fn start(
     driver: &JobDriver,
     leadership: Leadership,
     orders: channel::Receiver<Option<VerificationAssignment>>,
-) -> Option<Verification> {
-    let Period::Every(between) = config.verification else {
+) -> Option<VerificationHandle> {
+    let JobInterval::Every(between) = config.verification else {
         return None;
     };
-    let scratch_folder = ScratchFolder::beside(&config.qdrant.storage_path);
+    let scratch_folder = ScratchFolder::beside_storage_dir(&config.qdrant.storage_path);
     let scratch_folder = scratch_folder.inspect_err(|why| {
         tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", error_chain(why));
     });
-    let program = Program::new(&config.qdrant_bin, std::env::vars_os());
+    let program = ScratchQdrantCommand::new(&config.qdrant_bin, std::env::vars_os());
     let program = program.inspect_err(|why| {
         tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", error_chain(why));
     });
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
-    let pace = VerificationPace::of(between);
+    let pace = VerificationIntervals::from_pause(between);
     let (client, store, shared_state) = (
         parts.client.clone(),
         parts.backup_store.clone(),
@@ -98,8 +98,9 @@ pub(crate) fn start(
             leadership.clone(),
         )
     });
-    let verifier = Verifier::new(parts, scratch_folder, program, pace.chunk_reread_interval());
-    Some(Verification {
+    let verifier =
+        VerificationWorker::new(parts, scratch_folder, program, pace.chunk_reread_interval());
+    Some(VerificationHandle {
         _scheduler: scheduler,
         _verifier: AbortOnDropHandle::new(tokio::spawn(verifier.run(orders))),
     })

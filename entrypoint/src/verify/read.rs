@@ -9,12 +9,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use planner::backup::verify::plan::VerifiableBackup;
 use planner::records::backup::{
-    BackupManifest, CheckedFile, CollectionEntry, VerificationLevel, VerificationRecord,
+    BackupManifest, FileVerificationResult, ManifestCollection, VerificationLevel,
+    VerificationRecord,
 };
 use planner::time::Utc;
 use qdrant_api::{PayloadIndex, Recreation};
 
-use crate::backup::check_files::{Finding, ListedFile};
+use crate::backup::check_files::{FileCheckOutcome, ManifestShardFile};
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupStore, FileError, now};
 
@@ -24,31 +25,31 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// The result of reading all files of a backup.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct BackupReadOutcome {
     /// The files that were checked, each with the level that its check reached.
-    pub checked: Vec<(VerificationLevel, CheckedFile)>,
+    pub checked_files: Vec<(VerificationLevel, FileVerificationResult)>,
     /// One message for each file or collection that could not be checked.
     pub unreadable: Vec<String>,
 }
 
 /// Reads all files of a backup. Skips repository chunks that this task verified less than `within` ago.
-pub(crate) async fn read(
+pub(crate) async fn read_backup_files(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     known: &VerifiableBackup,
     within: Duration,
     throttle: &mut ReadThrottle,
-) -> Reading {
-    let mut reading = Reading::default();
+) -> BackupReadOutcome {
+    let mut reading = BackupReadOutcome::default();
     for collection in &manifest.collections {
-        let config = recreation_of(collection);
+        let config = collection_creation_request(collection);
         for file in &collection.files {
-            let listed = ListedFile {
+            let listed = ManifestShardFile {
                 backup: manifest.backup,
                 collection,
                 file,
             };
-            let failed = known.last_failed_read(collection.index, file.shard);
+            let failed = known.last_failed_read(collection.directory_index, file.shard);
             match read_file(backup_store, listed, failed, within, throttle).await {
                 Err(why) => reading
                     .unreadable
@@ -60,12 +61,12 @@ pub(crate) async fn read(
                         (Err(_), None) => VerificationLevel::L0,
                         _ => level,
                     };
-                    let checked = CheckedFile {
-                        index: collection.index,
+                    let checked = FileVerificationResult {
+                        collection_index: collection.directory_index,
                         shard: file.shard,
                         corruption,
                     };
-                    reading.checked.push((level, checked));
+                    reading.checked_files.push((level, checked));
                 }
             }
         }
@@ -81,12 +82,12 @@ pub(crate) async fn read(
 /// Verifies one shard file. `failed` is when the file last failed verification, or `None` if it has passed since.
 async fn read_file(
     backup_store: &BackupStore,
-    listed: ListedFile<'_>,
+    listed: ManifestShardFile<'_>,
     failed: Option<Utc>,
     within: Duration,
     throttle: &mut ReadThrottle,
-) -> Result<Finding> {
-    let finding = check_and_confirm(backup_store, listed, Some(within), throttle).await?;
+) -> Result<FileCheckOutcome> {
+    let finding = check_and_confirm_failure(backup_store, listed, Some(within), throttle).await?;
     let Some(failed) = failed.filter(|_| finding.1.is_none()) else {
         return Ok(finding);
     };
@@ -95,17 +96,17 @@ async fn read_file(
     // failure prove that the file was repaired.
     let since = now().map_or(Duration::ZERO, |now| now.since(failed));
     let since = since.saturating_sub(CLOCK_SKEW).min(within);
-    check_and_confirm(backup_store, listed, Some(since), throttle).await
+    check_and_confirm_failure(backup_store, listed, Some(since), throttle).await
 }
 
 /// Checks one file, and confirms a failure with a second read. If `within` is set, skips the chunks that this task has
 /// verified within that period. An error does not mean that the file is corrupt.
-pub(super) async fn check_and_confirm(
+pub(super) async fn check_and_confirm_failure(
     backup_store: &BackupStore,
-    listed: ListedFile<'_>,
+    listed: ManifestShardFile<'_>,
     within: Option<Duration>,
     throttle: &mut ReadThrottle,
-) -> Result<Finding> {
+) -> Result<FileCheckOutcome> {
     let first = check(backup_store, listed, within, throttle).await?;
     if first.1.is_none() {
         return Ok(first);
@@ -116,9 +117,9 @@ pub(super) async fn check_and_confirm(
         "two reads of the file gave different results"
     );
     // A missing file is a failure only if the backup still exists and is not being deleted.
-    backup_store.expected_manifest(listed.backup).await?;
+    backup_store.require_manifest(listed.backup).await?;
     ensure!(
-        backup_store.deletion(listed.backup).await?.is_none(),
+        backup_store.deletion_reason(listed.backup).await?.is_none(),
         "the backup is being deleted"
     );
     Ok(second)
@@ -126,14 +127,14 @@ pub(super) async fn check_and_confirm(
 
 async fn check(
     backup_store: &BackupStore,
-    listed: ListedFile<'_>,
+    listed: ManifestShardFile<'_>,
     within: Option<Duration>,
     throttle: &mut ReadThrottle,
-) -> Result<Finding, FileError> {
+) -> Result<FileCheckOutcome, FileError> {
     match within {
         Some(within) => {
             listed
-                .check_new_chunks(backup_store, within, throttle)
+                .check_unverified_chunks(backup_store, within, throttle)
                 .await
         }
         None => listed.check(backup_store, throttle).await,
@@ -144,10 +145,10 @@ async fn check(
 ///
 /// # Errors
 /// Fails if the description is missing or this version cannot parse it.
-pub(crate) fn recreation_of(collection: &CollectionEntry) -> Result<Recreation> {
+pub(crate) fn collection_creation_request(collection: &ManifestCollection) -> Result<Recreation> {
     let description = collection.description.as_ref();
     let description = description.context("the backup has no configuration for this collection")?;
-    for (field, index) in &description.indexes {
+    for (field, index) in &description.payload_indexes {
         let index: Result<PayloadIndex, _> = serde_json::from_value(index.clone());
         index.map_err(|why| anyhow!("index {field}: {why:#}"))?;
     }
@@ -155,9 +156,9 @@ pub(crate) fn recreation_of(collection: &CollectionEntry) -> Result<Recreation> 
 }
 
 /// Groups the results into one record per verification level. `of` builds a record from a level and its results.
-pub(crate) fn records(
-    checked: Vec<(VerificationLevel, CheckedFile)>,
-    of: impl Fn(VerificationLevel, Vec<CheckedFile>) -> VerificationRecord,
+pub(crate) fn records_per_level(
+    checked: Vec<(VerificationLevel, FileVerificationResult)>,
+    of: impl Fn(VerificationLevel, Vec<FileVerificationResult>) -> VerificationRecord,
 ) -> Vec<VerificationRecord> {
     let mut records = Vec::new();
     for level in VerificationLevel::ALL {

@@ -7,19 +7,22 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::verify::samples::{Comparison, Samples, evaluate_test_restore};
-use planner::records::backup::layout::BackupEntry;
+use planner::backup::verify::samples::{
+    TestRestoreVerdict, VerificationSamples, evaluate_test_restore,
+};
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::{
-    BackupManifest, CollectionEntry, FileEntry, PartOutcome, PartRecord,
+    BackupManifest, ManifestCollection, ManifestSnapshotEntry, ShardUploadOutcome,
+    UploadResultRecord,
 };
 use qdrant_api::{PayloadIndex, Recovery, Recreation};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
-use super::read::recreation_of;
-use super::scratch::Scratch;
-use crate::backup::folder::required;
-use crate::backup::sample_points::{Sampler, is_intact};
+use super::read::collection_creation_request;
+use super::scratch::ScratchQdrant;
+use crate::backup::folder::valid_record_or_absent;
+use crate::backup::sample_points::{Sampler, samples_match_checksum};
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupStore, FileError};
 use crate::log::error_chain;
@@ -40,11 +43,10 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 /// The timeout for counting points, which is slow because Qdrant collects all ids.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The outcome of a test restore.
 #[derive(Debug)]
-pub(crate) enum Restored {
+pub(crate) enum TestRestoreOutcome {
     /// The test restore ran, with this result.
-    Compared(Comparison),
+    ComparedWithSamples(TestRestoreVerdict),
     /// The data in the store is missing or does not match the manifest. The caller must confirm this by reading the
     /// file again.
     StoredDataCorrupt,
@@ -54,31 +56,34 @@ pub(crate) enum Restored {
 ///
 /// # Errors
 /// The test could not be carried out. This does not mean that the file is corrupt.
-pub(crate) async fn restore(
+pub(crate) async fn test_restore_file(
     backup_store: &BackupStore,
-    scratch: &Scratch,
+    scratch: &ScratchQdrant,
     manifest: &BackupManifest,
-    collection: &CollectionEntry,
-    file: &FileEntry,
+    collection: &ManifestCollection,
+    file: &ManifestSnapshotEntry,
     throttle: &mut ReadThrottle,
-) -> Result<Restored> {
+) -> Result<TestRestoreOutcome> {
     let client = scratch.client();
     let running = client.version().await?;
     let samples = read_samples(backup_store, manifest, collection, file).await?;
     create_collection(scratch, collection).await?;
-    let folder = scratch.snapshots_of(COLLECTION, 0);
-    if !copy(backup_store, manifest, collection, file, &folder, throttle).await? {
-        return Ok(Restored::StoredDataCorrupt);
+    let folder = scratch.shard_snapshots_dir(COLLECTION, 0);
+    if !download_and_check_file(backup_store, manifest, collection, file, &folder, throttle).await?
+    {
+        return Ok(TestRestoreOutcome::StoredDataCorrupt);
     }
     if let Some(refused) = recover(scratch, file).await? {
-        return Ok(Restored::Compared(Comparison::Differs(format!(
-            "Qdrant {running} cannot restore the shard: {refused}"
-        ))));
+        return Ok(TestRestoreOutcome::ComparedWithSamples(
+            TestRestoreVerdict::Differs(format!(
+                "Qdrant {running} cannot restore the shard: {refused}"
+            )),
+        ));
     }
     wait_until_active(scratch).await?;
     let points = client
         .with_timeout(COUNT_TIMEOUT)
-        .count_copy(COLLECTION, 0, !file.is_estimated())
+        .count_copy(COLLECTION, 0, !file.is_point_count_estimated())
         .await?;
     let restored = match &samples {
         Some(samples) => {
@@ -88,14 +93,11 @@ pub(crate) async fn restore(
         }
         None => None,
     };
-    let same_version = manifest.source.qdrant == running;
+    let same_version = manifest.provenance.qdrant_version == running;
     let compared = samples.as_ref().zip(restored.as_ref());
-    Ok(Restored::Compared(evaluate_test_restore(
-        file,
-        points,
-        compared,
-        same_version,
-    )))
+    Ok(TestRestoreOutcome::ComparedWithSamples(
+        evaluate_test_restore(file, points, compared, same_version),
+    ))
 }
 
 /// Reads the points that were sampled during the backup, or `None` if there are none.
@@ -105,25 +107,30 @@ pub(crate) async fn restore(
 async fn read_samples(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
-    collection: &CollectionEntry,
-    file: &FileEntry,
-) -> Result<Option<Samples>> {
-    let entry = BackupEntry::UploadResult(collection.index, file.shard, file.peer);
-    let Some(part) = required::<PartRecord>(backup_store.read(manifest.backup, entry).await)?
+    collection: &ManifestCollection,
+    file: &ManifestSnapshotEntry,
+) -> Result<Option<VerificationSamples>> {
+    let entry =
+        BackupFolderEntry::UploadResult(collection.directory_index, file.shard, file.source_peer);
+    let Some(part) = valid_record_or_absent::<UploadResultRecord>(
+        backup_store.read_record(manifest.backup, entry).await,
+    )?
     else {
         return Ok(None);
     };
     match part.outcome {
-        PartOutcome::Stored(taken) if (taken.sha256, taken.tree) == (file.sha256, file.tree) => {
+        ShardUploadOutcome::Stored(taken)
+            if (taken.sha256, taken.restic_tree_id) == (file.sha256, file.restic_tree_id) =>
+        {
             match taken.samples {
-                Some(samples) if !is_intact(&samples) => Err(anyhow!(
+                Some(samples) if !samples_match_checksum(&samples) => Err(anyhow!(
                     "the sample points in {} do not match their checksum",
                     entry.path()
                 )),
                 samples => Ok(samples),
             }
         }
-        PartOutcome::Stored(_) | PartOutcome::Failed(_) => Err(anyhow!(
+        ShardUploadOutcome::Stored(_) | ShardUploadOutcome::Failed(_) => Err(anyhow!(
             "the shard upload record {} does not match the backup manifest",
             entry.path()
         )),
@@ -131,16 +138,16 @@ async fn read_samples(
 }
 
 /// Creates the empty collection with its indexes.
-async fn create_collection(scratch: &Scratch, collection: &CollectionEntry) -> Result<()> {
+async fn create_collection(scratch: &ScratchQdrant, collection: &ManifestCollection) -> Result<()> {
     let client = scratch.client();
-    let with = of_one_shard(recreation_of(collection)?);
+    let with = of_one_shard(collection_creation_request(collection)?);
     let made = client.create_collection_from(COLLECTION, &with, APPLY_SECS);
     made.await?;
     let description = collection.description.as_ref();
     // Collect first: holding this iterator across an await would make the future not `Send`.
     let indexes: Vec<_> = description
         .into_iter()
-        .flat_map(|what| &what.indexes)
+        .flat_map(|what| &what.payload_indexes)
         .collect();
     for (field, index) in indexes {
         let index: PayloadIndex = serde_json::from_value(index.clone())
@@ -180,11 +187,11 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
 /// Downloads the file into the temporary Qdrant's snapshots directory, and returns whether it matches the manifest.
 /// Missing or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read
 /// clears it.
-pub(crate) async fn copy(
+pub(crate) async fn download_and_check_file(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
-    collection: &CollectionEntry,
-    file: &FileEntry,
+    collection: &ManifestCollection,
+    file: &ManifestSnapshotEntry,
     folder: &Path,
     throttle: &mut ReadThrottle,
 ) -> Result<bool> {
@@ -199,11 +206,16 @@ pub(crate) async fn copy(
     let mut into = tokio::fs::File::create_new(folder.join(FILE))
         .await
         .map_err(local)?;
-    let opened = backup_store.open(manifest.backup, collection.index, file, READER_WAIT);
+    let opened = backup_store.open_shard_file(
+        manifest.backup,
+        collection.directory_index,
+        file,
+        READER_WAIT,
+    );
     let mut reader = match opened.await {
         Ok(Some(reader)) => reader,
         Ok(None) => return Ok(false),
-        Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
+        Err(FileError::Store(error)) if error.is_corruption() => return Ok(false),
         Err(error) => return Err(error.into()),
     };
     let mut sum = StreamDigest::default();
@@ -211,7 +223,7 @@ pub(crate) async fn copy(
         let bytes = match reader.next_bytes().await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => break,
-            Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
+            Err(FileError::Store(error)) if error.is_corruption() => return Ok(false),
             Err(error) => return Err(error.into()),
         };
         throttle.acquire(bytes.len()).await;
@@ -223,7 +235,7 @@ pub(crate) async fn copy(
     }
     into.flush().await.map_err(local)?;
     let stored = sum.finish();
-    Ok(file.matches(stored.size, stored.sha256))
+    Ok(file.matches_size_and_hash(stored.size, stored.sha256))
 }
 
 /// Restores the file in the temporary Qdrant. Returns Qdrant's error message if it rejects the file twice while it is
@@ -231,7 +243,7 @@ pub(crate) async fn copy(
 ///
 /// # Errors
 /// Any other failure. It does not mean that the file is corrupt.
-async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> {
+async fn recover(scratch: &ScratchQdrant, file: &ManifestSnapshotEntry) -> Result<Option<String>> {
     let from = Recovery {
         location: FILE.to_owned(),
         sha256: file.sha256.map(|hash| hash.to_string()),
@@ -245,10 +257,10 @@ async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> 
             return Ok(None);
         };
         let why = error_chain(&error);
-        let free = scratch.free()?;
+        let free = scratch.free_disk_bytes()?;
         let answered = matches!(error.code(), Some(400 | 500));
         if !answered || !scratch.is_alive() || free < file.bytes {
-            let last_output = scratch.last_lines();
+            let last_output = scratch.last_log_line_suffix();
             bail!(
                 "the temporary Qdrant used for test restores could not restore the shard: {why:#}{last_output}"
             );
@@ -259,7 +271,7 @@ async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> 
 }
 
 /// Waits until the restored shard is Active.
-async fn wait_until_active(scratch: &Scratch) -> Result<()> {
+async fn wait_until_active(scratch: &ScratchQdrant) -> Result<()> {
     let began = Instant::now();
     loop {
         let placement = scratch.client().collection_cluster(COLLECTION).await;

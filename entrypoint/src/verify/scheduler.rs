@@ -9,28 +9,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::verify::plan::{
-    ReadFailures, VerifiableBackup, Verification, VerificationAssignment, VerificationPace,
+    ReadFailures, VerifiableBackup, Verification, VerificationAssignment, VerificationIntervals,
     choose_verifier, last_run_per_task, verification_ages,
 };
 use planner::backup::verify::scheduler::{
-    AssignmentState, VerificationChoice, VerificationState, VerificationStep, assignment_state,
-    covered_bytes, failure_alarm, retry_delay, timeout,
+    AssignmentState, VerificationSelector, VerificationState, VerificationStep, assignment_state,
+    bytes_to_verify, failure_alarm, retry_delay, timeout,
 };
 use planner::backup::verify::suspects::SuspectBackups;
-use planner::backup::verify::test_restores::TestRestores;
+use planner::backup::verify::test_restores::TestRestoreHistory;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::before_restore::{AwaitedTestRestore, awaited};
-use crate::backup::catalog::{BackupCatalog, CatalogSource};
-use crate::backup::wait_log::WaitLog;
+use super::before_restore::{AwaitedTestRestore, backup_awaiting_test_restore};
+use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
+use crate::backup::wait_log::WaitReasonLog;
 use crate::backup::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
 use crate::runtime::due::Progress;
-use crate::runtime::leader::{Due, LeaderContext, LeaderJob, Leadership, Next};
+use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
 use crate::runtime::pause;
 use crate::runtime::status::{SharedState, VerificationStatus};
 
@@ -40,7 +40,7 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Schedules verifications while this node is the leader.
 pub(crate) struct VerificationScheduler {
-    pace: VerificationPace,
+    pace: VerificationIntervals,
     client: Client,
     backup_store: BackupStore,
     shared_state: channel::Sender<SharedState>,
@@ -54,9 +54,9 @@ pub(crate) struct VerificationScheduler {
     /// Whether to start the next verification immediately, because more backups may depend on corrupt packs.
     skips_pause: bool,
     suspects: SuspectBackups,
-    test_restores: TestRestores,
+    test_restores: TestRestoreHistory,
     read_failures: ReadFailures,
-    wait_reason: WaitLog,
+    wait_reason: WaitReasonLog,
     /// Advanced by a verification with any result, and whenever there is nothing to verify.
     progress: Progress,
 }
@@ -68,8 +68,8 @@ struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> CatalogSource<'a> {
-        CatalogSource {
+    fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> CatalogReadContext<'a> {
+        CatalogReadContext {
             backup_store,
             store_id: &self.store,
             qdrant_version: &self.running,
@@ -88,7 +88,7 @@ struct Assignment {
 impl VerificationScheduler {
     /// Creates the scheduler. `client` is the client for the local Qdrant.
     pub(crate) fn new(
-        pace: VerificationPace,
+        pace: VerificationIntervals,
         client: Client,
         backup_store: BackupStore,
         shared_state: channel::Sender<SharedState>,
@@ -100,21 +100,23 @@ impl VerificationScheduler {
             backup_store,
             shared_state,
             leadership,
-            backups: BackupCatalog::with_files(),
+            backups: BackupCatalog::keeping_file_lists(),
             tried: BTreeMap::new(),
             assignment: None,
             idle_since: Instant::now(),
             skips_pause: false,
             suspects: SuspectBackups::default(),
-            test_restores: TestRestores::default(),
+            test_restores: TestRestoreHistory::default(),
             read_failures: ReadFailures::default(),
-            wait_reason: WaitLog::default(),
+            wait_reason: WaitReasonLog::default(),
             progress: Progress::default(),
         }
     }
 
-    fn next(&self) -> Next {
-        Next::After((self.pace.pause_between / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))
+    fn next(&self) -> NextStep {
+        NextStep::AfterDelay(
+            (self.pace.pause_between / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
+        )
     }
 
     /// Runs one iteration. An error explains why no verification can start.
@@ -122,29 +124,32 @@ impl VerificationScheduler {
         let Some(leader) = self.leadership.borrow().clone() else {
             return Ok(());
         };
-        let awaited = match leader.restoring {
-            true => awaited(&self.client, &self.backup_store, &self.shared_state).await?,
+        let awaited = match leader.may_be_restoring {
+            true => {
+                backup_awaiting_test_restore(&self.client, &self.backup_store, &self.shared_state)
+                    .await?
+            }
             false => None,
         };
         let state = VerificationState {
-            is_recovering: leader.restoring,
-            is_test_awaited: awaited.is_some(),
-            is_assigned: self.assignment.is_some(),
-            has_suspects: std::mem::take(&mut self.skips_pause),
+            is_in_disaster_recovery: leader.may_be_restoring,
+            recovery_awaits_test_restore: awaited.is_some(),
+            has_assigned_verification: self.assignment.is_some(),
+            has_suspect_backups: std::mem::take(&mut self.skips_pause),
             is_backup_running: self.shared_state.borrow().signals.backup.is_running,
             idle_for: self.idle_since.elapsed(),
         };
         match state.next_step(self.pace.pause_between) {
-            VerificationStep::Suspend => {
+            VerificationStep::WaitForDisasterRecovery => {
                 self.assignment = None;
                 bail!("backup verification is suspended while the cluster is being restored")
             }
-            VerificationStep::Follow => self.follow(&leader).await,
-            VerificationStep::Pause => Ok(()),
+            VerificationStep::CheckAssignmentProgress => self.follow(&leader).await,
+            VerificationStep::PauseBetweenVerifications => Ok(()),
             VerificationStep::WaitForBackup => {
                 bail!("backup verification is waiting for the running backup")
             }
-            VerificationStep::Assign => self.assign_if_due(&leader, awaited).await,
+            VerificationStep::AssignIfDue => self.assign_if_due(&leader, awaited).await,
         }
     }
 
@@ -153,50 +158,53 @@ impl VerificationScheduler {
         leader: &LeaderContext,
         awaited: Option<AwaitedTestRestore>,
     ) -> Result<()> {
-        if restore_records::is_running(&self.client).await? {
+        if restore_records::is_manual_restore_running(&self.client).await? {
             // The manual restore needs the memory and disk space that verification would use.
             bail!("backup verification is suspended while a manual restore is running");
         }
-        let listed = self.backup_store.backups().await?;
+        let listed = self.backup_store.list_backup_ids().await?;
         if listed.is_empty() {
             // There are no backups, so clear the verification alarms: an operator may have deleted the affected
             // backups.
             self.shared_state.send_if_modified(|shared_state| {
-                !std::mem::take(&mut shared_state.status.verification.attention_messages).is_empty()
+                !std::mem::take(&mut shared_state.status.verification.backup_alarm_messages)
+                    .is_empty()
             });
             self.idle_since = Instant::now();
-            self.progress.advance();
+            self.progress.record_progress();
             return Ok(());
         }
         let identity = self.identity().await?;
         self.backups
-            .read_new(identity.reader(&self.backup_store), listed.clone())
+            .read_new_and_unfinished(identity.reader(&self.backup_store), listed.clone())
             .await;
         let backups = self.backups.verifiable();
-        let suspect = match backups.iter().any(|backup| backup.repository) {
+        let suspect = match backups.iter().any(|backup| backup.is_in_restic_repository) {
             true => self.backup_store.suspect_packs().await?,
             false => BTreeSet::new(),
         };
-        self.suspects.observe(suspect, &listed, &backups);
-        let capacity = largest_capacity(leader, &self.shared_state.borrow().status.details);
+        self.suspects
+            .update_from_bad_packs(suspect, &listed, &backups);
+        let max_test_restore_bytes =
+            largest_capacity(leader, &self.shared_state.borrow().status.details);
         let now = wall_clock()?;
-        self.publish_status(&backups, &identity.running, capacity, now);
+        self.publish_status(&backups, &identity.running, max_test_restore_bytes, now);
         let retry_delay = retry_delay(&self.pace, awaited.is_some());
         self.tried.retain(|_, at| at.elapsed() < retry_delay);
         let running = awaited
             .as_ref()
             .map_or(&identity.running, |it| &it.qdrant_version);
-        let choice = VerificationChoice {
-            pace: &self.pace,
-            awaited: awaited.as_ref().map(|awaited| awaited.backup),
+        let choice = VerificationSelector {
+            intervals: &self.pace,
+            backup_awaited_by_recovery: awaited.as_ref().map(|awaited| awaited.backup),
             qdrant_version: running,
-            suspects: &self.suspects,
-            test_restores: &self.test_restores,
-            postponed: self.tried.keys().cloned().collect(),
-            capacity,
+            suspect_backups: &self.suspects,
+            test_restore_history: &self.test_restores,
+            awaiting_retry: self.tried.keys().cloned().collect(),
+            max_test_restore_bytes,
             now,
         };
-        let Some(work) = choice.among(&backups) else {
+        let Some(work) = choice.select_due(&backups) else {
             if let Some(AwaitedTestRestore { backup, .. }) = awaited {
                 bail!(
                     "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
@@ -206,17 +214,17 @@ impl VerificationScheduler {
             self.idle_since = Instant::now();
             // A verification that waits for its retry is still due.
             if self.tried.is_empty() {
-                self.progress.advance();
+                self.progress.record_progress();
             }
             return Ok(());
         };
-        pause::ensure_none(&self.client).await?;
+        pause::ensure_not_paused(&self.client).await?;
         // Since the catalog was loaded, the backup may have been deleted, or verified under a former leader.
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
         let backups = self.backups.verifiable();
-        if choice.among(&backups).as_ref() != Some(&work) {
+        if choice.select_due(&backups).as_ref() != Some(&work) {
             return Ok(());
         }
         self.assign(work, &backups, running, now).await
@@ -237,8 +245,8 @@ impl VerificationScheduler {
             &generation,
         )
         .await?;
-        let bytes = covered_bytes(backups, &verification);
-        let needs = matches!(verification, Verification::Restore { .. }).then_some(bytes);
+        let bytes = bytes_to_verify(backups, &verification);
+        let needs = matches!(verification, Verification::TestRestore { .. }).then_some(bytes);
         let last = last_run_per_task(backups, &verification);
         let peer = choose_verifier(
             &view,
@@ -251,7 +259,7 @@ impl VerificationScheduler {
         let order = VerificationAssignment {
             verification,
             peer,
-            at: now,
+            assigned_at: now,
         };
         tracing::info!(
             event = events::VERIFICATION_BEGUN,
@@ -279,7 +287,7 @@ impl VerificationScheduler {
         let peer = assignment.order.peer;
         // If the assigned peer is only briefly unreachable, use its last node report.
         let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.is_stopping;
-        let details = match leader.peers.get(&peer) {
+        let details = match leader.other_peers.get(&peer) {
             _ if us == Some(peer) => Some(&ours),
             node => node.filter(|node| !is_lost(node)).map(|node| &node.details),
         };
@@ -288,24 +296,27 @@ impl VerificationScheduler {
                 .abandon("the assigned task is stopping or dead", true)
                 .await;
         };
-        let answer = details.verification.response.as_ref();
+        let answer = details.verification.own_assignment_progress.as_ref();
         let answer = answer.filter(|answer| answer.assignment == assignment.order);
         let (reported, age) = (answer.map(|it| &it.progress), assignment.since.elapsed());
         match assignment_state(reported, assignment.started, age, assignment.bytes) {
-            AssignmentState::Recorded => {
+            AssignmentState::ResultStored => {
                 let backup = assignment.order.verification.backup();
-                if matches!(assignment.order.verification, Verification::Read { .. }) {
+                if matches!(
+                    assignment.order.verification,
+                    Verification::ReadAllFiles { .. }
+                ) {
                     self.read_failures = ReadFailures::default();
                 }
                 self.assignment = None;
                 self.idle_since = Instant::now();
-                self.progress.advance();
+                self.progress.record_progress();
                 let identity = self.identity().await?;
                 self.backups
                     .reload_one(identity.reader(&self.backup_store), backup)
                     .await;
                 let backups = self.backups.verifiable();
-                self.skips_pause = !self.suspects.to_reread(&backups).is_empty();
+                self.skips_pause = !self.suspects.backups_to_reverify(&backups).is_empty();
                 self.publish_status(
                     &backups,
                     &identity.running,
@@ -320,7 +331,7 @@ impl VerificationScheduler {
                 Ok(())
             }
             AssignmentState::Failed(why) => self.abandon(why, false).await,
-            AssignmentState::Ignored => {
+            AssignmentState::NotStartedInTime => {
                 let why = "the assigned task did not start the verification";
                 self.abandon(why, true).await
             }
@@ -333,14 +344,14 @@ impl VerificationScheduler {
             return Ok(());
         };
         let work = assignment.order.verification;
-        if matches!(work, Verification::Read { .. }) {
+        if matches!(work, Verification::ReadAllFiles { .. }) {
             self.read_failures
-                .failed(assignment.order.peer, unreachable);
+                .record_failure(assignment.order.peer, unreachable);
         }
         self.idle_since = Instant::now();
         self.tried.insert(work.clone(), Instant::now());
         self.test_restores
-            .failed(&self.backups.verifiable(), &work, wall_clock()?);
+            .record_inconclusive(&self.backups.verifiable(), &work, wall_clock()?);
         // Some of the backup's files may have been checked and recorded.
         let identity = self.identity().await?;
         self.backups
@@ -357,7 +368,7 @@ impl VerificationScheduler {
 
     /// Logs why verification is waiting, if the reason has changed. Rate-limited.
     fn log_wait(&mut self, what: String) {
-        self.progress.held_up(&what);
+        self.progress.set_stall_reason(&what);
         if self.wait_reason.should_log(what.clone()) {
             tracing::info!(event = events::VERIFICATION_WAITS, "{what}");
         }
@@ -374,18 +385,19 @@ impl VerificationScheduler {
         let known = Some(verification_ages(backups, running));
         let failure = failure_alarm(backups, running);
         let corrupt = self.suspects.alarm(backups).map(str::to_owned);
-        self.test_restores.observe(backups, running, capacity, now);
-        let overdue = self.test_restores.alarm(&self.pace, backups, now);
+        self.test_restores
+            .update_from_records(backups, running, capacity, now);
+        let overdue = self.test_restores.overdue_alarm(&self.pace, backups, now);
         let attention: Vec<_> = corrupt.into_iter().chain(overdue).collect();
-        let checked_packs = self.suspects.checked_packs(backups);
+        let checked_packs = self.suspects.bad_packs_once_reverified(backups);
         self.shared_state.send_if_modified(|shared_state| {
             let status = &mut shared_state.status;
-            let changed = status.verification.ages != known
+            let changed = status.verification.time_since_verified != known
                 || status.verification.alarm != failure
-                || status.verification.attention_messages != attention;
-            status.verification.attention_messages = attention;
-            shared_state.signals.verification.checked_packs = checked_packs;
-            status.verification.ages = known;
+                || status.verification.backup_alarm_messages != attention;
+            status.verification.backup_alarm_messages = attention;
+            shared_state.signals.verification.assessed_damaged_packs = checked_packs;
+            status.verification.time_since_verified = known;
             status.verification.alarm = failure;
             changed
         });
@@ -397,13 +409,13 @@ impl VerificationScheduler {
             .assignment
             .as_ref()
             .map(|assignment| assignment.order.clone());
-        let waits = self.wait_reason.text().map(str::to_owned);
+        let waits = self.wait_reason.latest_reason().map(str::to_owned);
         let waits = waits.unwrap_or_default();
         self.shared_state.send_if_modified(|shared_state| {
             let status = &mut shared_state.status;
-            let changed = status.details.verification.assignment != order
+            let changed = status.details.verification.issued_assignment != order
                 || status.verification.wait_reason != waits;
-            status.details.verification.assignment = order;
+            status.details.verification.issued_assignment = order;
             status.verification.wait_reason = waits;
             changed
         });
@@ -413,11 +425,11 @@ impl VerificationScheduler {
 impl LeaderJob for VerificationScheduler {
     const CANCELS: bool = true;
 
-    fn begin(&mut self) -> Next {
+    fn begin(&mut self) -> NextStep {
         self.next()
     }
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         match self.iterate().await {
             Ok(()) => self.wait_reason.clear(),
             Err(why) => self.log_wait(format!("{why:#}")),
@@ -426,22 +438,25 @@ impl LeaderJob for VerificationScheduler {
         self.next()
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<ProgressDeadline> {
         // Allow for one attempt without a result, and for the running attempt, which reports nothing until it ends.
         let retry = self
             .pace
             .pause_between
             .saturating_add(self.pace.retry_delay);
         let attempt = self.assignment.as_ref().map(|it| timeout(it.bytes));
-        let due = self.progress.due("the next verification");
-        vec![due.every(retry).every(attempt.unwrap_or_default())]
+        let due = self.progress.deadline_for("the next verification");
+        vec![
+            due.extended_by(retry)
+                .extended_by(attempt.unwrap_or_default()),
+        ]
     }
 
     fn end(&mut self) {
         self.shared_state.send_modify(|shared_state| {
             shared_state.status.verification = VerificationStatus::default();
             shared_state.signals.verification = Default::default();
-            shared_state.status.details.verification.assignment = None;
+            shared_state.status.details.verification.issued_assignment = None;
         });
     }
 }
@@ -453,11 +468,11 @@ fn wall_clock() -> Result<Utc> {
 /// The size of the largest file that any task of the cluster can test-restore.
 fn largest_capacity(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
     let others = leader
-        .peers
+        .other_peers
         .values()
-        .map(|peer| peer.details.verification.test_restore_capacity);
-    match leader.peers.is_empty() {
-        true => ours.verification.test_restore_capacity,
+        .map(|peer| peer.details.verification.max_test_restore_bytes);
+    match leader.other_peers.is_empty() {
+        true => ours.verification.max_test_restore_bytes,
         false => others.max().unwrap_or(0),
     }
 }

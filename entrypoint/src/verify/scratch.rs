@@ -14,8 +14,8 @@ use qdrant_api::{ApiKey, BaseUrl, Client, Cluster};
 
 use super::scratch_folder::{ScratchFolder, ScratchFolderError};
 use crate::log::error_chain;
-use crate::qdrant::BOOTSTRAP_VARIABLE;
-use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, Spec};
+use crate::qdrant::ALLOW_BOOTSTRAP_VARIABLE;
+use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, SpawnSpec};
 
 /// How long the temporary Qdrant may take to respond and become its own Raft leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,10 +28,9 @@ const LOG: &str = "log";
 
 /// Why the temporary Qdrant for a test restore could not be started. This does not mean that any backup is corrupt.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoScratch {
-    /// The scratch directory could not be prepared.
+pub(crate) enum ScratchStartError {
     #[error(transparent)]
-    Folder(#[from] ScratchFolderError),
+    FolderSetupFailed(#[from] ScratchFolderError),
     /// The process could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
@@ -41,23 +40,22 @@ pub(crate) enum NoScratch {
 
 /// The executable and base environment of the temporary Qdrant for test restores.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub(crate) struct ScratchQdrantCommand {
     path: PathBuf,
     env: Vec<(OsString, OsString)>,
 }
 
-impl Program {
+impl ScratchQdrantCommand {
     /// `path` is the serving Qdrant's executable. Qdrant, entrypoint and AWS settings are removed from `env`.
     pub(crate) fn new(
         path: &Path,
         env: impl IntoIterator<Item = (OsString, OsString)>,
-    ) -> Result<Self, NoScratch> {
+    ) -> Result<Self, ScratchStartError> {
         // A bare name is looked up in PATH. Make other paths absolute, because the child runs in another directory.
         let path = match path.components().count() {
             0 | 1 => path.to_owned(),
-            _ => {
-                std::path::absolute(path).map_err(|error| NoScratch::Other(error_chain(&error)))?
-            }
+            _ => std::path::absolute(path)
+                .map_err(|error| ScratchStartError::Other(error_chain(&error)))?,
         };
         let env = env.into_iter().filter(|(name, _)| is_inherited(name));
         Ok(Self {
@@ -81,24 +79,24 @@ fn is_inherited(name: &OsString) -> bool {
 /// A temporary Qdrant process for a test restore. Dropping it kills the process, but leaves its directory until the
 /// next start.
 #[derive(Debug)]
-pub(crate) struct Scratch {
+pub(crate) struct ScratchQdrant {
     child: Child,
     client: Client,
     scratch_folder: ScratchFolder,
     folder: PathBuf,
 }
 
-impl Scratch {
+impl ScratchQdrant {
     /// Starts a temporary Qdrant and waits until it responds with the expected peer id.
     pub(crate) async fn start(
         scratch_folder: &ScratchFolder,
-        program: &Program,
-    ) -> Result<Self, NoScratch> {
+        program: &ScratchQdrantCommand,
+    ) -> Result<Self, ScratchStartError> {
         let folder = {
             let scratch_folder = scratch_folder.clone();
-            blocking(move || scratch_folder.make()).await?
+            blocking(move || scratch_folder.recreate_empty()).await?
         };
-        let other = |why: String| NoScratch::Other(why);
+        let other = |why: String| ScratchStartError::Other(why);
         let ports = ports().map_err(|error| {
             other(format!(
                 "cannot find free ports for the temporary Qdrant used for test restores: {}",
@@ -114,7 +112,7 @@ impl Scratch {
             "http://{}",
             SocketAddr::from((Ipv4Addr::LOCALHOST, ports[2]))
         );
-        let mut spec = Spec::new(
+        let mut spec = SpawnSpec::new(
             program.path.clone(),
             vec!["--uri".into(), uri.into(), "--disable-telemetry".into()],
             Environment::Exactly(env),
@@ -129,7 +127,7 @@ impl Scratch {
                 error_chain(&error)
             ))
         })?;
-        spec.output = Output::To(log.into());
+        spec.output = Output::Redirected(log.into());
         let child = process::spawn(spec).await?;
         raise_oom_score(child.pid());
         let rest = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0]));
@@ -143,7 +141,7 @@ impl Scratch {
         match scratch.ready(peer).await {
             Ok(()) => Ok(scratch),
             Err(why) => {
-                let last_output = scratch.last_lines();
+                let last_output = scratch.last_log_line_suffix();
                 // Ignore a failure to remove the directory: the next start of a temporary Qdrant reports it.
                 let _ = scratch.kill_and_remove().await;
                 Err(other(format!(
@@ -188,18 +186,18 @@ impl Scratch {
     }
 
     /// The directory in which Qdrant looks up a shard snapshot that is given by file name.
-    pub(crate) fn snapshots_of(&self, collection: &str, shard: u32) -> PathBuf {
+    pub(crate) fn shard_snapshots_dir(&self, collection: &str, shard: u32) -> PathBuf {
         let snapshots = self.folder.join("snapshots").join(collection);
         snapshots.join(format!("shards/{shard}"))
     }
 
     /// The free bytes on the scratch directory's file system.
-    pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
-        self.scratch_folder.free()
+    pub(crate) fn free_disk_bytes(&self) -> Result<u64, ScratchFolderError> {
+        self.scratch_folder.free_disk_bytes()
     }
 
     /// The last line of the temporary Qdrant's log, formatted as a suffix for an error message.
-    pub(crate) fn last_lines(&self) -> String {
+    pub(crate) fn last_log_line_suffix(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;
             let length = file.metadata()?.len();
@@ -223,11 +221,13 @@ impl Scratch {
         self.child.kill();
         self.child.wait().await;
         let scratch_folder = self.scratch_folder.clone();
-        blocking(move || scratch_folder.clear()).await.map(drop)
+        blocking(move || scratch_folder.remove_if_exists())
+            .await
+            .map(drop)
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchQdrant {
     fn drop(&mut self) {
         self.child.kill();
     }
@@ -244,7 +244,7 @@ fn own_env(
     let text = |text: &str| OsString::from(text);
     [
         // Deliberately bootstraps a separate single-node cluster.
-        (BOOTSTRAP_VARIABLE, text("true")),
+        (ALLOW_BOOTSTRAP_VARIABLE, text("true")),
         ("QDRANT__SERVICE__HOST", text("127.0.0.1")),
         ("QDRANT__SERVICE__HTTP_PORT", text(&http.to_string())),
         ("QDRANT__SERVICE__GRPC_PORT", text(&grpc.to_string())),
@@ -330,7 +330,7 @@ mod tests {
             ("QDRANT__FEATURE_FLAGS__ALL", "true"),
         ];
         let env = env.map(|(name, value)| (name.into(), value.into()));
-        let program = Program::new(Path::new("/qdrant/qdrant"), env).unwrap();
+        let program = ScratchQdrantCommand::new(Path::new("/qdrant/qdrant"), env).unwrap();
         let names: Vec<_> = program.env.iter().map(|(name, _)| name.clone()).collect();
         assert_eq!(names, ["PATH", "QDRANT__FEATURE_FLAGS__ALL"]);
     }
@@ -340,10 +340,14 @@ mod tests {
         let dir = tempfile::TempDir::new().unwrap();
         let storage = dir.path().join("storage");
         fs::create_dir(&storage).unwrap();
-        let scratch_folder = ScratchFolder::beside(&storage).unwrap();
+        let scratch_folder = ScratchFolder::beside_storage_dir(&storage).unwrap();
         let fails = async |program: &str| {
-            let program = Program::new(Path::new(program), []).unwrap();
-            error_chain(&Scratch::start(&scratch_folder, &program).await.unwrap_err())
+            let program = ScratchQdrantCommand::new(Path::new(program), []).unwrap();
+            error_chain(
+                &ScratchQdrant::start(&scratch_folder, &program)
+                    .await
+                    .unwrap_err(),
+            )
         };
         let why = fails("/bin/false").await;
         assert!(why.contains("has exited"), "{why}");
@@ -351,7 +355,7 @@ mod tests {
         let why = fails("/no/such/program").await;
         assert!(why.contains("no such file"), "{why}");
         // A failed spawn leaves its directory behind, and the next start clears it.
-        assert!(scratch_folder.clear().unwrap());
+        assert!(scratch_folder.remove_if_exists().unwrap());
     }
 
     #[test]

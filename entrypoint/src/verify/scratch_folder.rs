@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
 use planner::backup::verify::scratch::{
-    FOLDER, MARKER_CONTENTS, MARKER_FILE, NotScratch, ObservedFolder, may_remove,
+    FOLDER, MARKER_CONTENTS, MARKER_FILE, ObservedFolder, ScratchRemovalRefusal, may_remove,
 };
 
 /// An error in creating, inspecting or removing the scratch directory.
@@ -28,10 +28,13 @@ pub(crate) enum ScratchFolderError {
     #[error(
         "refusing to remove the test restore directory {path}: {why}; inspect it and move it elsewhere"
     )]
-    NotOurs { path: PathBuf, why: NotScratch },
+    UnsafeToRemove {
+        path: PathBuf,
+        why: ScratchRemovalRefusal,
+    },
     /// No sibling directory can be derived from the storage path.
     #[error("cannot create a directory for test restores next to storage path {0}")]
-    NoPlace(PathBuf),
+    NoSiblingPath(PathBuf),
 }
 
 trait At<T> {
@@ -59,9 +62,9 @@ impl ScratchFolder {
     /// Places the scratch directory next to `storage`, for example at `/qdrant/storage.proof/scratch`.
     ///
     /// # Errors
-    /// [`ScratchFolderError::NoPlace`] if the path has no final component or cannot be made absolute.
-    pub(crate) fn beside(storage: &Path) -> Result<Self, ScratchFolderError> {
-        let none = || ScratchFolderError::NoPlace(storage.to_owned());
+    /// [`ScratchFolderError::NoSiblingPath`] if the path has no final component or cannot be made absolute.
+    pub(crate) fn beside_storage_dir(storage: &Path) -> Result<Self, ScratchFolderError> {
+        let none = || ScratchFolderError::NoSiblingPath(storage.to_owned());
         let storage = std::path::absolute(storage).map_err(|_| none())?;
         let mut name = OsString::from(storage.file_name().ok_or_else(none)?);
         name.push(".proof");
@@ -77,7 +80,7 @@ impl ScratchFolder {
     }
 
     /// The free bytes on the scratch directory's file system.
-    pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
+    pub(crate) fn free_disk_bytes(&self) -> Result<u64, ScratchFolderError> {
         self.create_parent()?;
         let free_bytes = || -> io::Result<u64> {
             let stats = statvfs(&self.parent)?;
@@ -91,9 +94,9 @@ impl ScratchFolder {
     /// Creates the scratch directory with only its marker file in it. Removes any earlier one first.
     ///
     /// # Errors
-    /// Fails if [`ScratchFolder::clear`] fails or the directory cannot be created.
-    pub(crate) fn make(&self) -> Result<PathBuf, ScratchFolderError> {
-        self.clear()?;
+    /// Fails if [`ScratchFolder::remove_if_exists`] fails or the directory cannot be created.
+    pub(crate) fn recreate_empty(&self) -> Result<PathBuf, ScratchFolderError> {
+        self.remove_if_exists()?;
         self.create_parent()?;
         let folder = self.folder();
         let mut builder = fs::DirBuilder::new();
@@ -118,13 +121,13 @@ impl ScratchFolder {
     /// Removes the directory and its contents, and returns whether it existed. No Qdrant may be running in it.
     ///
     /// # Errors
-    /// [`ScratchFolderError::NotOurs`] if the directory fails the safety checks, or an I/O error.
-    pub(crate) fn clear(&self) -> Result<bool, ScratchFolderError> {
+    /// [`ScratchFolderError::UnsafeToRemove`] if the directory fails the safety checks, or an I/O error.
+    pub(crate) fn remove_if_exists(&self) -> Result<bool, ScratchFolderError> {
         let folder = self.folder();
         let Some(seen) = self.inspect(&folder)? else {
             return Ok(false);
         };
-        may_remove(seen).map_err(|why| ScratchFolderError::NotOurs {
+        may_remove(seen).map_err(|why| ScratchFolderError::UnsafeToRemove {
             path: folder.clone(),
             why,
         })?;
@@ -161,18 +164,18 @@ impl ScratchFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.storage.clone(),
             storage => storage.at("resolve", &self.storage)?,
         };
-        let (mut has_marker, mut empty) = (false, false);
+        let (mut has_valid_marker_file, mut empty) = (false, false);
         if metadata.is_dir() {
             let first = fs::read_dir(folder).at("list", folder)?.next();
             empty = first.transpose().at("list", folder)?.is_none();
-            has_marker = is_valid_marker(&folder.join(MARKER_FILE))?;
+            has_valid_marker_file = is_valid_marker(&folder.join(MARKER_FILE))?;
         }
         Ok(Some(ObservedFolder {
             is_folder: metadata.is_dir(),
             parent_is_folder: parent.is_dir(),
-            same_device: metadata.dev() == parent.dev(),
-            overlaps_storage: real.starts_with(&storage) || storage.starts_with(&real),
-            has_marker,
+            is_on_parent_file_system: metadata.dev() == parent.dev(),
+            overlaps_qdrant_storage: real.starts_with(&storage) || storage.starts_with(&real),
+            has_valid_marker_file,
             empty,
         }))
     }
@@ -206,7 +209,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let storage = dir.path().join("storage");
         fs::create_dir_all(storage.join("collections/c")).unwrap();
-        let site = ScratchFolder::beside(&storage).unwrap();
+        let site = ScratchFolder::beside_storage_dir(&storage).unwrap();
         assert_eq!(site.folder(), dir.path().join("storage.proof/scratch"));
         (dir, site)
     }
@@ -214,16 +217,16 @@ mod tests {
     #[test]
     fn folder_is_created_and_removed_with_its_contents() {
         let (dir, site) = site();
-        assert!(!site.clear().unwrap());
-        assert!(site.free().unwrap() > 0);
+        assert!(!site.remove_if_exists().unwrap());
+        assert!(site.free_disk_bytes().unwrap() > 0);
         for _ in 0..2 {
-            let folder = site.make().unwrap();
+            let folder = site.recreate_empty().unwrap();
             fs::create_dir_all(folder.join("storage/collections/c")).unwrap();
             fs::write(folder.join("storage/raft_state.json"), "x").unwrap();
             // Removing the directory removes the symlink, not its target.
             symlink(dir.path().join("storage"), folder.join("link")).unwrap();
         }
-        assert!(site.clear().unwrap());
+        assert!(site.remove_if_exists().unwrap());
         assert!(!site.folder().exists());
         assert!(dir.path().join("storage/collections/c").exists());
     }
@@ -232,37 +235,37 @@ mod tests {
     fn folder_left_by_an_interruption_is_removed() {
         let (_dir, site) = site();
         fs::create_dir_all(site.folder()).unwrap();
-        assert!(site.clear().unwrap(), "created but not marked");
-        site.make().unwrap();
-        assert!(site.clear().unwrap(), "all but the mark removed");
+        assert!(site.remove_if_exists().unwrap(), "created but not marked");
+        site.recreate_empty().unwrap();
+        assert!(site.remove_if_exists().unwrap(), "all but the mark removed");
     }
 
     #[test]
     fn foreign_folder_is_not_removed() {
         let (dir, site) = site();
-        let refused = |why: NotScratch| match site.clear() {
-            Err(ScratchFolderError::NotOurs { why: found, .. }) => assert_eq!(found, why),
+        let refused = |why: ScratchRemovalRefusal| match site.remove_if_exists() {
+            Err(ScratchFolderError::UnsafeToRemove { why: found, .. }) => assert_eq!(found, why),
             other => panic!("{other:?}"),
         };
         // The directory contains another program's files.
         fs::create_dir_all(site.folder()).unwrap();
         fs::write(site.folder().join("theirs"), "x").unwrap();
-        refused(NotScratch::Unmarked);
+        refused(ScratchRemovalRefusal::NoValidMarkerFile);
         fs::write(site.folder().join(MARKER_FILE), "something else").unwrap();
-        refused(NotScratch::Unmarked);
+        refused(ScratchRemovalRefusal::NoValidMarkerFile);
         fs::remove_file(site.folder().join(MARKER_FILE)).unwrap();
         let says = dir.path().join("says");
         fs::write(&says, MARKER_CONTENTS).unwrap();
         symlink(&says, site.folder().join(MARKER_FILE)).unwrap();
-        refused(NotScratch::Unmarked);
-        assert!(site.make().is_err());
+        refused(ScratchRemovalRefusal::NoValidMarkerFile);
+        assert!(site.recreate_empty().is_err());
         assert!(site.folder().join("theirs").exists());
         fs::remove_dir_all(site.folder()).unwrap();
         // The scratch directory is a symlink to the storage directory. It is rejected even though it has a marker file.
         let storage = dir.path().join("storage");
         fs::write(storage.join(MARKER_FILE), MARKER_CONTENTS).unwrap();
         symlink(&storage, site.folder()).unwrap();
-        refused(NotScratch::Folder);
+        refused(ScratchRemovalRefusal::NotADirectory);
         fs::remove_file(site.folder()).unwrap();
         // The parent is a symlink to a directory that has a `scratch` subdirectory.
         fs::remove_dir(dir.path().join("storage.proof")).unwrap();
@@ -272,7 +275,7 @@ mod tests {
             dir.path().join("storage.proof"),
         )
         .unwrap();
-        refused(NotScratch::Folder);
+        refused(ScratchRemovalRefusal::NotADirectory);
         assert!(storage.join("collections/c").exists());
     }
 }

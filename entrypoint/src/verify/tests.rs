@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use planner::backup::verify::plan::VerifiableBackup;
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT, VerificationLevel};
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel};
 use serde_json::json;
 
 use crate::backup::archive::tests::small;
@@ -17,8 +17,8 @@ use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupRepository, OPEN};
 use crate::store::{DirectoryStore, sha256};
-use crate::verify::read::{Reading, read, records};
-use crate::verify::restore::copy;
+use crate::verify::read::{BackupReadOutcome, read_backup_files, records_per_level};
+use crate::verify::restore::download_and_check_file;
 
 const FILE: &str = "c000/s0-1.shard";
 
@@ -39,11 +39,11 @@ fn lay(bench: &Bench, manifest: &BackupManifest) {
     bench.lay("manifest.json", &serde_json::to_vec(manifest).unwrap());
 }
 
-async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
-    read(
+async fn reading(bench: &Bench, manifest: &BackupManifest) -> BackupReadOutcome {
+    read_backup_files(
         &bench.backup_store,
         manifest,
-        &VerifiableBackup::of(manifest, Vec::new()),
+        &VerifiableBackup::from_manifest(manifest, Vec::new()),
         LONG,
         &mut ReadThrottle::unlimited(),
     )
@@ -54,15 +54,15 @@ async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
 async fn found(bench: &Bench, manifest: &BackupManifest) -> (VerificationLevel, Option<String>) {
     let mut reading = reading(bench, manifest).await;
     assert!(reading.unreadable.is_empty(), "{reading:?}");
-    let (level, checked) = reading.checked.pop().unwrap();
-    assert!(reading.checked.is_empty());
+    let (level, checked) = reading.checked_files.pop().unwrap();
+    assert!(reading.checked_files.is_empty());
     (level, checked.corruption)
 }
 
 /// Asserts that verification produced no result because it could not read the backup, for the `expected` reason.
 #[track_caller]
-fn unread(reading: &Reading, expected: &str) {
-    assert!(reading.checked.is_empty(), "{reading:?}");
+fn unread(reading: &BackupReadOutcome, expected: &str) {
+    assert!(reading.checked_files.is_empty(), "{reading:?}");
     assert!(reading.unreadable[0].contains(expected), "{reading:?}");
 }
 
@@ -127,15 +127,15 @@ async fn unparsable_configuration_does_not_fail_a_file() {
     bench.lay(FILE, &bytes);
     let reading = reading(&bench, &manifest).await;
     assert!(reading.unreadable[0].contains("sparkle"), "{reading:?}");
-    let [(VerificationLevel::L0, checked)] = &reading.checked[..] else {
+    let [(VerificationLevel::L0, checked_files)] = &reading.checked_files[..] else {
         panic!("{reading:?}");
     };
-    assert_eq!(checked.corruption, None);
-    let of = |level, checked| planner::records::backup::VerificationRecord {
-        checked,
+    assert_eq!(checked_files.corruption, None);
+    let of = |level, checked_files| planner::records::backup::VerificationRecord {
+        checked_files,
         ..sample::verification(level, sample::now())
     };
-    let records = records(reading.checked, of);
+    let records = records_per_level(reading.checked_files, of);
     assert_eq!(records.len(), 1);
     assert_eq!(records[0].level, VerificationLevel::L0);
 }
@@ -144,9 +144,9 @@ async fn unparsable_configuration_does_not_fail_a_file() {
 /// path and its intact contents.
 async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) {
     let bytes = small(300_000);
-    let (backup, index) = (sample::backup(sample::SET), CollectionIndex(0));
+    let (backup, index) = (sample::backup(sample::SET), CollectionDirectoryIndex(0));
     let store = &bench.backup_store;
-    let file = store.file(
+    let file = store.begin_shard_upload(
         backup,
         index,
         ShardId(0),
@@ -157,9 +157,10 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
     file.push(Bytes::copy_from_slice(&bytes)).await.unwrap();
     let kept = file.finish().await.unwrap();
     let mut manifest = of(&bytes);
-    manifest.format = REPOSITORY_FORMAT;
+    manifest.format = RESTIC_BACKUP_RECORD_FORMAT;
     let file = &mut manifest.collections[0].files[0];
-    (file.tree, file.bytes, file.sha256) = (kept.tree, kept.size, None);
+    (file.restic_tree_id, file.bytes, file.sha256) =
+        (kept.restic_tree, kept.full_snapshot_bytes, None);
     lay(bench, &manifest);
     assert_eq!(found(bench, &manifest).await, (VerificationLevel::L1, None));
 
@@ -175,7 +176,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
         let mut corrupt = intact.clone();
         corrupt[0] ^= 1;
         fs::write(&pack, corrupt).unwrap();
-        if repository.shard(kept.tree.unwrap()).is_ok() {
+        if repository.open_shard(kept.restic_tree.unwrap()).is_ok() {
             return (manifest, pack, intact);
         }
         fs::write(&pack, intact).unwrap();
@@ -192,7 +193,7 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
         tempfile::TempDir::new().unwrap(),
         &mut ReadThrottle::unlimited(),
     );
-    let copied = copy(
+    let copied = download_and_check_file(
         store,
         &manifest,
         collection,
@@ -218,12 +219,13 @@ async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
     let mut failure = sample::verification(VerificationLevel::L0, crate::backup::now().unwrap());
-    failure.checked[0].corruption = Some("corrupt".to_owned());
-    let known = VerifiableBackup::of(&manifest, vec![failure]);
+    failure.checked_files[0].corruption = Some("corrupt".to_owned());
+    let known = VerifiableBackup::from_manifest(&manifest, vec![failure]);
     let is_good = async || {
         let throttle = &mut ReadThrottle::unlimited();
-        let reading = read(&bench.backup_store, &manifest, &known, LONG, throttle).await;
-        reading.checked[0].1.corruption.is_none()
+        let reading =
+            read_backup_files(&bench.backup_store, &manifest, &known, LONG, throttle).await;
+        reading.checked_files[0].1.corruption.is_none()
     };
     assert!(!is_good().await);
     fs::write(pack, intact).unwrap();
@@ -237,7 +239,7 @@ async fn doubted_packs_are_reported_however_many_there_are() {
     assert!(doubted().await.is_empty());
     let folder = bench.dir.path().join("restic/doubted");
     fs::create_dir_all(&folder).unwrap();
-    for pack in 0..=crate::store::MAX_LISTED {
+    for pack in 0..=crate::store::MAX_LISTED_KEYS {
         fs::write(folder.join(format!("{pack:064x}")), "").unwrap();
     }
     assert!(!doubted().await.is_empty());

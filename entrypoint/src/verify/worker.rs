@@ -3,35 +3,35 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use planner::backup::verify::capacity::memory_limit;
+use planner::backup::verify::capacity::test_restore_memory_limit;
 use planner::backup::verify::plan::{
     AssignmentProgress, VerifiableBackup, Verification, VerificationAssignment,
     VerificationProgress,
 };
-use planner::backup::verify::samples::Comparison;
+use planner::backup::verify::samples::TestRestoreVerdict;
 use planner::ids::TaskId;
 use planner::observed::Observed;
 use planner::records::backup::{
-    BackupManifest, CheckedFile, CollectionEntry, FORMAT, FileEntry, VerificationLevel,
-    VerificationRecord,
+    BackupManifest, FORMAT, FileVerificationResult, ManifestCollection, ManifestSnapshotEntry,
+    VerificationLevel, VerificationRecord,
 };
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
 use super::Dependencies;
 use super::capacity;
-use super::read::{check_and_confirm, read, records};
-use super::restore::{Restored, restore};
-use super::scratch::{Program, Scratch};
+use super::read::{check_and_confirm_failure, read_backup_files, records_per_level};
+use super::restore::{TestRestoreOutcome, test_restore_file};
+use super::scratch::{ScratchQdrant, ScratchQdrantCommand};
 use super::scratch_folder::ScratchFolder;
-use crate::backup::check_files::ListedFile;
+use crate::backup::check_files::ManifestShardFile;
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::worker::BackupAssignment;
 use crate::backup::{BackupStore, now};
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::status::SharedState;
-use crate::store::Created;
+use crate::store::CreateOutcome;
 
 /// The interval at which free disk and memory are measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(20);
@@ -42,7 +42,7 @@ const CAPACITY_STEP: u64 = 64 << 20;
 const NAME_ATTEMPTS: u64 = 5;
 
 /// Runs the verifications assigned to this task.
-pub(crate) struct Verifier {
+pub(crate) struct VerificationWorker {
     backup_store: BackupStore,
     /// The client for the local Qdrant.
     client: Client,
@@ -51,16 +51,16 @@ pub(crate) struct Verifier {
     /// The running backup, if any. Verification reads pause while a backup runs.
     calls: channel::Receiver<Option<BackupAssignment>>,
     scratch_folder: ScratchFolder,
-    program: Program,
+    program: ScratchQdrantCommand,
     /// How long after its verification a repository chunk is skipped instead of being read again.
     chunk_again: Duration,
 }
 
-impl Verifier {
+impl VerificationWorker {
     pub(crate) fn new(
         parts: Dependencies,
         scratch_folder: ScratchFolder,
-        program: Program,
+        program: ScratchQdrantCommand,
         chunk_again: Duration,
     ) -> Self {
         let Dependencies {
@@ -68,7 +68,7 @@ impl Verifier {
             client,
             task,
             shared_state,
-            current_backup: calls,
+            running_backup: calls,
         } = parts;
         Self {
             backup_store,
@@ -128,14 +128,14 @@ impl Verifier {
         let cancelled = || VerificationProgress::Inconclusive("cancelled by the leader".to_owned());
         tokio::pin!(withdrawn);
         match &order.verification {
-            Verification::Read { .. } => tokio::select! {
+            Verification::ReadAllFiles { .. } => tokio::select! {
                 done = self.read(order) => answer(done),
                 _ = &mut withdrawn => cancelled(),
             },
-            Verification::Restore { .. } => {
+            Verification::TestRestore { .. } => {
                 // Do not cancel the startup of the temporary Qdrant, because a half-started process could not be
                 // cleaned up.
-                let scratch = Scratch::start(&self.scratch_folder, &self.program).await;
+                let scratch = ScratchQdrant::start(&self.scratch_folder, &self.program).await;
                 let scratch = match scratch {
                     Ok(scratch) => scratch,
                     Err(why) => return VerificationProgress::Inconclusive(error_chain(&why)),
@@ -162,12 +162,12 @@ impl Verifier {
     async fn read(&self, order: &VerificationAssignment) -> Result<()> {
         let manifest = self
             .backup_store
-            .expected_manifest(order.verification.backup())
+            .require_manifest(order.verification.backup())
             .await?;
         let qdrant = self.client.version().await?;
         let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
         let known = self.known(&manifest).await?;
-        let reading = read(
+        let reading = read_backup_files(
             &self.backup_store,
             &manifest,
             &known,
@@ -176,7 +176,7 @@ impl Verifier {
         )
         .await;
         let of = |level, checked| self.record(&manifest, level, &qdrant, checked);
-        for record in records(reading.checked, of) {
+        for record in records_per_level(reading.checked_files, of) {
             self.put(&manifest, &known, record).await?;
         }
         match reading.unreadable.first() {
@@ -189,14 +189,14 @@ impl Verifier {
     }
 
     /// Test-restores one shard file of a backup into a temporary Qdrant (level `l2`).
-    async fn restore(&self, order: &VerificationAssignment, scratch: &Scratch) -> Result<()> {
+    async fn restore(&self, order: &VerificationAssignment, scratch: &ScratchQdrant) -> Result<()> {
         let manifest = self
             .backup_store
-            .expected_manifest(order.verification.backup())
+            .require_manifest(order.verification.backup())
             .await?;
         let (collection, file) = file_of(&manifest, &order.verification)?;
         let known = self.known(&manifest).await?;
-        let capacity = capacity::test_restore_capacity(&self.scratch_folder)?;
+        let capacity = capacity::max_test_restore_file_bytes(&self.scratch_folder)?;
         if file.bytes > capacity {
             bail!(
                 "the shard has {} bytes, but this task can test-restore at most {capacity}",
@@ -205,8 +205,8 @@ impl Verifier {
         }
         let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
         let qdrant = scratch.client().version().await?;
-        let limit = memory_limit(capacity::free_memory()?);
-        let restoring = restore(
+        let limit = test_restore_memory_limit(capacity::free_memory()?);
+        let restoring = test_restore_file(
             &self.backup_store,
             scratch,
             &manifest,
@@ -217,20 +217,26 @@ impl Verifier {
         let restored = tokio::select! {
             biased;
             restored = restoring => restored?,
-            above = capacity::until_above(scratch.pid(), limit) => {
-                above.map_err(|why| anyhow!("{why:#}{}", scratch.last_lines()))?;
+            above = capacity::wait_until_memory_exceeds(scratch.pid(), limit) => {
+                above.map_err(|why| anyhow!("{why:#}{}", scratch.last_log_line_suffix()))?;
                 bail!("the temporary Qdrant used for test restores needs more than {} MiB, half of the free \
                     memory", limit >> 20);
             }
         };
         let (level, corruption) = match restored {
-            Restored::Compared(Comparison::Matches) => (VerificationLevel::L2, None),
-            Restored::Compared(Comparison::Differs(why)) => (VerificationLevel::L2, Some(why)),
-            Restored::Compared(Comparison::Inconclusive(why)) => bail!(why),
-            Restored::StoredDataCorrupt => {
-                check_and_confirm(
+            TestRestoreOutcome::ComparedWithSamples(TestRestoreVerdict::Matches) => {
+                (VerificationLevel::L2, None)
+            }
+            TestRestoreOutcome::ComparedWithSamples(TestRestoreVerdict::Differs(why)) => {
+                (VerificationLevel::L2, Some(why))
+            }
+            TestRestoreOutcome::ComparedWithSamples(TestRestoreVerdict::Inconclusive(why)) => {
+                bail!(why)
+            }
+            TestRestoreOutcome::StoredDataCorrupt => {
+                check_and_confirm_failure(
                     &self.backup_store,
-                    ListedFile {
+                    ManifestShardFile {
                         backup: manifest.backup,
                         collection,
                         file,
@@ -241,8 +247,8 @@ impl Verifier {
                 .await?
             }
         };
-        let checked = vec![CheckedFile {
-            index: collection.index,
+        let checked = vec![FileVerificationResult {
+            collection_index: collection.directory_index,
             shard: file.shard,
             corruption,
         }];
@@ -254,11 +260,11 @@ impl Verifier {
     async fn known(&self, manifest: &BackupManifest) -> Result<VerifiableBackup> {
         match self
             .backup_store
-            .folder(manifest.backup)
+            .read_all_records(manifest.backup)
             .await
             .verifications
         {
-            Observed::Known(records) => Ok(VerifiableBackup::of(manifest, records)),
+            Observed::Known(records) => Ok(VerifiableBackup::from_manifest(manifest, records)),
             Observed::Unknown(why) => Err(anyhow!(why)),
         }
     }
@@ -268,17 +274,17 @@ impl Verifier {
         manifest: &BackupManifest,
         level: VerificationLevel,
         qdrant: &str,
-        checked: Vec<CheckedFile>,
+        checked_files: Vec<FileVerificationResult>,
     ) -> VerificationRecord {
         VerificationRecord {
             format: FORMAT,
             backup: manifest.backup,
             level,
             // A placeholder: `put` sets the real time just before it writes the record.
-            at: manifest.ended,
+            finished_at: manifest.ended,
             task: self.task.clone(),
-            qdrant: qdrant.to_owned(),
-            checked,
+            qdrant_version: qdrant.to_owned(),
+            checked_files,
         }
     }
 
@@ -290,20 +296,23 @@ impl Verifier {
         mut record: VerificationRecord,
     ) -> Result<()> {
         ensure!(
-            self.backup_store.deletion(manifest.backup).await?.is_none(),
+            self.backup_store
+                .deletion_reason(manifest.backup)
+                .await?
+                .is_none(),
             "the backup is being deleted"
         );
         let earliest =
             known.next_record_time(&record, now().context("system time is out of range")?);
         for seconds in 0..NAME_ATTEMPTS {
-            record.at = earliest.plus(Duration::from_secs(seconds));
-            match self.backup_store.create(&record).await {
-                Ok(Created::Ours) => {
+            record.finished_at = earliest.plus(Duration::from_secs(seconds));
+            match self.backup_store.create_record(&record).await {
+                Ok(CreateOutcome::OursStored) => {
                     log_result(manifest, &record);
                     return Ok(());
                 }
                 // Another record of this level already has this timestamp.
-                Ok(Created::Exists(_)) => {}
+                Ok(CreateOutcome::OtherExists(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -318,7 +327,11 @@ impl Verifier {
             progress,
         };
         self.shared_state.send_modify(|shared_state| {
-            shared_state.status.details.verification.response = Some(answer);
+            shared_state
+                .status
+                .details
+                .verification
+                .own_assignment_progress = Some(answer);
         });
     }
 
@@ -328,7 +341,7 @@ impl Verifier {
         loop {
             let scratch_folder = self.scratch_folder.clone();
             let measured = tokio::task::spawn_blocking(move || {
-                capacity::test_restore_capacity(&scratch_folder)
+                capacity::max_test_restore_file_bytes(&scratch_folder)
             })
             .await;
             let measured = measured.map_err(anyhow::Error::from);
@@ -349,7 +362,7 @@ impl Verifier {
                     .status
                     .details
                     .verification
-                    .test_restore_capacity;
+                    .max_test_restore_bytes;
                 let changed = *known != capacity;
                 *known = capacity;
                 changed
@@ -361,7 +374,7 @@ impl Verifier {
     /// Removes the directory of a test restore that was running when the entrypoint last exited.
     async fn clear(&self) {
         let scratch_folder = self.scratch_folder.clone();
-        let cleared = tokio::task::spawn_blocking(move || scratch_folder.clear()).await;
+        let cleared = tokio::task::spawn_blocking(move || scratch_folder.remove_if_exists()).await;
         match cleared {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => {
@@ -386,7 +399,7 @@ impl Verifier {
 
 fn answer(done: Result<()>) -> VerificationProgress {
     match done {
-        Ok(()) => VerificationProgress::Recorded,
+        Ok(()) => VerificationProgress::ResultStored,
         Err(why) => VerificationProgress::Inconclusive(format!("{why:#}")),
     }
 }
@@ -394,8 +407,8 @@ fn answer(done: Result<()>) -> VerificationProgress {
 fn file_of<'a>(
     manifest: &'a BackupManifest,
     work: &Verification,
-) -> Result<(&'a CollectionEntry, &'a FileEntry)> {
-    let Verification::Restore {
+) -> Result<(&'a ManifestCollection, &'a ManifestSnapshotEntry)> {
+    let Verification::TestRestore {
         backup,
         index,
         shard,
@@ -406,7 +419,7 @@ fn file_of<'a>(
     let collection = manifest
         .collections
         .iter()
-        .find(|collection| collection.index == *index);
+        .find(|collection| collection.directory_index == *index);
     let found = collection.and_then(|collection| {
         let file = collection.files.iter().find(|file| file.shard == *shard)?;
         Some((collection, file))
@@ -418,12 +431,12 @@ fn file_of<'a>(
 
 fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {
     let (backup, level) = (record.backup, record.level);
-    for checked in &record.checked {
+    for checked in &record.checked_files {
         if let Some(wrong) = &checked.corruption {
             let collection = manifest
                 .collections
                 .iter()
-                .find(|collection| collection.index == checked.index);
+                .find(|collection| collection.directory_index == checked.collection_index);
             let name = collection.map_or("", |collection| collection.name.0.as_str());
             let shard = checked.shard;
             tracing::error!(
@@ -433,11 +446,11 @@ fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {
         }
     }
     let good = record
-        .checked
+        .checked_files
         .iter()
         .filter(|c| c.corruption.is_none())
         .count();
-    let files = record.checked.len();
+    let files = record.checked_files.len();
     tracing::info!(
         event = events::VERIFICATION_DONE,
         "Verified backup {backup} at level {level}: {good} of {files} files are good"

@@ -1,7 +1,7 @@
 //! Helpers for the child supervision tests. All children are /bin/sh scripts.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
-use entrypoint::qdrant::process::{Child, Environment, Output, Spec, spawn};
+use entrypoint::qdrant::process::{Child, Environment, Output, SpawnSpec, spawn};
 use std::{
     ffi::OsString,
     fmt::Debug,
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A shell script whose environment has only `PATH`, and `dir` as `$DIR`.
-pub fn script(text: &str, dir: &Path) -> Spec {
+pub fn script(text: &str, dir: &Path) -> SpawnSpec {
     let env = vec![
         (
             "PATH".into(),
@@ -24,7 +24,7 @@ pub fn script(text: &str, dir: &Path) -> Spec {
         ("DIR".into(), dir.into()),
     ];
     let args = vec![OsString::from("-c"), text.into()];
-    Spec::new("/bin/sh".into(), args, Environment::Exactly(env))
+    SpawnSpec::new("/bin/sh".into(), args, Environment::Exactly(env))
 }
 
 /// Starts a script and returns its output lines.
@@ -35,9 +35,9 @@ pub async fn start(text: &str, dir: &Path) -> (Child, mpsc::Receiver<String>) {
 }
 
 /// Redirects the child's output to a channel of lines, which closes when the last writer has exited.
-pub fn capture_output(spec: &mut Spec) -> mpsc::Receiver<String> {
+pub fn capture_output(spec: &mut SpawnSpec) -> mpsc::Receiver<String> {
     let (from, to) = io::pipe().expect("a pipe");
-    spec.output = Output::To(to.into());
+    spec.output = Output::Redirected(to.into());
     let (tx, rx) = mpsc::channel(1000);
     std::thread::spawn(move || {
         for line in BufReader::new(from).lines() {

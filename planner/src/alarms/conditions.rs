@@ -18,7 +18,7 @@ pub fn node_unreachable(id: PeerId, peer: &Peer) -> Option<ActiveAlarm> {
     let (what, lasted) = match &peer.liveness {
         Liveness::Alive => return None,
         Liveness::Hung { lasted } => ("its task is reachable, but Qdrant is not serving", *lasted),
-        Liveness::Unsure { lasted, .. } => ("unreachable", *lasted),
+        Liveness::SuspectedDead { lasted, .. } => ("unreachable", *lasted),
         Liveness::Dead { .. } => ("unreachable", Duration::MAX),
     };
     (lasted >= GRACE_PERIOD && !peer.details.is_stopping).then(|| {

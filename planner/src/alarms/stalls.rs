@@ -11,7 +11,7 @@ use super::{ActiveAlarm, AlarmName};
 
 /// How long due work may go without progress. It is independent of the configured intervals, which can be shorter than
 /// a delay on a busy machine.
-pub const MAX_LATENESS: Duration = Duration::from_secs(30 * 60);
+pub const MAX_TIME_WITHOUT_PROGRESS: Duration = Duration::from_secs(30 * 60);
 /// How long work may be unlisted without losing its clock. The job of a new term needs some time to find its work.
 const UNLISTED: Duration = Duration::from_secs(60);
 /// The most that one observation adds to a clock. After a longer gap it is unknown whether this task was the leader.
@@ -20,26 +20,24 @@ const LONGEST_STEP: Duration = Duration::from_secs(60);
 /// A piece of work that a job is expected to advance.
 #[derive(Clone, Copy, Debug)]
 pub struct DueWork<'a> {
-    /// The job's name.
     pub job: &'static str,
     /// Identifies the work within its job.
-    pub work: &'a str,
+    pub work_id: &'a str,
     /// The time since the work last made progress; `None` if the job has seen none.
     pub idle_for: Option<Duration>,
     /// How long the work may go without progress.
-    pub limit: Duration,
+    pub max_idle: Duration,
     /// What last held the work up; empty if nothing is known.
-    pub reason: &'a str,
+    pub last_obstacle: &'a str,
 }
 
 /// Whether this task's jobs are expected to make progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JobExpectation {
+pub enum JobRunnerRole {
     /// Another task is the leader, or none is.
     Follower,
     /// This task is the leader, but its jobs wait for an operator's pause or a running restore.
-    LeaderOnHold,
-    /// This task is the leader.
+    LeaderWithJobsPaused,
     Leader,
 }
 
@@ -65,10 +63,10 @@ impl StallTracker {
     pub fn observe(
         &mut self,
         passed: Duration,
-        duty: JobExpectation,
+        duty: JobRunnerRole,
         due: &[DueWork<'_>],
     ) -> Option<ActiveAlarm> {
-        if duty == JobExpectation::Follower {
+        if duty == JobRunnerRole::Follower {
             // After the limit, another leader has had the time to do the work or to raise the alarm itself.
             self.0.retain(|_, clock| {
                 clock.interrupted = true;
@@ -83,16 +81,16 @@ impl StallTracker {
             clock.unlisted = clock.unlisted.saturating_add(passed);
         }
         let counted = match duty {
-            JobExpectation::Leader => passed,
+            JobRunnerRole::Leader => passed,
             _ => Duration::ZERO,
         };
         // For each job, its first stalled work with the reason, and the number of others.
         let mut stalled: BTreeMap<&str, (&str, &str, usize)> = BTreeMap::new();
         for due in due {
-            let clock = self.0.entry((due.job, due.work.to_owned())).or_default();
+            let clock = self.0.entry((due.job, due.work_id.to_owned())).or_default();
             clock.advance(counted, due);
             if clock.waited >= clock.limit {
-                let reason = match (due.reason, clock.interrupted) {
+                let reason = match (due.last_obstacle, clock.interrupted) {
                     ("", true) => "the leader changes before the work is done",
                     ("", false) => "the job reports no error",
                     (reason, _) => reason,
@@ -100,7 +98,7 @@ impl StallTracker {
                 stalled
                     .entry(due.job)
                     .and_modify(|(_, _, others)| *others += 1)
-                    .or_insert((due.work, reason, 0));
+                    .or_insert((due.work_id, reason, 0));
             }
         }
         self.0.retain(|_, clock| clock.unlisted <= UNLISTED);
@@ -125,52 +123,52 @@ impl Clock {
                 ..Self::default()
             };
         }
-        self.limit = self.limit.max(due.limit);
+        self.limit = self.limit.max(due.max_idle);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::JobExpectation::{Follower, Leader, LeaderOnHold};
+    use super::JobRunnerRole::{Follower, Leader, LeaderWithJobsPaused};
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
     const STUCK: DueWork<'static> = DueWork {
         job: "comparison",
-        work: "shard c/0",
+        work_id: "shard c/0",
         idle_for: None,
-        limit: MAX_LATENESS,
-        reason: "",
+        max_idle: MAX_TIME_WITHOUT_PROGRESS,
+        last_obstacle: "",
     };
 
     /// Observes once a minute, and returns the alarm's text after the last observation.
     fn after(
         stalls: &mut StallTracker,
         minutes: u32,
-        duty: JobExpectation,
+        duty: JobRunnerRole,
         due: &[DueWork<'_>],
     ) -> Option<String> {
         let mut alarm = None;
         for _ in 0..minutes {
             alarm = stalls.observe(MINUTE, duty, due);
         }
-        alarm.map(|alarm| alarm.text)
+        alarm.map(|alarm| alarm.message)
     }
 
     #[test]
     fn one_alarm_names_each_stalled_job_with_its_reason_until_it_advances() {
         let stalls = &mut StallTracker::default();
         let refused = DueWork {
-            reason: "refused",
+            last_obstacle: "refused",
             ..STUCK
         };
         let second = DueWork {
-            work: "shard c/1",
+            work_id: "shard c/1",
             ..STUCK
         };
         let other = DueWork {
             job: "backup",
-            work: "pruning",
+            work_id: "pruning",
             ..STUCK
         };
         assert_eq!(after(stalls, 29, Leader, &[refused, second, other]), None);
@@ -191,7 +189,7 @@ mod tests {
     fn old_progress_does_not_count_against_a_new_leader() {
         let stalls = &mut StallTracker::default();
         let old = DueWork {
-            idle_for: Some(MAX_LATENESS * 100),
+            idle_for: Some(MAX_TIME_WITHOUT_PROGRESS * 100),
             ..STUCK
         };
         assert_eq!(after(stalls, 29, Leader, &[old]), None);
@@ -202,7 +200,10 @@ mod tests {
     fn a_pause_stops_the_clock_without_resetting_it() {
         let stalls = &mut StallTracker::default();
         assert_eq!(after(stalls, 20, Leader, &[STUCK]), None);
-        assert_eq!(after(stalls, 7 * 24 * 60, LeaderOnHold, &[STUCK]), None);
+        assert_eq!(
+            after(stalls, 7 * 24 * 60, LeaderWithJobsPaused, &[STUCK]),
+            None
+        );
         assert_eq!(after(stalls, 9, Leader, &[STUCK]), None);
         assert!(after(stalls, 1, Leader, &[STUCK]).is_some());
     }
@@ -234,7 +235,7 @@ mod tests {
     fn the_limit_of_a_long_attempt_holds_until_the_next_progress() {
         let stalls = &mut StallTracker::default();
         let long = DueWork {
-            limit: MAX_LATENESS * 4,
+            max_idle: MAX_TIME_WITHOUT_PROGRESS * 4,
             ..STUCK
         };
         let advanced = DueWork {
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn a_frozen_task_does_not_blame_its_jobs() {
         assert_eq!(
-            StallTracker::default().observe(MAX_LATENESS, Leader, &[STUCK]),
+            StallTracker::default().observe(MAX_TIME_WITHOUT_PROGRESS, Leader, &[STUCK]),
             None
         );
     }

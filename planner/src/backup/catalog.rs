@@ -3,15 +3,15 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::backup::verify::findings::Findings;
+use crate::backup::verify::findings::FileVerificationHistory;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
-    BackupManifest, BackupOrigin, BackupScope, CollectionEntry, REPOSITORY_FORMAT,
+    BackupManifest, BackupScope, BackupTrigger, ManifestCollection, RESTIC_BACKUP_RECORD_FORMAT,
     VerificationLevel, VerificationRecord,
 };
-use crate::release::is_older;
+use crate::release::is_older_version;
 
 /// A directory in `sets/` whose name is a valid backup ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +24,7 @@ pub struct CatalogedBackup {
     pub pinned: bool,
     /// Whether the backup has a valid tombstone, which marks it as being deleted.
     pub tombstoned: bool,
-    /// Whether a restore is reading the backup.
-    pub restoring: bool,
+    pub is_being_restored: bool,
 }
 
 /// The state of a backup, derived from the records in its directory.
@@ -40,7 +39,7 @@ pub enum BackupState {
     },
     EmptyDirectory,
     /// The directory belongs to another cluster, has no backup plan, or has an invalid record. Holds the reason.
-    Foreign(String),
+    ForeignOrInvalid(String),
     /// The backup's directory could not be read. Holds the error message.
     Unreadable(String),
 }
@@ -48,8 +47,7 @@ pub enum BackupState {
 /// A summary of a finished backup's manifest and verification results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContents {
-    /// What triggered the backup.
-    pub origin: BackupOrigin,
+    pub trigger: BackupTrigger,
     /// Whether the backup covers all collections rather than a single one.
     pub covers_all_collections: bool,
     /// The cluster generation in which the backup was taken.
@@ -63,23 +61,21 @@ pub struct BackupContents {
     /// The total size of the backup's files.
     pub bytes: u64,
     /// Whether the files are in the restic repository rather than in separate archives.
-    pub is_in_repository: bool,
-    /// How long the backup took.
+    pub is_in_restic_repository: bool,
     pub duration_seconds: u64,
 }
 
 /// The status of one collection within a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackedUpCollection {
-    /// Whether the backup contains every shard of the collection.
-    pub complete: bool,
+    pub has_all_shards: bool,
     /// Whether one of the collection's files failed verification.
     pub failed_verification: bool,
     /// Whether one of the collection's files failed a test restore, with any Qdrant version. This is only displayed;
     /// decisions use `failed`.
-    pub test_restore_failed: bool,
+    pub failed_any_test_restore: bool,
     /// The highest verification level that all files of the collection passed, with any Qdrant version.
-    pub verified: Option<VerificationLevel>,
+    pub verified_level: Option<VerificationLevel>,
     /// Whether all files of the collection passed a test restore with the Qdrant version that would restore them.
     pub passed_test_restore: bool,
 }
@@ -87,13 +83,13 @@ pub struct BackedUpCollection {
 impl BackedUpCollection {
     /// Whether the collection is complete and has not failed verification.
     pub fn is_restorable(&self) -> bool {
-        self.complete && !self.failed_verification
+        self.has_all_shards && !self.failed_verification
     }
 }
 
 impl BackupContents {
     /// Summarizes a manifest and its verification records. `running` is the Qdrant version that a restore would use.
-    pub fn of(
+    pub fn from_manifest(
         manifest: &BackupManifest,
         verifications: &[VerificationRecord],
         running: &str,
@@ -102,29 +98,34 @@ impl BackupContents {
             .iter()
             .filter(|p| p.backup == manifest.backup)
             .collect();
-        let is_in_repository = manifest.format == REPOSITORY_FORMAT;
-        let collection_status = |entry: &CollectionEntry| {
-            let (mut failed_verification, mut test_restore_failed) = (false, false);
+        let is_in_restic_repository = manifest.format == RESTIC_BACKUP_RECORD_FORMAT;
+        let collection_status = |entry: &ManifestCollection| {
+            let (mut failed_verification, mut failed_any_test_restore) = (false, false);
             for file in &entry.files {
-                let findings = Findings::of(verifications.iter().copied(), entry.index, file.shard);
-                failed_verification |= findings.is_failed(is_in_repository, running);
-                test_restore_failed |= findings.has_failed_test_restore();
+                let findings = FileVerificationHistory::for_file(
+                    verifications.iter().copied(),
+                    entry.directory_index,
+                    file.shard,
+                );
+                failed_verification |=
+                    findings.is_unrestorable_by(is_in_restic_repository, running);
+                failed_any_test_restore |= findings.has_failed_test_restore();
             }
             BackedUpCollection {
-                complete: entry.complete,
+                has_all_shards: entry.has_all_shards,
                 failed_verification,
-                test_restore_failed,
-                verified: verified_level(entry, &verifications),
+                failed_any_test_restore,
+                verified_level: verified_level(entry, &verifications),
                 passed_test_restore: restored(entry, &verifications, running),
             }
         };
-        let made_by = &manifest.source.qdrant;
+        let made_by = &manifest.provenance.qdrant_version;
         let entries = manifest.collections.iter();
         Self {
-            origin: manifest.origin,
-            covers_all_collections: manifest.scope == BackupScope::All,
-            generation: manifest.source.generation.clone(),
-            newer_qdrant_version: match is_older(Some(running), Some(made_by)) {
+            trigger: manifest.trigger,
+            covers_all_collections: manifest.scope == BackupScope::AllCollections,
+            generation: manifest.provenance.generation.clone(),
+            newer_qdrant_version: match is_older_version(Some(running), Some(made_by)) {
                 Some(false) => None,
                 Some(true) | None => Some(made_by.clone()),
             },
@@ -134,11 +135,11 @@ impl BackupContents {
                 .collect(),
             deleted_collections: manifest.deleted_collections.clone(),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
-            is_in_repository,
+            is_in_restic_repository,
             duration_seconds: manifest
                 .ended
-                .unix()
-                .saturating_sub(manifest.started.unix()),
+                .unix_seconds()
+                .saturating_sub(manifest.started.unix_seconds()),
         }
     }
 
@@ -146,7 +147,7 @@ impl BackupContents {
     pub fn has_complete_collection(&self) -> bool {
         self.collections
             .values()
-            .any(|collection| collection.complete)
+            .any(|collection| collection.has_all_shards)
     }
 
     /// Whether the backup covers all collections, and each is complete and has not failed verification.
@@ -163,19 +164,19 @@ impl BackupContents {
         let least = self
             .collections
             .values()
-            .map(|collection| collection.verified)
+            .map(|collection| collection.verified_level)
             .min()?;
         least.filter(|_| self.is_complete())
     }
 
     /// Whether this is a scheduled or final backup. Retention never deletes manual backups.
     pub(crate) fn is_automatic(&self) -> bool {
-        self.origin != BackupOrigin::Manual
+        self.trigger != BackupTrigger::Manual
     }
 }
 
 fn verified_level(
-    entry: &CollectionEntry,
+    entry: &ManifestCollection,
     verifications: &[&VerificationRecord],
 ) -> Option<VerificationLevel> {
     let levels = VerificationLevel::ALL.into_iter().rev();
@@ -185,27 +186,37 @@ fn verified_level(
                 .iter()
                 .filter(|p| p.level >= *level)
                 .any(|verification| {
-                    let mut checked = verification.checked.iter();
+                    let mut checked = verification.checked_files.iter();
                     checked.any(|c| {
-                        c.index == entry.index && c.shard == file.shard && c.corruption.is_none()
+                        c.collection_index == entry.directory_index
+                            && c.shard == file.shard
+                            && c.corruption.is_none()
                     })
                 })
         })
     });
     // A collection without files passes every level trivially, so also require it to be complete.
-    passed.next().filter(|_| entry.complete)
+    passed.next().filter(|_| entry.has_all_shards)
 }
 
-fn restored(entry: &CollectionEntry, verifications: &[&VerificationRecord], running: &str) -> bool {
+fn restored(
+    entry: &ManifestCollection,
+    verifications: &[&VerificationRecord],
+    running: &str,
+) -> bool {
     let tests = || {
         let tests = verifications.iter();
         tests.filter(|verification| {
-            verification.level == VerificationLevel::L2 && verification.qdrant == running
+            verification.level == VerificationLevel::L2 && verification.qdrant_version == running
         })
     };
     entry.files.iter().all(|file| {
-        let mut checked = tests().flat_map(|verification| &verification.checked);
-        checked.any(|c| c.index == entry.index && c.shard == file.shard && c.corruption.is_none())
+        let mut checked = tests().flat_map(|verification| &verification.checked_files);
+        checked.any(|c| {
+            c.collection_index == entry.directory_index
+                && c.shard == file.shard
+                && c.corruption.is_none()
+        })
     })
 }
 

@@ -9,17 +9,16 @@ use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::ids::StoreId;
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::refusal::RecordRefusal;
+use crate::records::backup::refusal::RejectedRecord;
 use crate::records::backup::{BackupManifest, BackupPlan, Tombstone, VerificationRecord};
 
 /// The result of reading one of a backup's records from the store.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordRead<R> {
-    /// The record does not exist.
     Absent,
     Valid(R),
     /// The record exists but is invalid.
-    Invalid(RecordRefusal),
+    Invalid(RejectedRecord),
     /// The record could not be read. Holds the error message.
     Unreadable(String),
 }
@@ -42,10 +41,9 @@ pub struct BackupFolder {
     pub verifications: Observed<Vec<VerificationRecord>>,
     /// Whether the directory is empty. Checked only if it has no plan, manifest or tombstone; otherwise `false`.
     pub empty: Observed<bool>,
-    /// Whether a restore is reading the backup.
-    pub restoring: bool,
+    pub is_being_restored: bool,
     /// How long the backup has been in its current state, as observed on this task's clock.
-    pub age: Duration,
+    pub state_unchanged_for: Duration,
 }
 
 /// Derives the state of a backup. `ours` is the ID of this cluster's store, and `running` is the Qdrant version that a
@@ -56,7 +54,7 @@ pub fn catalog_entry(folder: &BackupFolder, ours: &StoreId, running: &str) -> Ca
         state: state(folder, ours, running).unwrap_or_else(|other| *other),
         pinned: folder.pinned,
         tombstoned: matches!(folder.tombstone, RecordRead::Valid(_)),
-        restoring: folder.restoring,
+        is_being_restored: folder.is_being_restored,
     }
 }
 
@@ -69,26 +67,28 @@ fn state(
     let manifest = valid_record(&folder.manifest)?;
     let plan = valid_record(&folder.plan)?;
     let clusters = [
-        tombstone.map(|record| &record.cluster),
-        manifest.map(|record| &record.source.cluster),
-        plan.map(|record| &record.source.cluster),
+        tombstone.map(|record| &record.store_id),
+        manifest.map(|record| &record.provenance.store_id),
+        plan.map(|record| &record.provenance.store_id),
     ];
     if let Some(other) = clusters.into_iter().flatten().find(|id| *id != ours) {
-        return Err(BackupState::Foreign(format!("it belongs to cluster {other}")).into());
+        return Err(BackupState::ForeignOrInvalid(format!("it belongs to cluster {other}")).into());
     }
     match (manifest, &folder.verifications) {
         (Some(_), Observed::Unknown(why)) => Err(BackupState::Unreadable(why.clone()).into()),
         (Some(manifest), Observed::Known(verifications)) => Ok(BackupState::Finished(
-            BackupContents::of(manifest, verifications, running),
+            BackupContents::from_manifest(manifest, verifications, running),
         )),
         // Deletion removes the plan and the tombstone last. A directory with neither was never a backup of this
         // cluster, or was left by a controller that died before it wrote the plan.
         (None, _) if plan.is_none() && tombstone.is_none() => Ok(match &folder.empty {
             Observed::Known(true) => BackupState::EmptyDirectory,
-            Observed::Known(false) => BackupState::Foreign("it has no plan".to_owned()),
+            Observed::Known(false) => BackupState::ForeignOrInvalid("it has no plan".to_owned()),
             Observed::Unknown(why) => BackupState::Unreadable(why.clone()),
         }),
-        (None, _) => Ok(BackupState::Unfinished { age: folder.age }),
+        (None, _) => Ok(BackupState::Unfinished {
+            age: folder.state_unchanged_for,
+        }),
     }
 }
 
@@ -96,7 +96,7 @@ fn valid_record<R>(found: &RecordRead<R>) -> Result<Option<&R>, Box<BackupState>
     match found {
         RecordRead::Absent => Ok(None),
         RecordRead::Valid(record) => Ok(Some(record)),
-        RecordRead::Invalid(why) => Err(BackupState::Foreign(why.to_string()).into()),
+        RecordRead::Invalid(why) => Err(BackupState::ForeignOrInvalid(why.to_string()).into()),
         RecordRead::Unreadable(why) => Err(BackupState::Unreadable(why.clone()).into()),
     }
 }

@@ -30,13 +30,12 @@ pub struct BackupRequest {
     /// Which collections to back up.
     pub scope: BackupScope,
     /// When the request was made, by the clock of the task that accepted it.
-    pub at: Utc,
+    pub requested_at: Utc,
 }
 
 /// The state that the controller uses to decide how to handle a backup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RequestInput {
-    /// The current wall-clock time.
+pub struct RequestDecisionInput {
     pub now: Utc,
     /// The interval between scheduled backups.
     pub interval: Interval,
@@ -45,16 +44,15 @@ pub struct RequestInput {
     /// The running backup, with the token of its request if it is a manual backup.
     pub running_backup: Option<(BackupId, Option<Token>)>,
     /// Whether a scheduled backup is due, or `None` if the schedule was not checked.
-    pub schedule: Option<schedule::DueBackup>,
-    /// Why backups are on hold, if they are.
-    pub hold: Option<HoldReason>,
+    pub schedule_verdict: Option<schedule::ScheduleVerdict>,
+    pub hold_reason: Option<HoldReason>,
 }
 
 /// A summary of all backups in the store, in any state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredBackups {
     /// The latest backup ID in use, including the IDs of invalid backups and those of other clusters.
-    pub latest: Option<BackupId>,
+    pub latest_used_id: Option<BackupId>,
     /// The backup created for each request, by request token.
     pub by_request_token: BTreeMap<Token, BackupId>,
 }
@@ -63,19 +61,16 @@ pub struct StoredBackups {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestDecision {
     /// Plan the backup with this ID now.
-    Due(BackupId),
-    /// Leave the request pending.
-    Waits(RequestWaits),
+    StartBackup(BackupId),
+    KeepPending(RequestWaitReason),
     /// Remove the request: its backup has already been started.
     AlreadyStarted(BackupId),
     /// Remove the request without taking a backup.
-    Dropped(RequestDropped),
+    Dropped(RequestDropReason),
 }
 
-/// Why a backup request is still pending.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-pub enum RequestWaits {
-    /// Another backup is running.
+pub enum RequestWaitReason {
     #[display("backup {_0} is in progress")]
     BackupRunning(BackupId),
     /// A scheduled backup is due, or the schedule has not been checked.
@@ -83,19 +78,16 @@ pub enum RequestWaits {
     ScheduledBackupFirst,
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
-    Unreadable(String),
-    /// Backups are on hold.
+    BackupsUnreadable(String),
     #[display("{_0}")]
-    Hold(HoldReason),
+    BackupsOnHold(HoldReason),
     /// The backup ID would be in the future, because another task's clock is or was ahead.
     #[display("the backup ID {_0} is in the future according to this task's clock")]
-    IdInFuture(BackupId),
+    BackupIdInFuture(BackupId),
 }
 
-/// Why a backup request is dropped.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum RequestDropped {
-    /// The request has expired.
+pub enum RequestDropReason {
     #[display("the request expired after {} s", age.as_secs())]
     TooOld {
         /// The age of the request.
@@ -116,8 +108,8 @@ pub fn age(at: Utc, now: Utc) -> Duration {
 }
 
 /// Decides whether a backup request starts a backup now, stays pending or is removed.
-pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestDecision {
-    let token = &request.requester.token;
+pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> RequestDecision {
+    let token = &request.requester.request_token;
     if let Some((backup, Some(made_for))) = &input.running_backup
         && made_for == token
     {
@@ -127,34 +119,37 @@ pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestD
     if let Some(backup) = backups.and_then(|backups| backups.by_request_token.get(token)) {
         return RequestDecision::AlreadyStarted(*backup);
     }
-    let age = input.now.since(request.at);
+    let age = input.now.since(request.requested_at);
     if age > EXPIRES_AFTER {
-        return RequestDecision::Dropped(RequestDropped::TooOld { age });
+        return RequestDecision::Dropped(RequestDropReason::TooOld { age });
     }
-    let by = request.at.since(input.now);
+    let by = request.requested_at.since(input.now);
     if by > EXPIRES_AFTER {
-        return RequestDecision::Dropped(RequestDropped::DatedInFuture { by });
+        return RequestDecision::Dropped(RequestDropReason::DatedInFuture { by });
     }
     if let Some((backup, _)) = input.running_backup {
-        return RequestDecision::Waits(RequestWaits::BackupRunning(backup));
+        return RequestDecision::KeepPending(RequestWaitReason::BackupRunning(backup));
     }
-    if let Some(hold) = input.hold {
-        return RequestDecision::Waits(RequestWaits::Hold(hold));
+    if let Some(hold) = input.hold_reason {
+        return RequestDecision::KeepPending(RequestWaitReason::BackupsOnHold(hold));
     }
     let backups = match &input.backups {
         Observed::Known(backups) => backups,
         Observed::Unknown(why) => {
-            return RequestDecision::Waits(RequestWaits::Unreadable(why.clone()));
+            return RequestDecision::KeepPending(RequestWaitReason::BackupsUnreadable(why.clone()));
         }
     };
     // A due scheduled backup runs first, because its ID is earlier than any ID that a manual backup could get now.
-    if matches!(input.schedule, None | Some(schedule::DueBackup::Due(_))) {
-        return RequestDecision::Waits(RequestWaits::ScheduledBackupFirst);
+    if matches!(
+        input.schedule_verdict,
+        None | Some(schedule::ScheduleVerdict::Due(_))
+    ) {
+        return RequestDecision::KeepPending(RequestWaitReason::ScheduledBackupFirst);
     }
-    let backup = requested_backup_id(request.at, backups.latest, input.interval);
+    let backup = requested_backup_id(request.requested_at, backups.latest_used_id, input.interval);
     match backup.time() > input.now {
-        true => RequestDecision::Waits(RequestWaits::IdInFuture(backup)),
-        false => RequestDecision::Due(backup),
+        true => RequestDecision::KeepPending(RequestWaitReason::BackupIdInFuture(backup)),
+        false => RequestDecision::StartBackup(backup),
     }
 }
 

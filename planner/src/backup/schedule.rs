@@ -13,9 +13,9 @@ use derive_more::Display;
 
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
-use crate::time::{DAY, Utc};
+use crate::time::{SECONDS_PER_DAY, Utc};
 
-/// The maximum number of seconds that a scheduled backup may start late; see [`Interval::tolerance`].
+/// The maximum number of seconds that a scheduled backup may start late; see [`Interval::max_start_delay`].
 const MAX_DELAY_SECS: u64 = 60;
 
 /// The interval between scheduled backups: a whole number of seconds that divides a day evenly, so that every day has
@@ -43,25 +43,25 @@ impl Interval {
     /// Fails if `length` is not a whole number of seconds or does not divide a day evenly.
     pub fn new(length: Duration) -> Result<Self, InvalidInterval> {
         let seconds = length.as_secs();
-        let divides = seconds > 0 && DAY.is_multiple_of(seconds) && length.subsec_nanos() == 0;
+        let divides =
+            seconds > 0 && SECONDS_PER_DAY.is_multiple_of(seconds) && length.subsec_nanos() == 0;
         divides
             .then_some(Self(seconds))
             .ok_or(InvalidInterval(length))
     }
 
-    /// The interval as a duration.
     pub fn length(self) -> Duration {
         Duration::from_secs(self.0)
     }
 
     /// The latest scheduled time at or before `at`.
-    pub fn scheduled_time(self, at: Utc) -> Utc {
-        at.minus(Duration::from_secs(at.unix() % self.0))
+    pub fn latest_scheduled_time(self, at: Utc) -> Utc {
+        at.minus(Duration::from_secs(at.unix_seconds() % self.0))
     }
 
     /// The first scheduled time after `at`.
-    pub fn next(self, at: Utc) -> Utc {
-        self.scheduled_time(at).plus(self.length())
+    pub fn next_scheduled_time(self, at: Utc) -> Utc {
+        self.latest_scheduled_time(at).plus(self.length())
     }
 
     /// How late a scheduled backup may still start: one minute, or a quarter of the interval if that is shorter.
@@ -70,7 +70,7 @@ impl Interval {
     /// anything, and a busy machine adds scheduling delay. Together these take less than a minute. The former
     /// controller's plan is in the store, so the tolerance never causes a duplicate backup. A longer tolerance would
     /// add a backup after each restart, too close to the next one.
-    pub fn tolerance(self) -> Duration {
+    pub fn max_start_delay(self) -> Duration {
         Duration::from_secs(MAX_DELAY_SECS.min(self.0 / 4))
     }
 
@@ -78,13 +78,13 @@ impl Interval {
     ///
     /// Returns `None` in the second half of the interval, where a repetition could displace the next scheduled backup.
     /// The ID is never a scheduled time, so a repetition is not repeated.
-    pub fn repetition(
+    pub fn retry_backup_id(
         self,
         failed: BackupId,
         latest: Option<BackupId>,
         now: Utc,
     ) -> Option<BackupId> {
-        let (scheduled_time, backup) = (self.scheduled_time(now), BackupId::at(now));
+        let (scheduled_time, backup) = (self.latest_scheduled_time(now), BackupId::from_time(now));
         let in_time =
             failed.time() == scheduled_time && now.since(scheduled_time) <= self.length() / 2;
         (in_time && backup > failed && Some(backup) > latest).then_some(backup)
@@ -92,9 +92,9 @@ impl Interval {
 
     /// The ID for a manual backup: the current second, or the next one if the current second is a scheduled time.
     pub fn manual_backup_id(self, now: Utc) -> BackupId {
-        match self.scheduled_time(now) == now && self.0 > 1 {
-            true => BackupId::at(now.plus(Duration::from_secs(1))),
-            false => BackupId::at(now),
+        match self.latest_scheduled_time(now) == now && self.0 > 1 {
+            true => BackupId::from_time(now.plus(Duration::from_secs(1))),
+            false => BackupId::from_time(now),
         }
     }
 }
@@ -102,12 +102,10 @@ impl Interval {
 /// The state that determines whether a scheduled backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleInput {
-    /// The current wall-clock time.
     pub now: Utc,
     /// The scheduled and final backups in the store.
     pub existing_backups: Observed<ScheduledBackups>,
-    /// Why backups are on hold, if they are.
-    pub hold: Option<HoldReason>,
+    pub hold_reason: Option<HoldReason>,
 }
 
 /// The scheduled and final backups in the store, including unfinished ones.
@@ -116,7 +114,7 @@ pub struct ScheduledBackups {
     /// The newest backup without a tombstone. Deleting a backup with a wrong date therefore unblocks the schedule.
     pub newest: Option<BackupId>,
     /// The backups with a tombstone. Their IDs cannot be reused.
-    pub abandoned: BTreeSet<BackupId>,
+    pub tombstoned: BTreeSet<BackupId>,
 }
 
 /// Why backups are on hold. Scheduled backups that are skipped for one of these reasons do not count as missed.
@@ -124,30 +122,29 @@ pub struct ScheduledBackups {
 pub enum HoldReason {
     /// The cluster has no collections. An empty cluster is never backed up, because it may have just lost all its data.
     #[display("there are no collections to back up")]
-    Empty,
+    NoCollections,
     /// An operator has paused the controller, or backups are disabled.
     #[display("backups are paused or disabled")]
-    Off,
+    PausedOrDisabled,
 }
 
 /// The result of one check of the schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleCheck {
     /// Whether a backup is due.
-    pub verdict: DueBackup,
+    pub verdict: ScheduleVerdict,
     /// The number of scheduled backups missed since the last check, capped at one day's worth.
-    pub missed: u64,
+    pub missed_backups: u64,
     /// A clock problem that needs an operator's attention.
-    pub alarm: Option<ClockError>,
+    pub clock_error: Option<ClockError>,
 }
 
 /// Whether a backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DueBackup {
+pub enum ScheduleVerdict {
     /// The backup with this ID is due now.
     Due(BackupId),
-    /// No backup is due.
-    NotYet {
+    NotDue {
         /// The next scheduled time at which a backup can be due.
         until: Utc,
         /// Why no backup is due now.
@@ -155,7 +152,6 @@ pub enum DueBackup {
     },
 }
 
-/// Why no backup is due.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NotDueReason {
     /// The backup for the current interval has already been planned or finished.
@@ -163,10 +159,10 @@ pub enum NotDueReason {
     AlreadyStarted,
     /// The backup for the current interval was aborted or deleted.
     #[display("the backup for this interval was aborted or deleted")]
-    Abandoned,
+    CurrentBackupTombstoned,
     /// The current interval has no backup, and it is too late to start one.
     #[display("the backup scheduled for {scheduled_time} was not started in time")]
-    TooLate {
+    StartWindowMissed {
         /// The scheduled time that was missed.
         scheduled_time: Utc,
     },
@@ -178,24 +174,23 @@ pub enum NotDueReason {
     },
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
-    Unreadable(String),
-    /// Backups are on hold.
+    BackupsUnreadable(String),
     #[display("{_0}")]
-    Hold(HoldReason),
+    BackupsOnHold(HoldReason),
 }
 
 /// The wall clock is inconsistent with the date of the newest backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockError {
     /// The newest backup is dated more than two intervals in the future. No scheduled backup is taken until then.
-    Behind {
+    BehindNewestBackup {
         /// The ID of the newest backup.
         newest: BackupId,
         /// The current wall-clock time.
         now: Utc,
     },
     /// The newest backup is more than a day old: either the service was stopped for that long, or the clock is ahead.
-    Ahead {
+    FarAheadOfNewestBackup {
         /// The ID of the newest backup.
         newest: BackupId,
         /// The current wall-clock time.
@@ -222,10 +217,10 @@ impl BackupSchedule {
     /// Creates the schedule of a controller that started at `began`. The controller is not responsible for earlier
     /// scheduled times, except one that is still within the tolerance.
     pub fn new(interval: Interval, began: Utc) -> Self {
-        let earliest = began.minus(interval.tolerance());
-        let own = match interval.scheduled_time(earliest) == earliest {
+        let earliest = began.minus(interval.max_start_delay());
+        let own = match interval.latest_scheduled_time(earliest) == earliest {
             true => earliest,
-            false => interval.next(earliest),
+            false => interval.next_scheduled_time(earliest),
         };
         Self {
             interval,
@@ -238,25 +233,25 @@ impl BackupSchedule {
         let newest = input.newest();
         ScheduleCheck {
             verdict: self.verdict(input),
-            missed: self.count_missed(input),
-            alarm: newest.and_then(|newest| self.clock_error(newest, input.now)),
+            missed_backups: self.count_missed(input),
+            clock_error: newest.and_then(|newest| self.clock_error(newest, input.now)),
         }
     }
 
-    fn verdict(&self, input: &ScheduleInput) -> DueBackup {
-        let scheduled_time = self.interval.scheduled_time(input.now);
+    fn verdict(&self, input: &ScheduleInput) -> ScheduleVerdict {
+        let scheduled_time = self.interval.latest_scheduled_time(input.now);
         let newest = input.newest();
         let after = newest.map_or(input.now, |newest| newest.time().max(input.now));
-        let not_yet = |why| DueBackup::NotYet {
-            until: self.interval.next(after),
+        let not_yet = |why| ScheduleVerdict::NotDue {
+            until: self.interval.next_scheduled_time(after),
             why,
         };
-        if let Some(hold) = input.hold {
-            return not_yet(NotDueReason::Hold(hold));
+        if let Some(hold) = input.hold_reason {
+            return not_yet(NotDueReason::BackupsOnHold(hold));
         }
         let taken = match &input.existing_backups {
             Observed::Known(taken) => taken,
-            Observed::Unknown(why) => return not_yet(NotDueReason::Unreadable(why.clone())),
+            Observed::Unknown(why) => return not_yet(NotDueReason::BackupsUnreadable(why.clone())),
         };
         if let Some(newest) = newest {
             if newest.time() >= scheduled_time.plus(self.interval.length()) {
@@ -266,13 +261,16 @@ impl BackupSchedule {
                 return not_yet(NotDueReason::AlreadyStarted);
             }
         }
-        if taken.abandoned.contains(&BackupId::at(scheduled_time)) {
-            return not_yet(NotDueReason::Abandoned);
+        if taken
+            .tombstoned
+            .contains(&BackupId::from_time(scheduled_time))
+        {
+            return not_yet(NotDueReason::CurrentBackupTombstoned);
         }
         if self.is_too_late(scheduled_time, input.now) {
-            return not_yet(NotDueReason::TooLate { scheduled_time });
+            return not_yet(NotDueReason::StartWindowMissed { scheduled_time });
         }
-        DueBackup::Due(BackupId::at(scheduled_time))
+        ScheduleVerdict::Due(BackupId::from_time(scheduled_time))
     }
 
     /// Counts the missed scheduled backups. Counts nothing while the store is unreadable, because another controller
@@ -281,10 +279,10 @@ impl BackupSchedule {
         let Observed::Known(known) = &input.existing_backups else {
             return 0;
         };
-        let scheduled_time = self.interval.scheduled_time(input.now);
+        let scheduled_time = self.interval.latest_scheduled_time(input.now);
         let taken = known
             .newest
-            .map(|newest| self.interval.scheduled_time(newest.time()));
+            .map(|newest| self.interval.latest_scheduled_time(newest.time()));
         let last = match self.is_too_late(scheduled_time, input.now)
             || taken.is_some_and(|t| t >= scheduled_time)
         {
@@ -293,26 +291,28 @@ impl BackupSchedule {
         };
         let before = taken.map_or(self.settled, |taken| taken.max(self.settled));
         self.settled = self.settled.max(last);
-        match input.hold {
+        match input.hold_reason {
             Some(_) => 0,
             // Cap the count at one day, so that a clock jump is not reported as a year of missed backups.
-            None => (last.since(before).as_secs() / self.interval.0).min(DAY / self.interval.0),
+            None => (last.since(before).as_secs() / self.interval.0)
+                .min(SECONDS_PER_DAY / self.interval.0),
         }
     }
 
     fn is_too_late(&self, scheduled_time: Utc, now: Utc) -> bool {
-        now.since(scheduled_time) > self.interval.tolerance()
+        now.since(scheduled_time) > self.interval.max_start_delay()
     }
 
     fn clock_error(&self, newest: BackupId, now: Utc) -> Option<ClockError> {
-        let day = Duration::from_secs(DAY);
+        let day = Duration::from_secs(SECONDS_PER_DAY);
         // A clock that is only slightly behind catches up before any backup is missed.
         let behind = day.min(self.interval.length().saturating_mul(2));
         if newest.time().since(now) > behind {
-            return Some(ClockError::Behind { newest, now });
+            return Some(ClockError::BehindNewestBackup { newest, now });
         }
         let ahead = day.max(self.interval.length().saturating_mul(2));
-        (now.since(newest.time()) > ahead).then_some(ClockError::Ahead { newest, now })
+        (now.since(newest.time()) > ahead)
+            .then_some(ClockError::FarAheadOfNewestBackup { newest, now })
     }
 }
 
@@ -320,12 +320,12 @@ impl BackupSchedule {
 impl fmt::Display for ClockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Behind { newest, .. } => write!(
+            Self::BehindNewestBackup { newest, .. } => write!(
                 f,
                 "the newest backup, {newest}, is dated later than this task's clock, so no scheduled backup runs until \
                  then; correct the clock or, if that backup has the wrong date, delete its directory"
             ),
-            Self::Ahead { newest, .. } => write!(
+            Self::FarAheadOfNewestBackup { newest, .. } => write!(
                 f,
                 "the newest backup, {newest}, is more than a day older than this task's clock: \
                  if the service was running during that time, check the system clock"

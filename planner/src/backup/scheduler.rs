@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use super::catalog::CatalogedBackup;
-use super::restore::choose::unexplained_losses;
-use super::schedule::{ClockError, DueBackup, HoldReason, Interval};
+use super::restore::choose::unexpectedly_missing_collections;
+use super::schedule::{ClockError, HoldReason, Interval, ScheduleVerdict};
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
@@ -15,16 +15,14 @@ pub const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The backups that could start while none is running, most urgent first.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupCandidates<'a> {
-    /// The schedule's verdict.
-    pub scheduled: &'a DueBackup,
+    pub scheduled: &'a ScheduleVerdict,
     /// A manual backup that is due.
     pub requested: Option<RequestedBackup<'a>>,
-    /// The result of [`due_repetition`].
-    pub repetition: Option<BackupId>,
-    /// Why backups are on hold, if they are.
-    pub hold: Option<HoldReason>,
+    /// The result of [`due_retry_backup_id`].
+    pub due_retry: Option<BackupId>,
+    pub hold_reason: Option<HoldReason>,
     /// The error, if any backup in the store cannot be read.
-    pub unreadable: Option<&'a str>,
+    pub backup_read_error: Option<&'a str>,
 }
 
 /// A manual backup that is due.
@@ -35,7 +33,7 @@ pub struct RequestedBackup<'a> {
     /// The catalog has been reloaded since the request was seen, or last failed.
     pub is_catalog_current: bool,
     /// How long ago planning it failed, and why.
-    pub last_failure: Option<(Duration, &'a str)>,
+    pub last_planning_failure: Option<(Duration, &'a str)>,
 }
 
 /// What the backup scheduler does next.
@@ -54,19 +52,18 @@ pub enum SchedulerStep<'a> {
 }
 
 impl<'a> BackupCandidates<'a> {
-    /// Chooses the next step.
     pub fn next_step(&self) -> SchedulerStep<'a> {
-        if let DueBackup::Due(backup) = self.scheduled {
+        if let ScheduleVerdict::Due(backup) = self.scheduled {
             return SchedulerStep::BeginScheduled(*backup);
         }
         if let Some(requested) = self.requested {
-            return match requested.last_failure {
+            return match requested.last_planning_failure {
                 _ if !requested.is_catalog_current => SchedulerStep::ReloadCatalog,
                 Some((age, why)) if age < REQUEST_RETRY_DELAY => SchedulerStep::Wait(why),
                 _ => SchedulerStep::BeginRequested(requested.backup),
             };
         }
-        match (self.unreadable, self.hold, self.repetition) {
+        match (self.backup_read_error, self.hold_reason, self.due_retry) {
             (Some(why), ..) => SchedulerStep::Wait(why),
             (None, None, Some(backup)) => SchedulerStep::BeginScheduled(backup),
             _ => SchedulerStep::Idle,
@@ -76,7 +73,7 @@ impl<'a> BackupCandidates<'a> {
 
 /// The ID for repeating the scheduled backup that lost a source replica `age` ago, if that is due. `newest` is the
 /// newest scheduled or final backup.
-pub fn due_repetition(
+pub fn due_retry_backup_id(
     interval: Interval,
     (failed, age): (BackupId, Duration),
     newest: Option<BackupId>,
@@ -84,10 +81,10 @@ pub fn due_repetition(
     now: Utc,
 ) -> Option<BackupId> {
     // Wait briefly, because other tasks may be about to stop too.
-    if age < interval.tolerance() / 4 || newest > Some(failed) {
+    if age < interval.max_start_delay() / 4 || newest > Some(failed) {
         return None;
     }
-    interval.repetition(failed, backups.iter().map(|backup| backup.id).max(), now)
+    interval.retry_backup_id(failed, backups.iter().map(|backup| backup.id).max(), now)
 }
 
 /// The newest backup in which every collection is complete.
@@ -101,28 +98,29 @@ pub fn newest_complete(backups: &[CatalogedBackup]) -> Option<BackupId> {
 #[derive(Clone, Debug, Default)]
 pub struct BackupProblems<'a> {
     /// The clock contradicts the newest backup.
-    pub clock: Option<ClockError>,
+    pub clock_error: Option<ClockError>,
     /// For how long a backup has been unreadable, and why.
-    pub unreadable: Option<(Duration, &'a str)>,
-    /// What disaster recovery has lost.
-    pub recovery_losses: Option<String>,
+    pub unreadable_backup: Option<(Duration, &'a str)>,
+    pub disaster_recovery_losses: Option<String>,
     /// Why the repository is not being pruned.
-    pub pruning: Option<String>,
+    pub pruning_obstacle: Option<String>,
 }
 
 impl BackupProblems<'_> {
     /// The alarm message of every problem, so that none hides another.
-    pub fn messages(self, interval: Interval, backups: &[CatalogedBackup]) -> Vec<String> {
-        let unreadable = self.unreadable.filter(|(age, _)| *age > interval.length());
+    pub fn alarm_messages(self, interval: Interval, backups: &[CatalogedBackup]) -> Vec<String> {
+        let unreadable = self
+            .unreadable_backup
+            .filter(|(age, _)| *age > interval.length());
         let all = [
-            self.clock.map(|error| error.to_string()),
+            self.clock_error.map(|error| error.to_string()),
             unreadable.map(|(_, why)| {
                 format!("new backups are blocked while an existing backup is unreadable: {why}")
             }),
             // A collection that disaster recovery left out would be named twice.
-            self.recovery_losses
+            self.disaster_recovery_losses
                 .or_else(|| vanished_collections(backups)),
-            self.pruning,
+            self.pruning_obstacle,
         ];
         all.into_iter().flatten().collect()
     }
@@ -130,7 +128,7 @@ impl BackupProblems<'_> {
 
 /// The alarm text for collections that disappeared from the backups without a recorded deletion.
 fn vanished_collections(backups: &[CatalogedBackup]) -> Option<String> {
-    let names = unexplained_losses(backups);
+    let names = unexpectedly_missing_collections(backups);
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     (!names.is_empty()).then(|| {
         format!(

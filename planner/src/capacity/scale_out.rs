@@ -4,7 +4,7 @@
 use crate::repair::cluster_view::ClusterView;
 
 /// The advice for a task that is short of disk or memory and holds `replicas` replicas.
-pub fn advice(replicas: usize) -> &'static str {
+pub fn low_capacity_advice(replicas: usize) -> &'static str {
     match replicas {
         0 => "more tasks cannot help, because this task holds no replica",
         1 => {

@@ -11,11 +11,11 @@ use core::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alarm {
     /// The disk holds Qdrant data but no record of its generation (the data label).
-    ForeignData,
+    DataWithoutLabel,
     /// The store belongs to another service, stack or cluster.
-    ForeignStore(String),
+    StoreOfOtherCluster(String),
     /// Confirmed members disagree with each other, or with the store, about the current cluster.
-    Contradiction(String),
+    ClusterIdentityConflict(String),
     /// A generation is permanently lost or has no record in the store, and a new one replaces it.
     ClusterLost {
         /// The lost generation; `None` if only its backups remain.
@@ -24,7 +24,7 @@ pub enum Alarm {
         mode: ClaimMode,
     },
     /// The cluster is lost or has no record in the store, and restoring its backups needs an operator.
-    RestoreNeeded {
+    RestoreNeedsOperator {
         /// The lost generation; `None` if only its backups remain.
         lost: Option<GenerationId>,
         /// Why the restore is not automatic.
@@ -35,9 +35,9 @@ pub enum Alarm {
     /// This task's bootstrap claim was lost or abandoned after a client created collections on it. The data is kept.
     ClaimFailedWithData,
     /// An address has been responding without a valid node report for the claim timeout.
-    Unreadable(String),
+    NodeReportUnreadable(String),
     /// The current generation does not descend from the one on this disk.
-    BrokenChain(String),
+    DiskGenerationNotAncestor(String),
     /// This node holds data, but too few voters remain for Raft to commit.
     QuorumLost {
         /// The generation that lost its quorum.
@@ -61,7 +61,7 @@ pub enum Alarm {
     /// This peer reset its Raft state for a generation that was never formed, and cannot return to its old one.
     QuorumRecoveryFails(String),
     /// Qdrant is stopped for a quorum recovery led by another task, and the outcome is unknown.
-    StoppedForClaim {
+    StoppedForQuorumRecovery {
         /// The claimant.
         task: TaskId,
         /// The claimed generation number.
@@ -70,20 +70,20 @@ pub enum Alarm {
         why: String,
     },
     /// This node must rejoin a generation that has no leader.
-    SurvivorsWait {
+    RejoinAwaitsLeader {
         /// The generation to rejoin.
         generation: GenerationId,
         /// Why the survivors cannot recover automatically.
         why: String,
     },
     /// The store lost the running generation's records, and conflicting records prevent recreating them.
-    Unrecorded(GenerationId),
+    GenerationRecordsLost(GenerationId),
     /// The cluster is lost, and quarantined data on this task prevents bootstrapping a new one.
-    QuarantinedDataBlocks,
+    QuarantineBlocksBootstrap,
     /// Qdrant cannot run with the data on this disk. The data is kept.
-    CannotRun(String),
+    QdrantCannotRunWithData(String),
     /// Qdrant responds but is not serving, while other nodes are.
-    Unhealthy(Fault),
+    QdrantNotServing(Fault),
     /// This task failed to form the generation that it claimed.
     BootstrapFails(String),
     /// This task has not been a working member for three loss timeouts, and no other alarm explains why.
@@ -99,22 +99,24 @@ impl Alarm {
     /// Returns the matching entry in the alarm catalog.
     pub fn name(&self) -> AlarmName {
         match self {
-            Self::ForeignData => AlarmName::DataForeign,
-            Self::ForeignStore(_) => AlarmName::StoreForeign,
-            Self::Contradiction(_) | Self::BrokenChain(_) => AlarmName::ClustersContradict,
+            Self::DataWithoutLabel => AlarmName::DataForeign,
+            Self::StoreOfOtherCluster(_) => AlarmName::StoreForeign,
+            Self::ClusterIdentityConflict(_) | Self::DiskGenerationNotAncestor(_) => {
+                AlarmName::ClustersContradict
+            }
             Self::ClusterLost { .. } => AlarmName::ClusterLost,
-            Self::RestoreNeeded { .. } => AlarmName::RestoreWaits,
+            Self::RestoreNeedsOperator { .. } => AlarmName::RestoreWaits,
             Self::RemovedWithData | Self::ClaimFailedWithData => AlarmName::DataFenced,
-            Self::Unreadable(_) => AlarmName::NodeUnreadable,
+            Self::NodeReportUnreadable(_) => AlarmName::NodeUnreadable,
             Self::QuorumLost { .. } => AlarmName::QuorumLost,
             Self::QuorumRecovery { .. } => AlarmName::QuorumRecovery,
             Self::QuorumRecoveryFails(_)
-            | Self::StoppedForClaim { .. }
-            | Self::SurvivorsWait { .. } => AlarmName::QuorumRecoveryStuck,
-            Self::Unrecorded(_) => AlarmName::StoreUnrecorded,
-            Self::QuarantinedDataBlocks => AlarmName::QuarantineBlocks,
-            Self::CannotRun(_) => AlarmName::DataCannotRun,
-            Self::Unhealthy(_) => AlarmName::NodeSilent,
+            | Self::StoppedForQuorumRecovery { .. }
+            | Self::RejoinAwaitsLeader { .. } => AlarmName::QuorumRecoveryStuck,
+            Self::GenerationRecordsLost(_) => AlarmName::StoreUnrecorded,
+            Self::QuarantineBlocksBootstrap => AlarmName::QuarantineBlocks,
+            Self::QdrantCannotRunWithData(_) => AlarmName::DataCannotRun,
+            Self::QdrantNotServing(_) => AlarmName::NodeSilent,
             Self::BootstrapFails(_) => AlarmName::FoundingFails,
             Self::NotAMember { .. } => AlarmName::NotAMember,
         }
@@ -124,14 +126,14 @@ impl Alarm {
 impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ForeignData => f.write_str(
+            Self::DataWithoutLabel => f.write_str(
                 "the storage directory holds Qdrant data that this service did not write; mount an empty volume, or move the data away",
             ),
-            Self::ForeignStore(what) => write!(
+            Self::StoreOfOtherCluster(what) => write!(
                 f,
                 "the store belongs to another service, stack or cluster ({what}); give each service its own store with ENTRYPOINT_STORE"
             ),
-            Self::Contradiction(what) => write!(
+            Self::ClusterIdentityConflict(what) => write!(
                 f,
                 "possible split brain: found two conflicting clusters ({what}); this task takes no action until you stop the wrong one"
             ),
@@ -149,7 +151,7 @@ impl fmt::Display for Alarm {
                     }
                 })
             }
-            Self::RestoreNeeded { lost, why } => {
+            Self::RestoreNeedsOperator { lost, why } => {
                 match lost {
                     Some(lost) => write!(
                         f,
@@ -170,7 +172,7 @@ impl fmt::Display for Alarm {
             Self::ClaimFailedWithData => f.write_str(
                 "this task's claim to bootstrap a cluster was lost or abandoned, but its disk holds collections that a client created by connecting directly; the data is kept and Qdrant stays stopped; save the data if you need it, then stop the task",
             ),
-            Self::Unreadable(what) => write!(
+            Self::NodeReportUnreadable(what) => write!(
                 f,
                 "an address responds without a valid node report ({what}), so this task waits; check whether the API key changed or another service uses the address"
             ),
@@ -202,28 +204,28 @@ impl fmt::Display for Alarm {
                 f,
                 "quorum recovery is stuck: this task left its generation for a new one that was not formed ({what}); its data is kept and Qdrant stays stopped until the survivors agree; if they cannot, stop the tasks that block them, or restore from a backup"
             ),
-            Self::StoppedForClaim { task, number, why } => write!(
+            Self::StoppedForQuorumRecovery { task, number, why } => write!(
                 f,
                 "Qdrant is stopped because task {task} claimed generation {number} and the outcome is unknown ({why}); \
                  restore access to the store and to that task; if the claim is no longer in any store, that generation \
                  can never be formed, and `entrypoint rescue release` ends the wait"
             ),
-            Self::SurvivorsWait { generation, why } => write!(
+            Self::RejoinAwaitsLeader { generation, why } => write!(
                 f,
                 "this task must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or restore from a backup"
             ),
-            Self::Unrecorded(generation) => write!(
+            Self::GenerationRecordsLost(generation) => write!(
                 f,
                 "the store was wiped while generation {generation} was running and now holds a conflicting record; delete the store's generations directory, and the members will recreate their records"
             ),
-            Self::QuarantinedDataBlocks => f.write_str(
+            Self::QuarantineBlocksBootstrap => f.write_str(
                 "no new cluster can be bootstrapped while this task holds quarantined data; save it with `entrypoint rescue download`, then stop the task",
             ),
-            Self::CannotRun(what) => write!(
+            Self::QdrantCannotRunWithData(what) => write!(
                 f,
                 "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the controller confirms that each of its shards has an Active replica on a live peer; if several tasks report this, do not stop them: `entrypoint rescue list` shows what they fail on"
             ),
-            Self::Unhealthy(fault) => write!(
+            Self::QdrantNotServing(fault) => write!(
                 f,
                 "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the entrypoint \
                  has repaired Qdrant"
@@ -237,7 +239,7 @@ impl fmt::Display for Alarm {
                 "this task has not been a member of a working cluster for {:.0} s: {reason}",
                 lasted.as_secs_f64()
             ),
-            Self::BrokenChain(what) => write!(
+            Self::DiskGenerationNotAncestor(what) => write!(
                 f,
                 "the cluster's generation history does not match this disk ({what}); Qdrant stays stopped and the data is kept; check the generation records in the store"
             ),

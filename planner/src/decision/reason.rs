@@ -15,29 +15,28 @@ pub enum Reason {
     /// No cluster has ever existed, and nothing prevents this task from bootstrapping one.
     MayBootstrap,
     /// All members of the last generation are dead and no backup exists.
-    MayBootstrapAgain(GenerationId),
+    MayBootstrapAfterTotalLoss(GenerationId),
     /// Backups exist, and the last generation is either dead or has no record in the store.
     MayRestore(Option<GenerationId>),
     /// The last generation shut down cleanly with this final backup.
-    MayRestoreFinal(GenerationId, BackupId),
+    MayRestoreFinalBackup(GenerationId, BackupId),
     /// This disk's generation shut down with this final backup, so its data can only run in a new generation.
-    CleanShutdown(BackupId),
+    GenerationShutDownCleanly(BackupId),
     /// DNS has not yet returned enough consistent responses to rule out an existing cluster.
     DnsNotSettled(String),
     /// The task at this address has not reported that it is empty.
-    NotEmpty(IpAddr, String),
+    OtherTaskMayHoldData(IpAddr, String),
     /// This address responds, but not with a valid node report.
-    CannotRead(IpAddr, String),
-    /// The store cannot be read.
-    StoreUnknown(String),
+    NodeReportUnreadable(IpAddr, String),
+    StoreUnreadable(String),
     /// The store is readable, but its contents do not yet allow a decision.
-    StoreUnclear(String),
+    StoreInconclusive(String),
     /// This task's claim failed, so it backs off to let another task try.
-    OthersHavePriority(String),
+    BackoffAfterFailedClaim(String),
     /// Another task holds a claim and is renewing its lease.
     BootstrapInProgress(TaskId, u64),
     /// The claimant has not renewed its lease within the claim timeout.
-    BootstrapperUnreachable(TaskId, u64),
+    ClaimLeaseExpired(TaskId, u64),
     /// The store records a cluster, but none of its members is reachable.
     NoMemberReachable {
         /// The formed generation.
@@ -49,70 +48,63 @@ pub enum Reason {
     },
     /// The local Qdrant is running but does not respond yet.
     QdrantStarting,
-    /// The local Qdrant is not running.
     QdrantStopped,
     /// Qdrant responds but is not serving.
-    Unhealthy(Fault),
+    QdrantNotServing(Fault),
     /// The local Qdrant has exited, and the restart backoff has not elapsed.
-    BackingOff(String),
+    QdrantRestartBackoff(String),
     /// This task joins through the confirmed member at this address.
-    JoinThrough(IpAddr),
+    JoiningThroughMember(IpAddr),
     /// Members are reachable, but none of them is the leader.
     NoLeader,
     /// The controller admits new tasks one at a time, and has not admitted this one yet.
     NotAdmitted(Option<Admission>),
     /// The controller's permission record could not be read, so this task cannot tell whether it may join.
-    OrdersUnknown,
+    AdmissionUnreadable,
     /// Qdrant has joined Raft but is not a voter yet.
     Learner,
-    /// This task is a healthy member.
-    InCluster,
+    HealthyMember,
     /// The cluster identity must be written to the cluster metadata.
-    Publish,
+    MustPublishClusterIdentity,
     /// The restore into this generation has finished, so the on-disk `restore` flag can be cleared.
     RestoreFinished,
     /// The claimant's Qdrant has elected itself, so the claim can be marked as formed.
-    LeadsItself,
+    ClaimantBecameLeader,
     /// The store confirms that the generation this task claimed has been formed.
-    FormedReadBack,
+    StoreConfirmsClaimFormed,
     /// The store has lost the records of this task's generation.
-    RecordsMissing,
-    /// This task's claim was marked as abandoned.
+    GenerationRecordsLost,
     ClaimAbandoned,
     /// Another task's claim must be abandoned, because this task's generation is still running.
     OwnGenerationRunning(TaskId, u64),
     /// Another task claimed the same generation number first.
-    ClaimLost,
-    /// This task's claim is not in the store.
-    ClaimUnseen,
+    LostClaimRace,
+    ClaimNotInStore,
     /// The preconditions of this task's claim no longer hold.
-    ClaimOvertaken(String),
-    /// A newer generation has replaced this task's generation.
-    Superseded(GenerationId),
+    ClaimNoLongerAllowed(String),
+    GenerationSuperseded(GenerationId),
     /// Neither the store, a member nor DNS confirms that the local data belongs to the current cluster.
-    Unverified(String),
-    /// This peer is no longer a member of the cluster.
-    Removed(String),
+    MembershipUnverified(String),
+    RemovedFromCluster(String),
     /// Qdrant's consensus thread has stopped, and the cause is not known yet.
     ConsensusStopped,
     /// Raft cannot commit, and this disk holds no collections.
     NoQuorumAndNoData,
     /// Quorum is lost, and this task is the most up-to-date survivor.
-    MayClaimRecovery,
+    MayClaimQuorumRecovery,
     /// Another survivor has claimed the next generation. Qdrant is stopped so that its replicas accept no writes that
     /// the other replicas would miss.
-    StoppedForClaim(TaskId, u64),
+    StoppedForQuorumRecovery(TaskId, u64),
     /// This task's claim is in the store, but these survivors have not stopped Qdrant yet.
-    SurvivorsRun(Vec<TaskId>),
+    SurvivorsNotStoppedYet(Vec<TaskId>),
     /// Another survivor of the quorum loss must rejoin before this task does.
-    SurvivorsFirst(TaskId),
+    OtherSurvivorRejoinsFirst(TaskId),
     /// The generation to rejoin is formed, but none of its members is reachable.
     NextGenerationUnreachable(GenerationId),
     /// Qdrant cannot run with the data on this disk. The controller lets only one task at a time quarantine its data.
     QuarantineNotPermitted(String, Option<Admission>),
     /// The controller permits this task to quarantine its data.
     QuarantinePermitted,
-    /// The decision's alarm contains the explanation.
     SeeAlarm,
 }
 
@@ -122,7 +114,7 @@ impl fmt::Display for Reason {
             Self::MayBootstrap => {
                 f.write_str("bootstrapping: no cluster has existed yet, and all discovered tasks are empty")
             }
-            Self::MayBootstrapAgain(lost) => {
+            Self::MayBootstrapAfterTotalLoss(lost) => {
                 write!(
                     f,
                     "every member of generation {lost} is dead and no backup exists"
@@ -135,26 +127,26 @@ impl fmt::Display for Reason {
             Self::MayRestore(None) => f.write_str(
                 "backups exist, but the cluster that made them is neither recorded nor reachable; restoring them into a new cluster",
             ),
-            Self::MayRestoreFinal(ended, backup) => write!(
+            Self::MayRestoreFinalBackup(ended, backup) => write!(
                 f,
                 "generation {ended} shut down with final backup {backup}; restoring it into a new generation"
             ),
-            Self::CleanShutdown(backup) => write!(
+            Self::GenerationShutDownCleanly(backup) => write!(
                 f,
                 "the generation that this disk belongs to shut down with final backup {backup}; the data can only be \
                  used in a new generation"
             ),
             Self::DnsNotSettled(what) => write!(f, "waiting for DNS to settle: {what}"),
-            Self::NotEmpty(address, what) => write!(f, "the task at {address} may hold data: {what}"),
-            Self::CannotRead(address, what) => {
+            Self::OtherTaskMayHoldData(address, what) => write!(f, "the task at {address} may hold data: {what}"),
+            Self::NodeReportUnreadable(address, what) => {
                 write!(
                     f,
                     "{address} responds without a valid node report: {what}"
                 )
             }
-            Self::StoreUnknown(why) => write!(f, "the store cannot be read: {why}"),
-            Self::StoreUnclear(why) => write!(f, "cannot determine the state of the store: {why}"),
-            Self::OthersHavePriority(why) => {
+            Self::StoreUnreadable(why) => write!(f, "the store cannot be read: {why}"),
+            Self::StoreInconclusive(why) => write!(f, "cannot determine the state of the store: {why}"),
+            Self::BackoffAfterFailedClaim(why) => {
                 write!(
                     f,
                     "this task's claim failed ({why}); letting other tasks try first"
@@ -163,7 +155,7 @@ impl fmt::Display for Reason {
             Self::BootstrapInProgress(task, number) => {
                 write!(f, "task {task} is bringing up generation {number}")
             }
-            Self::BootstrapperUnreachable(task, number) => {
+            Self::ClaimLeaseExpired(task, number) => {
                 write!(
                     f,
                     "task {task} has stopped renewing its claim to generation {number}"
@@ -185,27 +177,27 @@ impl fmt::Display for Reason {
                 }
             }
             Self::QdrantStarting => f.write_str("Qdrant is starting"),
-            Self::Unhealthy(fault) => write!(f, "Qdrant is not serving: {fault}"),
+            Self::QdrantNotServing(fault) => write!(f, "Qdrant is not serving: {fault}"),
             Self::QdrantStopped => f.write_str("Qdrant is not running"),
-            Self::BackingOff(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
-            Self::JoinThrough(address) => write!(f, "joining through the member at {address}"),
+            Self::QdrantRestartBackoff(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
+            Self::JoiningThroughMember(address) => write!(f, "joining through the member at {address}"),
             Self::NotAdmitted(grant) => {
                 f.write_str("this task is waiting for the controller's permission to join")?;
-                with_admitted_task(f, grant.as_ref())
+                message_with_admitted_task(f, grant.as_ref())
             }
-            Self::OrdersUnknown => {
+            Self::AdmissionUnreadable => {
                 f.write_str("cannot determine whether the controller permits this task to join")
             }
             Self::NoLeader => f.write_str("members are reachable, but there is no leader yet"),
             Self::Learner => f.write_str("Qdrant has joined but is not a voter yet"),
-            Self::InCluster => f.write_str("in the cluster"),
-            Self::Publish => f.write_str("publishing the current generation in the cluster metadata"),
+            Self::HealthyMember => f.write_str("in the cluster"),
+            Self::MustPublishClusterIdentity => f.write_str("publishing the current generation in the cluster metadata"),
             Self::RestoreFinished => f.write_str("the restore into this cluster is finished"),
-            Self::LeadsItself => {
+            Self::ClaimantBecameLeader => {
                 f.write_str("Qdrant has elected itself leader, so the generation can be formed")
             }
-            Self::FormedReadBack => f.write_str("the generation is formed"),
-            Self::RecordsMissing => f.write_str("the store has lost the records of this generation"),
+            Self::StoreConfirmsClaimFormed => f.write_str("the generation is formed"),
+            Self::GenerationRecordsLost => f.write_str("the store has lost the records of this generation"),
             Self::ClaimAbandoned => f.write_str("this task's claim was abandoned"),
             Self::OwnGenerationRunning(task, number) => {
                 write!(
@@ -213,36 +205,36 @@ impl fmt::Display for Reason {
                     "task {task} has claimed generation {number} while the current generation is still running"
                 )
             }
-            Self::ClaimLost => f.write_str("another task has claimed this generation"),
-            Self::ClaimUnseen => f.write_str("this task's claim is not in the store yet"),
-            Self::ClaimOvertaken(what) => write!(f, "this task's claim is no longer allowed: {what}"),
-            Self::Superseded(newer) => write!(f, "generation {newer} has superseded this task's generation"),
-            Self::Unverified(what) => {
+            Self::LostClaimRace => f.write_str("another task has claimed this generation"),
+            Self::ClaimNotInStore => f.write_str("this task's claim is not in the store yet"),
+            Self::ClaimNoLongerAllowed(what) => write!(f, "this task's claim is no longer allowed: {what}"),
+            Self::GenerationSuperseded(newer) => write!(f, "generation {newer} has superseded this task's generation"),
+            Self::MembershipUnverified(what) => {
                 write!(
                     f,
                     "cannot confirm that the local data belongs to the current cluster: {what}"
                 )
             }
-            Self::Removed(what) => write!(f, "this peer is no longer part of the cluster: {what}"),
+            Self::RemovedFromCluster(what) => write!(f, "this peer is no longer part of the cluster: {what}"),
             Self::ConsensusStopped => {
                 f.write_str("Qdrant's consensus thread has stopped; check Qdrant's log for the cause")
             }
             Self::NoQuorumAndNoData => {
                 f.write_str("Raft cannot commit, and this task holds no collections")
             }
-            Self::MayClaimRecovery => f.write_str(
+            Self::MayClaimQuorumRecovery => f.write_str(
                 "quorum is lost, and this task is the survivor with the highest commit index",
             ),
-            Self::StoppedForClaim(task, number) => write!(
+            Self::StoppedForQuorumRecovery(task, number) => write!(
                 f,
                 "task {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until that \
                  generation is formed or the claim is abandoned"
             ),
-            Self::SurvivorsRun(tasks) => {
+            Self::SurvivorsNotStoppedYet(tasks) => {
                 f.write_str("waiting for the other survivors to stop Qdrant:")?;
                 tasks.iter().try_for_each(|task| write!(f, " {task}"))
             }
-            Self::SurvivorsFirst(task) => {
+            Self::OtherSurvivorRejoinsFirst(task) => {
                 write!(f, "waiting for surviving task {task} to rejoin first")
             }
             Self::NextGenerationUnreachable(generation) => write!(
@@ -254,7 +246,7 @@ impl fmt::Display for Reason {
                     f,
                     "Qdrant cannot run with the data on this disk ({why}); waiting for the controller's permission to quarantine it"
                 )?;
-                with_admitted_task(f, grant.as_ref())
+                message_with_admitted_task(f, grant.as_ref())
             }
             Self::QuarantinePermitted => f.write_str("the controller permits this task to quarantine its data"),
             Self::SeeAlarm => f.write_str("see the alarm"),
@@ -263,7 +255,7 @@ impl fmt::Display for Reason {
 }
 
 /// Appends the task that currently holds the controller's permission, if any, to the message.
-pub(super) fn with_admitted_task(
+pub(super) fn message_with_admitted_task(
     f: &mut fmt::Formatter<'_>,
     grant: Option<&Admission>,
 ) -> fmt::Result {

@@ -3,7 +3,7 @@
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::membership::may_bootstrap::{self, ClaimRefusal};
-use crate::membership::memory::{FailedClaim, MembershipState, count};
+use crate::membership::memory::{FailedClaim, MembershipState, advance_capped};
 use crate::membership::newcomer;
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
@@ -19,10 +19,11 @@ pub(crate) fn decide(
 ) -> Decision {
     let mut decision = rules(settings, memory, observation, label);
     // Any collections on this disk were created by a client, so they count as data whatever the claim's outcome.
-    decision.state = match observation.disk.collections && decision.phase == Phase::Fenced {
-        true => NodeState::HoldsData,
-        false => NodeState::Claiming,
-    };
+    decision.reported_state =
+        match observation.disk.has_collections && decision.phase == Phase::Fenced {
+            true => NodeState::HoldsData,
+            false => NodeState::Claiming,
+        };
     decision
 }
 
@@ -37,25 +38,31 @@ fn rules(
         // The generation cannot be formed without the store. Waiting is safe, because no clients are served until it is
         // formed.
         Observed::Unknown(why) => {
-            return Decision::wait(Phase::Bootstrapping, Reason::StoreUnknown(why.clone()));
+            return Decision::wait(Phase::Bootstrapping, Reason::StoreUnreadable(why.clone()));
         }
     };
     let number = label.generation.number;
     let ours = store.generations.get(&number);
     match ours {
-        Some(other) if other.claim.token != label.generation.token => {
+        Some(other) if other.claim.token != label.generation.claim_token => {
             return discard_claim(
                 observation,
-                DiscardReason::ClaimLost {
+                DiscardReason::LostClaimRace {
                     generation: label.generation.clone(),
                 },
-                Reason::ClaimLost,
+                Reason::LostClaimRace,
             );
         }
         Some(ours) => match &ours.outcome {
-            Some(ClaimOutcome::Formed(formed)) if formed.generation == label.generation => {
+            Some(ClaimOutcome::GenerationFormed(formed))
+                if formed.generation == label.generation =>
+            {
                 let action = Action::RecordMembership(formed.clone());
-                return Decision::act(Phase::Bootstrapping, action, Reason::FormedReadBack);
+                return Decision::act(
+                    Phase::Bootstrapping,
+                    action,
+                    Reason::StoreConfirmsClaimFormed,
+                );
             }
             // Any other outcome ends the claim, including a delayed write that was sent before the store was wiped.
             Some(_) => {
@@ -72,33 +79,32 @@ fn rules(
         None => {}
     }
     // Recheck the bootstrap preconditions (R3), because they may have changed since the claim was made.
-    let allowed = match store.next_number() > number.saturating_add(1) {
+    let allowed = match store.next_generation_number() > number.saturating_add(1) {
         true => Err(ClaimRefusal::Never(
             "a higher generation has been claimed".to_owned(),
         )),
-        false => {
-            may_bootstrap::is_claim_still_justified(settings, store, label.mode()).and_then(|()| {
+        false => may_bootstrap::is_claim_still_justified(settings, store, label.claim_mode())
+            .and_then(|()| {
                 may_bootstrap::may_bootstrap(
                     settings,
                     memory,
                     observation,
                     store,
-                    label.previous.as_ref(),
+                    label.previous_generation.as_ref(),
                 )
-            })
-        }
+            }),
     };
     if let Some(why) = held_too_long(settings, memory, observation, allowed.is_ok())
         && ours.is_some()
     {
         memory.last_failed_claim = Some(FailedClaim::new(why.clone()));
-        let action = Action::Abandon {
+        let action = Action::AbandonClaim {
             number,
             why: why.clone(),
         };
-        let reason = Reason::ClaimOvertaken(why.clone());
+        let reason = Reason::ClaimNoLongerAllowed(why.clone());
         return Decision::act(Phase::Bootstrapping, action, reason)
-            .alarm(Alarm::BootstrapFails(why));
+            .with_alarm(Alarm::BootstrapFails(why));
     }
     match allowed {
         Ok(allowed) => {
@@ -113,18 +119,18 @@ fn rules(
         }
         Err(ClaimRefusal::Never(why)) if ours.is_some() => Decision::act(
             Phase::Bootstrapping,
-            Action::Abandon {
+            Action::AbandonClaim {
                 number,
                 why: why.clone(),
             },
-            Reason::ClaimOvertaken(why),
+            Reason::ClaimNoLongerAllowed(why),
         ),
         // The claim is no longer allowed, but its write may still reach the store late. Repeat the write, so that the
         // claim can then be abandoned. A claim that is never formed is harmless (R1).
         Err(ClaimRefusal::Never(why)) => Decision::act(
             Phase::Bootstrapping,
-            Action::RepeatClaim,
-            Reason::ClaimOvertaken(why),
+            Action::RetryClaimWrite,
+            Reason::ClaimNoLongerAllowed(why),
         ),
         Err(ClaimRefusal::NotYet(reason, alarm)) => {
             let mut decision = match (ours.is_some(), &observation.qdrant_process) {
@@ -135,11 +141,13 @@ fn rules(
                 }
                 _ => Decision::wait(Phase::Bootstrapping, reason),
             };
-            decision.renew_lease = ours.is_some();
+            decision.renew_claim_lease = ours.is_some();
             decision.alarms.extend(alarm.map(|alarm| *alarm));
-            decision
-                .alarms
-                .extend(newcomer::unreadable_for_long(settings, memory, observation));
+            decision.alarms.extend(newcomer::inconclusive_probe_alarm(
+                settings,
+                memory,
+                observation,
+            ));
             decision
         }
     }
@@ -149,29 +157,30 @@ fn advance_claim(observation: &Observation, claim_seen: bool) -> Decision {
     let mut decision = match (&observation.qdrant_process, claim_seen) {
         (_, false) => Decision::act(
             Phase::Bootstrapping,
-            Action::RepeatClaim,
-            Reason::ClaimUnseen,
+            Action::RetryClaimWrite,
+            Reason::ClaimNotInStore,
         ),
         (QdrantProcess::Stopped, true) => Decision::act(
             Phase::Bootstrapping,
             Action::StartBootstrap,
             Reason::QdrantStopped,
         ),
-        (QdrantProcess::Backoff(why), true) => {
-            Decision::wait(Phase::Bootstrapping, Reason::BackingOff(why.clone()))
-        }
+        (QdrantProcess::Backoff(why), true) => Decision::wait(
+            Phase::Bootstrapping,
+            Reason::QdrantRestartBackoff(why.clone()),
+        ),
         (QdrantProcess::Running(Observed::Known(qdrant)), true) if qdrant.is_leader => {
             Decision::act(
                 Phase::Bootstrapping,
-                Action::FormGeneration,
-                Reason::LeadsItself,
+                Action::RecordGenerationFormed,
+                Reason::ClaimantBecameLeader,
             )
         }
         (QdrantProcess::Running(_), true) => {
             Decision::wait(Phase::Bootstrapping, Reason::QdrantStarting)
         }
     };
-    decision.renew_lease = claim_seen;
+    decision.renew_claim_lease = claim_seen;
     decision
 }
 
@@ -188,17 +197,20 @@ fn held_too_long(
         return None;
     }
     let (limit, what) = match allowed {
-        true => (settings.loss_timeout, "Qdrant did not become leader"),
+        true => (
+            settings.generation_loss_timeout,
+            "Qdrant did not become leader",
+        ),
         // Allow extra time, because the loss timer for the previous cluster may have restarted.
         false => (
-            settings.loss_timeout * 2,
+            settings.generation_loss_timeout * 2,
             "the conditions for forming the generation were not met",
         ),
     };
-    memory.claim_held_for = count(
+    memory.claim_held_for = advance_capped(
         memory.claim_held_for,
         memory.timer_step,
-        settings.loss_timeout * 2,
+        settings.generation_loss_timeout * 2,
     );
     (memory.claim_held_for >= limit).then(|| format!("{what} for {} s", limit.as_secs_f64()))
 }
@@ -208,11 +220,11 @@ fn held_too_long(
 fn discard_claim(observation: &Observation, why: DiscardReason, reason: Reason) -> Decision {
     match observation.qdrant_process {
         QdrantProcess::Running(_) => Decision::act(Phase::Fenced, Action::KillQdrant, reason),
-        _ if observation.disk.collections => {
-            Decision::wait(Phase::Fenced, reason).alarm(Alarm::ClaimFailedWithData)
+        _ if observation.disk.has_collections => {
+            Decision::wait(Phase::Fenced, reason).with_alarm(Alarm::ClaimFailedWithData)
         }
         QdrantProcess::Stopped | QdrantProcess::Backoff(_) => {
-            Decision::act(Phase::Fenced, Action::Discard(why), reason)
+            Decision::act(Phase::Fenced, Action::DeleteLocalData(why), reason)
         }
     }
 }

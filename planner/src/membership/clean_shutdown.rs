@@ -10,7 +10,7 @@ use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::membership::evidence::our_store;
 use crate::membership::fence::fence;
 use crate::membership::memory::MembershipState;
-use crate::membership::quorum_recovery::may_claim::abandon_expired;
+use crate::membership::quorum_recovery::may_claim::abandon_expired_claim;
 use crate::membership::{duties, may_bootstrap};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
@@ -27,7 +27,7 @@ pub(crate) fn restart_after_clean_shutdown(
     label: &DataLabel,
 ) -> Option<Decision> {
     let backup = label.final_backup?;
-    let reason = Reason::CleanShutdown(backup);
+    let reason = Reason::GenerationShutDownCleanly(backup);
     let mut decision = if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
         Decision::act(Phase::Waiting, Action::KillQdrant, reason)
     } else {
@@ -38,7 +38,7 @@ pub(crate) fn restart_after_clean_shutdown(
     decision
         .alarms
         .extend(duties::store_alarm(settings, observation, label));
-    Some(decision.state(NodeState::HoldsData))
+    Some(decision.with_state(NodeState::HoldsData))
 }
 
 /// Claims the next generation, or returns the reason to wait. `Err(None)` means that there is no reason more specific
@@ -50,43 +50,44 @@ fn claims(
     label: &DataLabel,
 ) -> Result<Decision, Option<Reason>> {
     if let Observed::Unknown(why) = &observation.store {
-        return Err(Some(Reason::StoreUnknown(why.clone())));
+        return Err(Some(Reason::StoreUnreadable(why.clone())));
     }
     let store = our_store(settings, observation, label).ok_or(None)?;
-    if may_bootstrap::foreign_store(settings, store).is_some() {
+    if may_bootstrap::foreign_store_alarm(settings, store).is_some() {
         return Err(None);
     }
-    if !duties::is_recorded(store, label) {
+    if !duties::is_current_generation_in_store(store, label) {
         // The store was wiped in the meantime. Recreate the old generation first, because a claim needs a predecessor.
-        let formed = label.formed(&settings.service, false);
+        let formed = label.formed_cluster_identity(&settings.service, false);
         let formed = formed.filter(|_| !duties::is_generation_number_taken(store, label));
-        let action = Action::RecreateRecords(formed.ok_or(None)?);
+        let action = Action::RecreateStoreRecords(formed.ok_or(None)?);
         return Ok(Decision::act(
             Phase::Waiting,
             action,
-            Reason::RecordsMissing,
+            Reason::GenerationRecordsLost,
         ));
     }
     if let Some((number, open)) = store.open_claim() {
         let task = open.claim.task.clone();
-        return abandon_expired(settings, memory, observation, label)
+        return abandon_expired_claim(settings, memory, observation, label)
             .ok_or(Some(Reason::BootstrapInProgress(task, number)));
     }
     let Some(us) = observation.disk.peer_id else {
         let what =
             "this disk belongs to a generation that was shut down, but has no peer id".to_owned();
-        return Ok(fence(observation, Alarm::BrokenChain(what)));
+        return Ok(fence(observation, Alarm::DiskGenerationNotAncestor(what)));
     };
-    let action = Action::ClaimRecovery {
-        number: store.next_number(),
+    let action = Action::ClaimQuorumRecovery {
+        number: store.next_generation_number(),
         previous: label.generation.clone(),
         survivors: BTreeMap::from([(us, settings.task.clone())]),
         missing: BTreeSet::new(),
         commit: observation.disk.commit_index.unwrap_or_default(),
         behind: BTreeSet::new(),
     };
-    let reason = label
-        .final_backup
-        .map_or(Reason::MayClaimRecovery, Reason::CleanShutdown);
+    let reason = label.final_backup.map_or(
+        Reason::MayClaimQuorumRecovery,
+        Reason::GenerationShutDownCleanly,
+    );
     Ok(Decision::act(Phase::RecoveringQuorum, action, reason))
 }

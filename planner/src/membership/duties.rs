@@ -11,7 +11,7 @@ use crate::records::{ClaimMode, ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
 /// Sets a running member's most urgent pending action, its alarms and its readiness in `decision`.
-pub(crate) fn fulfil_duties(
+pub(crate) fn decide_for_running_member(
     settings: &Settings,
     early: bool,
     observation: &Observation,
@@ -20,12 +20,12 @@ pub(crate) fn fulfil_duties(
     decision: &mut Decision,
 ) {
     let members = 1 + live_members(settings, observation, &label.generation);
-    let complete = members >= settings.ready_peers;
+    let complete = members >= settings.initial_cluster_size;
     if let Some(action) = publish(settings, label, qdrant, complete) {
         decision.action = action;
-        decision.reason = Reason::Publish;
-    } else if label.restore && readiness::restore_is_finished(qdrant) {
-        decision.action = Action::FinishRestore;
+        decision.reason = Reason::MustPublishClusterIdentity;
+    } else if label.has_unfinished_restore && readiness::restore_is_finished(qdrant) {
+        decision.action = Action::ClearRestoreFlag;
         decision.reason = Reason::RestoreFinished;
     } else if let Some((action, reason)) = repair_store(settings, observation, label, qdrant) {
         decision.action = action;
@@ -34,7 +34,7 @@ pub(crate) fn fulfil_duties(
     decision
         .alarms
         .extend(store_alarm(settings, observation, label));
-    decision.ready = readiness::is_ready(settings, early, label, qdrant, members);
+    decision.ready = readiness::check_member_readiness(settings, early, label, qdrant, members);
 }
 
 /// Writes the cluster identity to the cluster metadata when the generation is new, when it reaches its initial size,
@@ -48,14 +48,16 @@ fn publish(
     let Observed::Known(cluster_identity) = &qdrant.cluster_identity else {
         return None;
     };
-    let recovered = !label.survivors.is_empty();
+    let recovered = !label.quorum_loss_survivors.is_empty();
     let desired = match cluster_identity {
-        Some(cluster_identity) if is_before_quorum_recovery(label, cluster_identity) => true,
+        Some(cluster_identity) if identity_predates_recovery(label, cluster_identity) => true,
         Some(cluster_identity) if !cluster_identity.reached_initial_size && complete => true,
         // Clearing the `restore` flag is not urgent. Skip the write if there is no quorum, so that it cannot delay
         // quorum recovery.
         Some(cluster_identity) => {
-            cluster_identity.restore && !label.restore && consensus_works(qdrant)
+            cluster_identity.has_unfinished_restore
+                && !label.has_unfinished_restore
+                && consensus_works(qdrant)
         }
         None => true,
     };
@@ -68,8 +70,8 @@ fn publish(
     (desired && qdrant.is_leader)
         .then(|| {
             label
-                .formed(&settings.service, complete)
-                .map(Action::PublishIdentity)
+                .formed_cluster_identity(&settings.service, complete)
+                .map(Action::PublishClusterIdentity)
         })
         .flatten()
 }
@@ -81,11 +83,12 @@ fn consensus_works(qdrant: &Qdrant) -> bool {
 
 /// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
 /// leader then publishes the identity again.
-pub(crate) fn is_before_quorum_recovery(
+pub(crate) fn identity_predates_recovery(
     label: &DataLabel,
     cluster_identity: &ClusterIdentity,
 ) -> bool {
-    !label.survivors.is_empty() && label.previous.as_ref() == Some(&cluster_identity.generation)
+    !label.quorum_loss_survivors.is_empty()
+        && label.previous_generation.as_ref() == Some(&cluster_identity.generation)
 }
 
 /// Recreates this member's generation records if the store has lost them, and abandons competing claims (R2).
@@ -96,7 +99,7 @@ fn repair_store(
     qdrant: &Qdrant,
 ) -> Option<(Action, Reason)> {
     let store = our_store(settings, observation, label)?;
-    if may_bootstrap::foreign_store(settings, store).is_some() {
+    if may_bootstrap::foreign_store_alarm(settings, store).is_some() {
         return None;
     }
     if !consensus_works(qdrant) {
@@ -104,25 +107,31 @@ fn repair_store(
         return None;
     }
     if let Some((number, undecided)) = store.open_claim()
-        && undecided.claim.token != label.generation.token
+        && undecided.claim.token != label.generation.claim_token
         // An isolated leader still considers itself the leader, so only a committed write overrules a recovery claim.
         && (undecided.claim.mode != ClaimMode::QuorumRecovery || qdrant.can_commit == Some(true))
     {
         let why = format!("generation {} is still running", label.generation);
         let reason = Reason::OwnGenerationRunning(undecided.claim.task.clone(), number);
-        return Some((Action::Abandon { number, why }, reason));
+        return Some((Action::AbandonClaim { number, why }, reason));
     }
-    if is_recorded(store, label) || is_generation_number_taken(store, label) {
+    if is_current_generation_in_store(store, label) || is_generation_number_taken(store, label) {
         return None;
     }
-    let formed = label.formed(&settings.service, false)?;
-    Some((Action::RecreateRecords(formed), Reason::RecordsMissing))
+    let formed = label.formed_cluster_identity(&settings.service, false)?;
+    Some((
+        Action::RecreateStoreRecords(formed),
+        Reason::GenerationRecordsLost,
+    ))
 }
 
 /// Whether the store records this disk's generation as the highest formed one.
-pub(crate) fn is_recorded(store: &crate::observation::Store, label: &DataLabel) -> bool {
+pub(crate) fn is_current_generation_in_store(
+    store: &crate::observation::Store,
+    label: &DataLabel,
+) -> bool {
     store
-        .formed()
+        .current_cluster_identity()
         .is_some_and(|formed| formed.generation == label.generation)
 }
 
@@ -136,7 +145,7 @@ pub(crate) fn is_generation_number_taken(
         .generations
         .get(&label.generation.number)
         .is_some_and(|stored| {
-            stored.claim.token != label.generation.token || stored.outcome.is_some()
+            stored.claim.token != label.generation.claim_token || stored.outcome.is_some()
         })
 }
 
@@ -150,14 +159,14 @@ pub(crate) fn store_alarm(
     if let Some(identity) = &store.identity
         && identity.store_id != label.store_id
     {
-        return Some(Alarm::ForeignStore(format!(
+        return Some(Alarm::StoreOfOtherCluster(format!(
             "the store's ID is {}, but this cluster expects {}",
             identity.store_id, label.store_id
         )));
     }
     our_store(settings, observation, label)?;
-    (!is_recorded(store, label) && is_generation_number_taken(store, label))
-        .then(|| Alarm::Unrecorded(label.generation.clone()))
+    (!is_current_generation_in_store(store, label) && is_generation_number_taken(store, label))
+        .then(|| Alarm::GenerationRecordsLost(label.generation.clone()))
 }
 
 fn live_members(
@@ -166,10 +175,10 @@ fn live_members(
     generation: &GenerationId,
 ) -> usize {
     observation
-        .peers
+        .probes
         .values()
         .filter(|probe| {
-            matches!(probe, Probe::Task { report, .. }
+            matches!(probe, Probe::Reported { report, .. }
                 if report.service == settings.service
                     && report.state == NodeState::Member
                     && report.generation.as_ref() == Some(generation))

@@ -11,12 +11,13 @@ use crate::ids::{GenerationId, TaskId};
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::obstacle::Obstacle;
 use crate::records::{
-    AdmissionKind, CleanShutdown, ClusterIdentity, DataLabel, MemberRecord, NodeReport, NodeState,
+    AdmissionKind, CleanShutdown, ClusterIdentity, DataLabel, HeartbeatRecord, NodeReport,
+    NodeState,
 };
 use crate::settings::Settings;
 
 /// Whether a task in this state lets another task claim the generation after `formed`, because it holds no data.
-pub(crate) fn permits_claim(
+pub(crate) fn state_permits_claim(
     state: NodeState,
     quarantined: bool,
     task_generation: Option<&GenerationId>,
@@ -33,20 +34,23 @@ pub(crate) fn permits_claim(
         }
 }
 
-/// Whether a heartbeat record shows that its task holds no data, and so does not block a claim (see [`permits_claim`]).
-pub(crate) fn member_permits_claim(member: &MemberRecord, formed: Option<&GenerationId>) -> bool {
-    permits_claim(
+/// Whether a heartbeat record shows that its task holds no data, and so does not block a claim (see [`state_permits_claim`]).
+pub(crate) fn heartbeat_permits_claim(
+    member: &HeartbeatRecord,
+    formed: Option<&GenerationId>,
+) -> bool {
+    state_permits_claim(
         member.state,
-        member.quarantined,
+        member.has_quarantined_data,
         member.generation.as_ref(),
         formed,
     )
 }
 
 fn report_yields(report: &NodeReport, formed: Option<&GenerationId>) -> bool {
-    permits_claim(
+    state_permits_claim(
         report.state,
-        report.quarantined,
+        report.has_quarantined_data,
         report.generation.as_ref(),
         formed,
     )
@@ -60,40 +64,42 @@ fn blocking_reason(
     listed: bool,
     formed: Option<&GenerationId>,
 ) -> Option<String> {
-    match observation.peers.get(&address) {
+    match observation.probes.get(&address) {
         // An unreachable address in DNS may be a starting task or a frozen member.
         None | Some(Probe::Unreachable) => {
             listed.then(|| format!("{address} is listed in DNS but unreachable"))
         }
-        Some(Probe::Inconclusive(what) | Probe::NotProbed(what)) => {
+        Some(Probe::Inconclusive(what) | Probe::FailedLocally(what)) => {
             Some(format!("{address}: {what}"))
         }
-        Some(Probe::Task { report, .. }) if report.service != settings.service => {
+        Some(Probe::Reported { report, .. }) if report.service != settings.service => {
             listed.then(|| format!("{address} belongs to service {:?}", report.service))
         }
-        Some(Probe::Task { report, .. }) => (!report_yields(report, formed))
+        Some(Probe::Reported { report, .. }) => (!report_yields(report, formed))
             .then(|| format!("{address}: task {} is {:?}", report.task, report.state)),
     }
 }
 
 /// Finds an address whose probe was inconclusive. It must count as neither unreachable nor empty.
-pub(crate) fn unreadable_peer(observation: &Observation) -> Option<(IpAddr, &str)> {
+pub(crate) fn find_inconclusive_probe(observation: &Observation) -> Option<(IpAddr, &str)> {
     observation
-        .peers
+        .probes
         .iter()
         .find_map(|(address, probe)| match probe {
-            Probe::Inconclusive(what) | Probe::NotProbed(what) => Some((*address, what.as_str())),
+            Probe::Inconclusive(what) | Probe::FailedLocally(what) => {
+                Some((*address, what.as_str()))
+            }
             _ => None,
         })
 }
 
 /// Finds a member that reports that its generation can no longer commit Raft entries.
-pub(crate) fn stuck_member(observation: &Observation) -> Option<IpAddr> {
+pub(crate) fn member_that_cannot_commit(observation: &Observation) -> Option<IpAddr> {
     observation
-        .peers
+        .probes
         .iter()
         .find_map(|(address, probe)| match probe {
-            Probe::Task { report, .. } if report.state == NodeState::Stuck => Some(*address),
+            Probe::Reported { report, .. } if report.state == NodeState::Stuck => Some(*address),
             _ => None,
         })
 }
@@ -112,7 +118,7 @@ pub(crate) fn possible_live_member(
     listed
         .into_iter()
         .flatten()
-        .chain(observation.peers.keys())
+        .chain(observation.probes.keys())
         .filter(|address| **address != settings.address)
         .find_map(|address| {
             let listed = listed.is_some_and(|l| l.contains(address));
@@ -132,7 +138,7 @@ pub(crate) fn all_permit_claim(
     listed: &BTreeSet<IpAddr>,
     formed: Option<&GenerationId>,
 ) -> Result<(), (IpAddr, String)> {
-    for address in listed.iter().chain(observation.peers.keys()) {
+    for address in listed.iter().chain(observation.probes.keys()) {
         if *address == settings.address {
             continue;
         }
@@ -140,9 +146,9 @@ pub(crate) fn all_permit_claim(
         if let Some(why) = blocking_reason(settings, observation, *address, in_dns, formed) {
             return Err((*address, why));
         }
-        if let Some(Probe::Task { report, .. }) = observation.peers.get(address)
+        if let Some(Probe::Reported { report, .. }) = observation.probes.get(address)
             && in_dns
-            && !store.members.contains_key(&report.task)
+            && !store.heartbeat_records.contains_key(&report.task)
         {
             let why = format!("task {} has no heartbeat in the store yet", report.task);
             return Err((*address, why));
@@ -157,10 +163,10 @@ pub(crate) fn confirmed_members<'a>(
     observation: &'a Observation,
 ) -> BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)> {
     observation
-        .peers
+        .probes
         .iter()
         .filter_map(|(address, probe)| match probe {
-            Probe::Task {
+            Probe::Reported {
                 report,
                 cluster_identity: Some(formed),
                 ..
@@ -174,17 +180,17 @@ pub(crate) fn confirmed_members<'a>(
 
 /// Finds a confirmed leader of this generation that does not list this peer and reports every shard as fully
 /// replicated.
-pub(crate) fn is_replicated_without_us(
+pub(crate) fn leader_not_needing_our_data(
     service: &str,
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
     let us = observation.disk.peer_id?;
     observation
-        .peers
+        .probes
         .iter()
         .find_map(|(address, probe)| match probe {
-            Probe::Task {
+            Probe::Reported {
                 report,
                 cluster_identity: Some(cluster_identity),
                 ..
@@ -193,10 +199,10 @@ pub(crate) fn is_replicated_without_us(
                 && cluster_identity.generation == label.generation
                 && report.generation.as_ref() == Some(&label.generation)
                 && report.is_leader
-                && report.verified
+                && report.is_membership_verified
                 && report.is_fully_replicated
-                && !report.peers.is_empty()
-                && !report.peers.contains(&us) =>
+                && !report.raft_peers.is_empty()
+                && !report.raft_peers.contains(&us) =>
             {
                 Some(*address)
             }
@@ -205,7 +211,7 @@ pub(crate) fn is_replicated_without_us(
 }
 
 /// Returns the cluster identity if this generation has a confirmed, verified leader that has not lost its quorum.
-pub(crate) fn generation_is_alive<'a>(
+pub(crate) fn live_generation_identity<'a>(
     settings: &Settings,
     observation: &'a Observation,
     generation: &GenerationId,
@@ -214,7 +220,7 @@ pub(crate) fn generation_is_alive<'a>(
     let found = all.find(|(report, cluster_identity)| {
         report.state == NodeState::Member
             && report.is_leader
-            && report.verified
+            && report.is_membership_verified
             && !report.details.quorum_lost
             && cluster_identity.generation == *generation
             && report.generation.as_ref() == Some(generation)
@@ -231,10 +237,10 @@ pub(crate) fn quarantine_permitted_by(
 ) -> Option<IpAddr> {
     let generation = &label.generation;
     observation
-        .peers
+        .probes
         .iter()
         .find_map(|(address, probe)| match probe {
-            Probe::Task {
+            Probe::Reported {
                 report,
                 cluster_identity: Some(cluster_identity),
                 orders: Some(orders),
@@ -243,7 +249,7 @@ pub(crate) fn quarantine_permitted_by(
                 && cluster_identity.generation == *generation
                 && report.generation.as_ref() == Some(generation)
                 && report.is_leader
-                && report.verified
+                && report.is_membership_verified
                 && orders.admission.as_ref().is_some_and(|grant| {
                     grant.kind == AdmissionKind::Quarantine && grant.task == *task
                 }) =>
@@ -301,14 +307,14 @@ pub(crate) fn our_store<'a>(
 /// Whether the newer generation expects this disk's data. The peer id is sufficient: the claimant saw each listed peer
 /// as a member with data, and peer ids are never reused (docs/qdrant.md).
 pub(crate) fn is_survivor(formed: &ClusterIdentity, observation: &Observation) -> bool {
-    let named = |peer| formed.survivors.contains(&peer);
-    observation.disk.collections && observation.disk.peer_id.is_some_and(named)
+    let named = |peer| formed.quorum_loss_survivors.contains(&peer);
+    observation.disk.has_collections && observation.disk.peer_id.is_some_and(named)
 }
 
 /// The node reports of all reachable tasks.
 pub(crate) fn node_reports(observation: &Observation) -> impl Iterator<Item = &NodeReport> {
-    observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, .. } => Some(report.as_ref()),
+    observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported { report, .. } => Some(report.as_ref()),
         _ => None,
     })
 }
@@ -323,16 +329,16 @@ pub(crate) fn valid_clean_shutdown<'a>(
     let ended = store.clean_shutdown.as_ref()?;
     // A task that shuts down cleanly deletes its heartbeat record. A remaining record may belong to a live task that
     // the last peer had removed from Raft, so the loss timeout applies.
-    let heartbeats = store.members.values().any(|member| {
+    let heartbeats = store.heartbeat_records.values().any(|member| {
         let earlier = member
             .generation
             .as_ref()
             .is_some_and(|task_generation| task_generation.number < lost.number);
-        !earlier && !member_permits_claim(member, Some(lost))
+        !earlier && !heartbeat_permits_claim(member, Some(lost))
     });
     let holds = ended.record.generation == *lost
-        && ended.is_newest
-        && store.backups == Some(true)
+        && ended.is_final_backup_newest
+        && store.has_backups == Some(true)
         && store.own_heartbeat_seen
         && !heartbeats
         && possible_live_member(settings, observation, Some(lost)).is_none();

@@ -12,24 +12,23 @@ pub(crate) fn fence(observation: &Observation, alarm: Alarm) -> Decision {
         }
         _ => Decision::wait(Phase::Fenced, Reason::SeeAlarm),
     };
-    decision.state(NodeState::HoldsData).alarm(alarm)
+    decision.with_state(NodeState::HoldsData).with_alarm(alarm)
 }
 
 /// Stops Qdrant, and wipes the disk if it holds no collections. Otherwise keeps the data; the caller raises the alarm
 /// that names the cause.
-pub(crate) fn leave(observation: &Observation, reason: Reason) -> Decision {
+pub(crate) fn stop_and_wipe_if_empty(observation: &Observation, reason: Reason) -> Decision {
     match observation.qdrant_process {
-        QdrantProcess::Running(_) => {
-            Decision::act(Phase::Fenced, Action::KillQdrant, reason).state(NodeState::HoldsData)
-        }
-        _ if observation.disk.collections => {
-            Decision::wait(Phase::Fenced, reason).state(NodeState::HoldsData)
+        QdrantProcess::Running(_) => Decision::act(Phase::Fenced, Action::KillQdrant, reason)
+            .with_state(NodeState::HoldsData),
+        _ if observation.disk.has_collections => {
+            Decision::wait(Phase::Fenced, reason).with_state(NodeState::HoldsData)
         }
         _ => Decision::act(
             Phase::Fenced,
-            Action::Discard(DiscardReason::Dataless),
+            Action::DeleteLocalData(DiscardReason::NoCollections),
             reason,
         )
-        .state(NodeState::HoldsData),
+        .with_state(NodeState::HoldsData),
     }
 }

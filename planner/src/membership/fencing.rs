@@ -12,7 +12,7 @@ use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
 /// Fences this task if the store or a peer reports a newer formed generation (R1, R9). Returns `None` otherwise.
-pub(crate) fn superseded(
+pub(crate) fn fence_if_superseded(
     settings: &Settings,
     memory: &mut MembershipState,
     observation: &Observation,
@@ -22,22 +22,25 @@ pub(crate) fn superseded(
     // If the higher generation is this task's own claim, it supersedes nothing.
     let is_own_claim = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
-        mark.is_some_and(|mark| mark.claim == formed.generation)
+        mark.is_some_and(|mark| mark.claimed_generation == formed.generation)
     };
     // This task was waiting to rejoin `formed`, but has since made a quorum recovery claim to replace that generation.
     let claims_upon = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
-        mark.is_some_and(|mark| mark.previous == formed.generation)
+        mark.is_some_and(|mark| mark.previous_generation == formed.generation)
     };
-    let in_store = our_store(settings, observation, label)
-        .and_then(|store| store.formed().map(|formed| (store, formed)));
+    let in_store = our_store(settings, observation, label).and_then(|store| {
+        store
+            .current_cluster_identity()
+            .map(|formed| (store, formed))
+    });
     if let Some((store, formed)) = in_store {
         if formed.generation.number == ours.number && formed.generation != *ours {
             let what = format!(
                 "the store has generation {}, but this disk has {ours}",
                 formed.generation
             );
-            return Some(fence(observation, Alarm::BrokenChain(what)));
+            return Some(fence(observation, Alarm::DiskGenerationNotAncestor(what)));
         }
         if is_own_claim(formed) || claims_upon(formed) {
             return None;
@@ -45,7 +48,7 @@ pub(crate) fn superseded(
         if formed.generation.number > ours.number {
             return Some(match chain(store, formed, ours) {
                 Ok(()) => yield_to(settings, memory, observation, formed),
-                Err(what) => fence(observation, Alarm::BrokenChain(what.into())),
+                Err(what) => fence(observation, Alarm::DiskGenerationNotAncestor(what.into())),
             });
         }
     }
@@ -61,7 +64,7 @@ pub(crate) fn superseded(
     if higher.generation.number > ours.number {
         // A higher generation number does not prove that it descends from this task's generation (R9). Only the store
         // can verify the generations in between.
-        return Some(match &higher.previous {
+        return Some(match &higher.previous_generation {
             Some(previous) if previous == ours || previous.number > ours.number => {
                 yield_to(settings, memory, observation, higher)
             }
@@ -70,7 +73,7 @@ pub(crate) fn superseded(
                     "a peer has generation {}, which is not a successor of {ours}",
                     higher.generation
                 );
-                fence(observation, Alarm::BrokenChain(what))
+                fence(observation, Alarm::DiskGenerationNotAncestor(what))
             }
         });
     }
@@ -79,14 +82,14 @@ pub(crate) fn superseded(
             "a peer has generation {}, but this disk has {ours}",
             higher.generation
         );
-        return Some(fence(observation, Alarm::BrokenChain(what)));
+        return Some(fence(observation, Alarm::DiskGenerationNotAncestor(what)));
     }
     None
 }
 
 /// Checks that `formed` descends from `ours` by following the chain of predecessors.
 fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result<(), Obstacle> {
-    let mut at = formed.previous.as_ref();
+    let mut at = formed.previous_generation.as_ref();
     let mut above = formed.generation.number;
     while let Some(id) = at {
         if id == ours {
@@ -102,9 +105,9 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
         at = match store
             .generations
             .get(&id.number)
-            .and_then(|generation| generation.formed(id.number))
+            .and_then(|generation| generation.identity_if_formed(id.number))
         {
-            Some(earlier) if earlier.generation == *id => earlier.previous.as_ref(),
+            Some(earlier) if earlier.generation == *id => earlier.previous_generation.as_ref(),
             _ => return Err(format!("the record of generation {id} is missing").into()),
         };
     }
@@ -127,13 +130,15 @@ fn yield_to(
         return rejoin::rejoin(settings, memory, observation, formed);
     }
     let newer = &formed.generation;
-    let reason = Reason::Superseded(newer.clone());
+    let reason = Reason::GenerationSuperseded(newer.clone());
     let action = match observation.qdrant_process {
         QdrantProcess::Running(_) => Action::KillQdrant,
-        _ if observation.disk.collections => Action::Quarantine(QuarantineReason::Superseded {
-            newer: newer.clone(),
-        }),
-        _ => Action::Discard(DiscardReason::Dataless),
+        _ if observation.disk.has_collections => {
+            Action::Quarantine(QuarantineReason::GenerationSuperseded {
+                newer: newer.clone(),
+            })
+        }
+        _ => Action::DeleteLocalData(DiscardReason::NoCollections),
     };
-    Decision::act(Phase::Fenced, action, reason).state(NodeState::HoldsData)
+    Decision::act(Phase::Fenced, action, reason).with_state(NodeState::HoldsData)
 }

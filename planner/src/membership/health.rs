@@ -7,12 +7,12 @@
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, Reason};
-use crate::membership::layout::{self, Agreement};
-use crate::membership::memory::{ElapsedTime, MembershipState, MustNotRun};
+use crate::membership::layout::{self, LayoutAgreement};
+use crate::membership::memory::{ElapsedTime, MembershipState, QdrantMustNotRun};
 use crate::membership::quorum_recovery::survivors::reports_by_address;
 use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{DesiredService, Layout, NodeReport, NodeState, Stage};
+use crate::records::{DesiredServiceState, Layout, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
 
 pub use crate::decision::Fault;
@@ -31,9 +31,9 @@ const MOST_DOUBLINGS: u32 = 5;
 
 /// Health details of the running Qdrant, in addition to [`Qdrant`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inspection {
+pub struct QdrantHealthDetails {
     /// The number of committed Raft entries that Qdrant has not applied yet.
-    pub pending: u64,
+    pub unapplied_raft_entries: u64,
     /// Whether Qdrant runs in recovery mode, in which no shard is loaded.
     pub recovery_mode: bool,
     /// Qdrant's view of the replica states, once it has been read.
@@ -42,7 +42,7 @@ pub struct Inspection {
 
 /// What this task remembers about the health of its Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HealthMemory {
+pub struct QdrantHealthTracker {
     /// How long Qdrant may fail to apply pending Raft entries before that is a fault. Other delays are derived from it.
     timeout: Duration,
     process: ProcessHealth,
@@ -79,7 +79,7 @@ enum Remedy {
     Rebuild,
 }
 
-impl HealthMemory {
+impl QdrantHealthTracker {
     /// Creates the initial health state, with timeouts derived from `dead_timeout`.
     pub fn new(dead_timeout: Duration) -> Self {
         Self {
@@ -100,16 +100,17 @@ impl HealthMemory {
 
     /// Whether Qdrant is out of service for more than a short restart.
     pub fn cannot_serve(&self, observation: &Observation) -> bool {
-        (self.down).is_some_and(|down| down >= self.timeout || observation.crash_loop.is_some())
+        (self.down)
+            .is_some_and(|down| down >= self.timeout || observation.crash_loop_last_exit.is_some())
     }
 
     /// Whether a task that has been admitted fails its readiness check because its Qdrant cannot serve. On ECS it must
     /// know that it is not stopped for that, because its disk may hold the last replica.
-    pub fn refuses_traffic(
+    pub fn fails_readiness_check(
         &self,
         observation: &Observation,
         on_ecs: bool,
-        service: Option<&DesiredService>,
+        service: Option<&DesiredServiceState>,
     ) -> bool {
         let keeps_its_disk = !on_ecs || service.is_some_and(|it| it.keeps_unready_tasks);
         keeps_its_disk && self.cannot_serve(observation)
@@ -122,7 +123,7 @@ impl HealthMemory {
         memory: &mut MembershipState,
         passed: ElapsedTime,
         observation: &Observation,
-        own: &Inspection,
+        own: &QdrantHealthDetails,
     ) -> Decision {
         let decision = self.decide_with_faults(settings, memory, passed, observation, own);
         let responds = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(it)) if !it.consensus_stopped);
@@ -142,14 +143,14 @@ impl HealthMemory {
         memory: &mut MembershipState,
         passed: ElapsedTime,
         observation: &Observation,
-        own: &Inspection,
+        own: &QdrantHealthDetails,
     ) -> Decision {
-        let was_ready = (memory.ready, memory.needs_readmission);
+        let was_ready = (memory.has_become_ready, memory.needs_readmission);
         let mut decision = crate::decide(settings, memory, passed, observation);
         let member = (observation.disk.label.as_ref())
-            .is_some_and(|label| label.stage == Stage::Member)
+            .is_some_and(|label| label.membership_stage == Stage::Member)
             && decision.phase == Phase::Member
-            && decision.state == NodeState::Member;
+            && decision.reported_state == NodeState::Member;
         let (true, QdrantProcess::Running(Observed::Known(qdrant))) =
             (member, &observation.qdrant_process)
         else {
@@ -157,36 +158,37 @@ impl HealthMemory {
             return decision;
         };
         let others = other_members(settings, observation);
-        let agreement = own.layout.as_ref().map_or(Agreement::Unknown, |own| {
-            layout::compare(own, qdrant.is_leader, &others, qdrant.peers.len())
+        let agreement = own.layout.as_ref().map_or(LayoutAgreement::Unknown, |own| {
+            layout::compare_with_majority(own, qdrant.is_leader, &others, qdrant.peers.len())
         });
         self.observe(settings, memory.timer_step, qdrant, own, &others, agreement);
 
         let first_ready = !was_ready.0 && !observation.disk.was_ready && decision.ready.is_ok();
-        if first_ready && !self.may_become_ready(memory.joined_during_formation, own, &others) {
-            (memory.ready, memory.needs_readmission) = was_ready;
-            decision.ready = Err(NotReady::Unconfirmed);
+        if first_ready && !self.may_become_ready(memory.joined_before_initial_size, own, &others) {
+            (memory.has_become_ready, memory.needs_readmission) = was_ready;
+            decision.ready = Err(NotReady::HealthUnconfirmed);
         }
         let Some(fault) = self.process.fault else {
             return decision;
         };
         let serving = others.iter().filter(|report| report.is_serving).count();
         let peers_serve = serving * 2 >= qdrant.peers.len();
-        decision.reason = Reason::Unhealthy(fault);
+        decision.reason = Reason::QdrantNotServing(fault);
         decision.alarms.push(match peers_serve {
-            true => Alarm::Unhealthy(fault),
-            false => Alarm::CannotRun(fault.to_string()),
+            true => Alarm::QdrantNotServing(fault),
+            false => Alarm::QdrantCannotRunWithData(fault.to_string()),
         });
         match self.remedy(fault, qdrant.is_leader, peers_serve, agreement) {
             Remedy::Wait => {}
             Remedy::RequestRaftSnapshot => decision.action = Action::RequestRaftSnapshot,
             Remedy::Restart => {
                 self.restarts += 1;
-                self.stalled_restarts += u32::from(matches!(fault, Fault::Stalled(_)));
+                self.stalled_restarts += u32::from(matches!(fault, Fault::RaftApplyStalled(_)));
                 decision.action = Action::KillQdrant;
             }
             Remedy::Rebuild => {
-                memory.must_not_run = Some(MustNotRun::Stopped(fault.to_string()));
+                memory.must_not_run_reason =
+                    Some(QdrantMustNotRun::ConsensusBroken(fault.to_string()));
                 decision.action = Action::KillQdrant;
             }
         }
@@ -211,23 +213,25 @@ impl HealthMemory {
         settings: &Settings,
         step: Duration,
         qdrant: &Qdrant,
-        own: &Inspection,
+        own: &QdrantHealthDetails,
         others: &[&NodeReport],
-        agreement: Agreement,
+        agreement: LayoutAgreement,
     ) {
         let process = &mut self.process;
-        let applied = qdrant.commit_index.saturating_sub(own.pending);
+        let applied = qdrant
+            .commit_index
+            .saturating_sub(own.unapplied_raft_entries);
         let ahead = |report: &&NodeReport| report.details.commit_index > Some(qdrant.commit_index);
-        let behind = own.pending > 0 || others.iter().any(ahead);
+        let behind = own.unapplied_raft_entries > 0 || others.iter().any(ahead);
         process.stalled = match behind && applied == process.applied {
             true => process.stalled + step,
             false => Duration::ZERO,
         };
         process.applied = applied;
         process.outvoted = match agreement {
-            Agreement::Agrees => Duration::ZERO,
-            Agreement::Outvoted { .. } => self.timeout,
-            Agreement::Unknown => process.outvoted.saturating_sub(step),
+            LayoutAgreement::Agrees => Duration::ZERO,
+            LayoutAgreement::Outvoted { .. } => self.timeout,
+            LayoutAgreement::Unknown => process.outvoted.saturating_sub(step),
         };
         process.next_request = process.next_request.saturating_sub(step);
         process.unconfirmed = match layout::differs_from_leader(own.layout.as_ref(), others) {
@@ -237,7 +241,7 @@ impl HealthMemory {
         let fault = if own.recovery_mode {
             Some(Fault::RecoveryMode)
         } else if process.stalled >= self.timeout {
-            Some(Fault::Stalled(applied))
+            Some(Fault::RaftApplyStalled(applied))
         } else {
             (!process.outvoted.is_zero()).then_some(Fault::LayoutDiffers)
         };
@@ -246,17 +250,22 @@ impl HealthMemory {
             false => Duration::ZERO,
         };
         process.fault = fault;
-        if agreement == Agreement::Agrees {
+        if agreement == LayoutAgreement::Agrees {
             self.snapshot_requests = 0;
         }
-        if fault.is_none() && process.lasted >= settings.loss_timeout {
+        if fault.is_none() && process.lasted >= settings.generation_loss_timeout {
             (self.restarts, self.stalled_restarts) = (0, 0);
         }
     }
 
     /// A new node becomes ready once its replica states match the leader's. If the states change constantly, the
     /// samples may never match, so after the timeout only a fault keeps the node from becoming ready.
-    fn may_become_ready(&self, early: bool, own: &Inspection, others: &[&NodeReport]) -> bool {
+    fn may_become_ready(
+        &self,
+        early: bool,
+        own: &QdrantHealthDetails,
+        others: &[&NodeReport],
+    ) -> bool {
         let confirmed = early || !layout::differs_from_leader(own.layout.as_ref(), others);
         self.process.fault.is_none() && (confirmed || self.process.unconfirmed >= self.timeout)
     }
@@ -266,7 +275,7 @@ impl HealthMemory {
         fault: Fault,
         leads: bool,
         peers_serve: bool,
-        agreement: Agreement,
+        agreement: LayoutAgreement,
     ) -> Remedy {
         // The delay grows with each restart, so that a slow Raft entry or a slow startup eventually has time to finish.
         let doubled = |wait: Duration| wait * (1 << self.restarts.min(MOST_DOUBLINGS));
@@ -279,14 +288,16 @@ impl HealthMemory {
             // operator can do that through them, so this node may restart.
             (Fault::RecoveryMode, _) if peers_serve => restart_after(self.timeout / 2),
             (Fault::RecoveryMode, _) => Remedy::Wait,
-            (Fault::Stalled(_), _) if peers_serve => match restart_after(self.timeout) {
+            (Fault::RaftApplyStalled(_), _) if peers_serve => match restart_after(self.timeout) {
                 Remedy::Restart if self.stalled_restarts >= STALLED_RESTARTS => Remedy::Rebuild,
                 remedy => remedy,
             },
-            (Fault::Stalled(_), _) => restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS),
+            (Fault::RaftApplyStalled(_), _) => {
+                restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS)
+            }
             // A leader cannot load a Raft snapshot; a restart makes it a follower.
-            (Fault::LayoutDiffers, Agreement::Outvoted { .. }) if leads => Remedy::Restart,
-            (Fault::LayoutDiffers, Agreement::Outvoted { by_leader: true })
+            (Fault::LayoutDiffers, LayoutAgreement::Outvoted { .. }) if leads => Remedy::Restart,
+            (Fault::LayoutDiffers, LayoutAgreement::Outvoted { by_leader: true })
                 if self.process.next_request.is_zero() =>
             {
                 if self.snapshot_requests >= SNAPSHOT_REQUESTS {
@@ -311,6 +322,6 @@ fn other_members<'a>(settings: &Settings, observation: &'a Observation) -> Vec<&
     let reports = reports_by_address(observation).map(|(_, report)| report);
     reports
         .filter(|report| report.service == settings.service && report.state == NodeState::Member)
-        .filter(|report| report.generation.as_ref() == generation && !report.peers.is_empty())
+        .filter(|report| report.generation.as_ref() == generation && !report.raft_peers.is_empty())
         .collect()
 }

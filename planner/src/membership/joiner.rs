@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::ids::GenerationId;
-use crate::membership::fence::leave;
+use crate::membership::fence::stop_and_wipe_if_empty;
 use crate::membership::may_bootstrap;
 use crate::membership::memory::MembershipState;
 use crate::membership::newcomer::{self, JoinTarget};
@@ -24,12 +24,12 @@ pub(crate) fn decide(
     observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    if let Some(mark) = &label.rejoin {
+    if let Some(mark) = &label.pending_rejoin {
         // Reset the timers of the previous generation. The members of the new one may not list this peer yet.
         memory.was_in_raft = false;
         memory.missing_from_raft_for = Duration::ZERO;
         memory.without_commit_for = Duration::ZERO;
-        return fencing::superseded(settings, memory, observation, label)
+        return fencing::fence_if_superseded(settings, memory, observation, label)
             .unwrap_or_else(|| rejoin::decide(settings, memory, observation, label, mark));
     }
     commits::count_time_without_commit(settings, memory, observation, label);
@@ -37,12 +37,12 @@ pub(crate) fn decide(
     // A joining peer takes part in quorum recovery, because its data may be needed, but others do not wait for it.
     decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, observation);
     if decision.quorum_lost {
-        decision.recovery.cannot_claim =
+        decision.recovery_status.cannot_claim_reason =
             may_claim::why_we_cannot_claim(settings, memory, observation, label);
     }
-    if decision.state == NodeState::Empty {
+    if decision.reported_state == NodeState::Empty {
         // Any data received so far may be the last replica of a shard.
-        decision.state = match observation.disk.collections {
+        decision.reported_state = match observation.disk.has_collections {
             true => NodeState::HoldsData,
             false => NodeState::Joining,
         };
@@ -57,9 +57,9 @@ fn rules(
     observation: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    if let Some(decision) = fencing::superseded(settings, memory, observation, label)
-        .or_else(|| own_removal::stop_removed_peer(settings, memory, observation, label))
-        .or_else(|| stuck_and_lost(settings, memory, observation, label))
+    if let Some(decision) = fencing::fence_if_superseded(settings, memory, observation, label)
+        .or_else(|| own_removal::stop_if_removed_or_broken(settings, memory, observation, label))
+        .or_else(|| leave_stuck_lost_generation(settings, memory, observation, label))
         .or_else(|| claim::stop_for_claim(settings, memory, observation, label))
         .or_else(|| claim::stay_stopped_for_claim(observation, label))
     {
@@ -67,11 +67,11 @@ fn rules(
     }
     match &observation.qdrant_process {
         QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_voter => {
-            match label.formed(&settings.service, false) {
+            match label.formed_cluster_identity(&settings.service, false) {
                 Some(formed) => Decision::act(
                     Phase::Joining,
                     Action::RecordMembership(formed),
-                    Reason::InCluster,
+                    Reason::HealthyMember,
                 ),
                 None => Decision::wait(Phase::Joining, Reason::Learner),
             }
@@ -83,26 +83,30 @@ fn rules(
             Decision::wait(Phase::Joining, Reason::QdrantStarting)
         }
         QdrantProcess::Backoff(why) => {
-            Decision::wait(Phase::Joining, Reason::BackingOff(why.clone()))
+            Decision::wait(Phase::Joining, Reason::QdrantRestartBackoff(why.clone()))
         }
         // A nonzero Raft term on disk shows that the peer has already joined, so it does not need `--bootstrap`
         // (docs/qdrant.md).
-        QdrantProcess::Stopped if observation.disk.joined => {
+        QdrantProcess::Stopped if observation.disk.has_joined_raft => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)
         }
         QdrantProcess::Stopped
             if let Some(other) = other_live_generation(settings, observation, label) =>
         {
-            leave(observation, Reason::Superseded(other))
+            stop_and_wipe_if_empty(observation, Reason::GenerationSuperseded(other))
         }
         QdrantProcess::Stopped => {
             match newcomer::join_target(settings, observation, Some(&label.generation)) {
-                JoinTarget::Conflict(alarm) => {
-                    Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
+                JoinTarget::ClusterIdentityConflict(alarm) => {
+                    Decision::wait(Phase::NeedsOperator, Reason::SeeAlarm).with_alarm(alarm)
                 }
-                JoinTarget::Join(formed) => newcomer::join(memory, settings, observation, formed),
-                JoinTarget::NoMember => discard_if_lost(settings, memory, observation, label)
-                    .unwrap_or_else(|| without_members(settings, memory, observation, label)),
+                JoinTarget::Joinable(formed) => {
+                    newcomer::join(memory, settings, observation, formed)
+                }
+                JoinTarget::NoMemberReachable => {
+                    discard_if_lost(settings, memory, observation, label)
+                        .unwrap_or_else(|| without_members(settings, memory, observation, label))
+                }
             }
         }
     }
@@ -119,7 +123,7 @@ fn other_live_generation(
     let ours = confirmed
         .values()
         .any(|(_, formed)| formed.generation == label.generation);
-    if ours || observation.disk.joined || observation.disk.collections {
+    if ours || observation.disk.has_joined_raft || observation.disk.has_collections {
         return None;
     }
     let best = evidence::highest_generation(&confirmed).ok().flatten()?;
@@ -128,13 +132,13 @@ fn other_live_generation(
 
 /// Leaves a generation that cannot commit Raft entries and has been superseded or lost. Must be checked before any rule
 /// that restarts Qdrant.
-pub(crate) fn stuck_and_lost(
+pub(crate) fn leave_stuck_lost_generation(
     settings: &Settings,
     memory: &MembershipState,
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if !commits::is_stuck(settings, memory, observation) {
+    if !commits::is_empty_and_cannot_commit(settings, memory, observation) {
         return None;
     }
     // A live member of another generation is enough reason to leave, because this disk has no data to lose.
@@ -144,8 +148,11 @@ pub(crate) fn stuck_and_lost(
         .find(|(_, formed)| formed.generation != label.generation)
     {
         Some((_, other)) => Some(
-            leave(observation, Reason::Superseded(other.generation.clone()))
-                .state(NodeState::Stuck),
+            stop_and_wipe_if_empty(
+                observation,
+                Reason::GenerationSuperseded(other.generation.clone()),
+            )
+            .with_state(NodeState::Stuck),
         ),
         None => discard_if_lost(settings, memory, observation, label),
     }
@@ -159,22 +166,24 @@ fn discard_if_lost(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if observation.disk.collections {
+    if observation.disk.has_collections {
         return None;
     }
     let store = evidence::our_store(settings, observation, label)?;
     // A wiped store has no record of the generation, and only a live member could recreate it.
-    let previous = store.formed().map(|formed| &formed.generation);
+    let previous = store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation);
     let ours = previous.is_none_or(|formed| *formed == label.generation);
     // A clean shutdown also ends the generation: the only node may have shut down while this task was joining.
     let ended = || {
         evidence::valid_clean_shutdown(settings, observation, store, &label.generation).is_some()
     };
-    if !ours || !(memory.all_unreachable.complete(settings) || ended()) {
+    if !ours || !(memory.total_loss_timer.has_reached_loss_timeout(settings) || ended()) {
         return None;
     }
     let next = may_bootstrap::may_bootstrap(settings, memory, observation, store, previous).ok()?;
-    Some(leave(observation, next.reason).state(NodeState::Stuck))
+    Some(stop_and_wipe_if_empty(observation, next.reason).with_state(NodeState::Stuck))
 }
 
 /// Decides the next action while Qdrant is stopped and no confirmed member of this generation is reachable.
@@ -188,18 +197,18 @@ fn without_members(
     if let Observed::Known(store) = &observation.store
         && store.open_claim().is_some()
     {
-        return newcomer::without_peers(settings, memory, observation);
+        return newcomer::wait_or_claim_generation(settings, memory, observation);
     }
     let store_lost_it = observation
         .store
         .known()
-        .is_some_and(|store| store.formed().is_none());
-    if store_lost_it && !observation.disk.joined && !observation.disk.collections {
+        .is_some_and(|store| store.current_cluster_identity().is_none());
+    if store_lost_it && !observation.disk.has_joined_raft && !observation.disk.has_collections {
         // No member is reachable, the store has no record of the generation, and this disk holds no data.
-        let reason = Reason::Unverified("the store has no formed generation".to_owned());
+        let reason = Reason::MembershipUnverified("the store has no formed generation".to_owned());
         return Decision::act(
             Phase::Fenced,
-            Action::Discard(DiscardReason::Dataless),
+            Action::DeleteLocalData(DiscardReason::NoCollections),
             reason,
         );
     }
@@ -207,12 +216,12 @@ fn without_members(
         Phase::Waiting,
         Reason::NoMemberReachable {
             generation: label.generation.clone(),
-            unreachable: memory.all_unreachable.lasted(),
-            hindrance: memory.all_unreachable.reset_reason().map(str::to_owned),
+            unreachable: memory.total_loss_timer.unreachable_for(),
+            hindrance: memory.total_loss_timer.reset_reason().map(str::to_owned),
         },
     );
-    if observation.disk.quarantined {
-        decision.alarms.push(Alarm::QuarantinedDataBlocks);
+    if observation.disk.has_quarantined_data {
+        decision.alarms.push(Alarm::QuarantineBlocksBootstrap);
     }
     decision
 }

@@ -10,7 +10,7 @@ use crate::records::{Layout, NodeReport};
 
 /// The result of comparing this node's view of the replica states with the other members' views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Agreement {
+pub(crate) enum LayoutAgreement {
     /// A majority reports the same replica states as this node.
     Agrees,
     /// A majority reports different replica states at the same commit index.
@@ -24,12 +24,12 @@ pub(crate) enum Agreement {
 
 /// Compares this node's replica states with those that the other members report, in a cluster of `peers`. The leader
 /// breaks a tie, but a majority outvotes it: a new node with wrong states can be elected before it is corrected.
-pub(crate) fn compare(
+pub(crate) fn compare_with_majority(
     own: &Layout,
     leads: bool,
     others: &[&NodeReport],
     peers: usize,
-) -> Agreement {
+) -> LayoutAgreement {
     let mut votes = BTreeMap::from([(own.digest.as_str(), (1, leads))]);
     for report in others {
         let Some(layout) = &report.details.health.layout else {
@@ -47,9 +47,9 @@ pub(crate) fn compare(
         count * 2 > peers || (count * 2 == peers && *has_leader)
     };
     match votes.into_iter().find(wins) {
-        Some((digest, _)) if digest == own.digest => Agreement::Agrees,
-        Some((_, (_, by_leader))) => Agreement::Outvoted { by_leader },
-        None => Agreement::Unknown,
+        Some((digest, _)) if digest == own.digest => LayoutAgreement::Agrees,
+        Some((_, (_, by_leader))) => LayoutAgreement::Outvoted { by_leader },
+        None => LayoutAgreement::Unknown,
     }
 }
 

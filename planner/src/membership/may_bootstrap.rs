@@ -10,7 +10,6 @@ use crate::observation::{Observation, Store};
 use crate::records::ClaimMode;
 use crate::settings::Settings;
 
-/// Why a claim is not allowed.
 pub(crate) enum ClaimRefusal {
     /// The claim is not allowed now, but may be in a later iteration.
     NotYet(Reason, Option<Box<Alarm>>),
@@ -40,10 +39,10 @@ pub(crate) struct AllowedClaim {
 /// Decides whether a new cluster starts empty or from the backups. Existing backups are restored, unless the cluster
 /// adopts another stack's store.
 fn desired_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
-    match store.backups {
+    match store.has_backups {
         None => {
             let why = "the store has not been checked for backups yet".to_owned();
-            Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)))
+            Err(ClaimRefusal::not_yet(Reason::StoreInconclusive(why)))
         }
         Some(true) if !adopts_store(settings, store) => Ok(ClaimMode::Restore),
         Some(_) => Ok(ClaimMode::Bootstrap),
@@ -57,7 +56,7 @@ pub(crate) fn is_claim_still_justified(
     store: &Store,
     mode: ClaimMode,
 ) -> Result<(), ClaimRefusal> {
-    if foreign_store(settings, store).is_some() {
+    if foreign_store_alarm(settings, store).is_some() {
         // The backups in a foreign store are irrelevant, and `may_bootstrap` raises the alarm.
         return Ok(());
     }
@@ -80,14 +79,16 @@ pub(crate) fn may_bootstrap(
     store: &Store,
     previous: Option<&GenerationId>,
 ) -> Result<AllowedClaim, ClaimRefusal> {
-    if let Some(alarm) = foreign_store(settings, store) {
+    if let Some(alarm) = foreign_store_alarm(settings, store) {
         return Err(ClaimRefusal::alarm(alarm));
     }
-    if observation.disk.quarantined {
+    if observation.disk.has_quarantined_data {
         // The operator may want to recover the quarantined data, so do not start a new cluster without it.
-        return Err(ClaimRefusal::alarm(Alarm::QuarantinedDataBlocks));
+        return Err(ClaimRefusal::alarm(Alarm::QuarantineBlocksBootstrap));
     }
-    let formed = store.formed().map(|formed| &formed.generation);
+    let formed = store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation);
     if formed != previous {
         let now = formed.map_or_else(|| "none".to_owned(), ToString::to_string);
         return Err(ClaimRefusal::Never(format!(
@@ -116,30 +117,33 @@ pub(crate) fn may_bootstrap(
         None => {
             if !store.own_heartbeat_seen {
                 let why = OWN_HEARTBEAT_UNSEEN.to_owned();
-                return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)));
+                return Err(ClaimRefusal::not_yet(Reason::StoreInconclusive(why)));
             }
-            evidence::all_permit_claim(settings, observation, store, &addresses, None)
-                .map_err(|(address, why)| ClaimRefusal::not_yet(Reason::NotEmpty(address, why)))?;
-            if memory.all_unreachable.pending(settings) {
+            evidence::all_permit_claim(settings, observation, store, &addresses, None).map_err(
+                |(address, why)| ClaimRefusal::not_yet(Reason::OtherTaskMayHoldData(address, why)),
+            )?;
+            if memory.total_loss_timer.awaits_loss_timeout(settings) {
                 let why = memory
-                    .all_unreachable
+                    .total_loss_timer
                     .reset_reason()
                     .unwrap_or("waiting for the loss timeout")
                     .to_owned();
-                return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(format!(
+                return Err(ClaimRefusal::not_yet(Reason::StoreInconclusive(format!(
                     "it lists cluster members but no formed generation: {why}"
                 ))));
             }
             // A member that cannot commit Raft entries proves that a cluster existed, and the other members may still
             // be alive.
-            if let Some(address) = evidence::stuck_member(observation)
-                && !memory.all_unreachable.complete(settings)
+            if let Some(address) = evidence::member_that_cannot_commit(observation)
+                && !memory.total_loss_timer.has_reached_loss_timeout(settings)
             {
                 let why = format!(
                     "its cluster cannot commit Raft entries, and the other members have been unreachable for {:.0} s",
-                    memory.all_unreachable.lasted().as_secs_f64()
+                    memory.total_loss_timer.unreachable_for().as_secs_f64()
                 );
-                return Err(ClaimRefusal::not_yet(Reason::NotEmpty(address, why)));
+                return Err(ClaimRefusal::not_yet(Reason::OtherTaskMayHoldData(
+                    address, why,
+                )));
             }
             match desired_mode(settings, store)? {
                 ClaimMode::Restore => may_restore_unrecorded(settings, memory, store),
@@ -152,38 +156,42 @@ pub(crate) fn may_bootstrap(
         }
         Some(lost) => {
             let last = evidence::valid_clean_shutdown(settings, observation, store, lost);
-            if !memory.all_unreachable.complete(settings) && last.is_none() {
+            if !memory.total_loss_timer.has_reached_loss_timeout(settings) && last.is_none() {
                 return Err(ClaimRefusal::not_yet(Reason::NoMemberReachable {
                     generation: lost.clone(),
-                    unreachable: memory.all_unreachable.lasted(),
-                    hindrance: memory.all_unreachable.reset_reason().map(str::to_owned),
+                    unreachable: memory.total_loss_timer.unreachable_for(),
+                    hindrance: memory.total_loss_timer.reset_reason().map(str::to_owned),
                 }));
             }
             evidence::all_permit_claim(settings, observation, store, &addresses, Some(lost))
-                .map_err(|(address, why)| ClaimRefusal::not_yet(Reason::NotEmpty(address, why)))?;
+                .map_err(|(address, why)| {
+                    ClaimRefusal::not_yet(Reason::OtherTaskMayHoldData(address, why))
+                })?;
             let mode = desired_mode(settings, store)?;
-            if let (ClaimMode::Restore, true, Some(last)) = (mode, settings.restore, last) {
+            if let (ClaimMode::Restore, true, Some(last)) = (mode, settings.auto_restore, last) {
                 // A clean shutdown loses no data, so no alarm is needed.
                 return Ok(AllowedClaim {
                     mode,
-                    reason: Reason::MayRestoreFinal(lost.clone(), last.backup),
+                    reason: Reason::MayRestoreFinalBackup(lost.clone(), last.final_backup),
                     alarm: None,
                 });
             }
             // A clean shutdown only waives the loss timeout if its final backup is going to be restored.
-            if !memory.all_unreachable.complete(settings) && mode != ClaimMode::Restore {
+            if !memory.total_loss_timer.has_reached_loss_timeout(settings)
+                && mode != ClaimMode::Restore
+            {
                 return Err(ClaimRefusal::not_yet(Reason::NoMemberReachable {
                     generation: lost.clone(),
-                    unreachable: memory.all_unreachable.lasted(),
-                    hindrance: memory.all_unreachable.reset_reason().map(str::to_owned),
+                    unreachable: memory.total_loss_timer.unreachable_for(),
+                    hindrance: memory.total_loss_timer.reset_reason().map(str::to_owned),
                 }));
             }
             let reason = match mode {
-                ClaimMode::Restore if !settings.restore => {
+                ClaimMode::Restore if !settings.auto_restore => {
                     return Err(restore_needed(Some(lost), MANUAL_RESTORE));
                 }
                 ClaimMode::Restore => Reason::MayRestore(Some(lost.clone())),
-                _ => Reason::MayBootstrapAgain(lost.clone()),
+                _ => Reason::MayBootstrapAfterTotalLoss(lost.clone()),
             };
             let lost = Some(lost.clone());
             Ok(AllowedClaim {
@@ -199,7 +207,7 @@ const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator";
 
 fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusal {
     let lost = lost.cloned();
-    ClaimRefusal::alarm(Alarm::RestoreNeeded { lost, why })
+    ClaimRefusal::alarm(Alarm::RestoreNeedsOperator { lost, why })
 }
 
 /// Checks whether this task may restore from a store that has backups but no generation. The backups prove that a
@@ -212,19 +220,19 @@ fn may_restore_unrecorded(
     memory: &MembershipState,
     store: &Store,
 ) -> Result<AllowedClaim, ClaimRefusal> {
-    if !settings.restore {
+    if !settings.auto_restore {
         return Err(restore_needed(None, MANUAL_RESTORE));
     }
     if store.identity.is_none() {
         let why = "the store has lost its identity.json, so the owner of the backups is unknown";
         return Err(restore_needed(None, why));
     }
-    if !memory.all_unreachable.complete(settings) {
+    if !memory.total_loss_timer.has_reached_loss_timeout(settings) {
         let why = memory
-            .all_unreachable
+            .total_loss_timer
             .reset_reason()
             .unwrap_or("waiting for the loss timeout");
-        return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(format!(
+        return Err(ClaimRefusal::not_yet(Reason::StoreInconclusive(format!(
             "it holds backups but no formed generation: {why}"
         ))));
     }
@@ -237,17 +245,17 @@ fn may_restore_unrecorded(
 }
 
 /// Returns an alarm if the store belongs to another service, or to another stack and adoption is not enabled.
-pub(crate) fn foreign_store(settings: &Settings, store: &Store) -> Option<Alarm> {
+pub(crate) fn foreign_store_alarm(settings: &Settings, store: &Store) -> Option<Alarm> {
     let identity = store.identity.as_ref()?;
     if identity.service != settings.service {
-        return Some(Alarm::ForeignStore(format!(
+        return Some(Alarm::StoreOfOtherCluster(format!(
             "the store was created by service {:?}, but this service is {:?}",
             identity.service, settings.service
         )));
     }
     let (its, ours) = other_stack(settings, store)?;
-    (!settings.adopt_fresh).then(|| {
-        Alarm::ForeignStore(format!(
+    (!settings.take_over_foreign_store).then(|| {
+        Alarm::StoreOfOtherCluster(format!(
             "the store belongs to stack {its:?}, but this stack is {ours:?}; ENTRYPOINT_ADOPT_STORE=fresh takes over \
              the store and abandons its data"
         ))
@@ -256,12 +264,12 @@ pub(crate) fn foreign_store(settings: &Settings, store: &Store) -> Option<Alarm>
 
 /// Returns the store's stack and this task's stack, if both are set and differ.
 fn other_stack<'a>(settings: &'a Settings, store: &'a Store) -> Option<(&'a str, &'a str)> {
-    let (its, ours) = (store.stack()?, settings.stack.as_deref()?);
+    let (its, ours) = (store.owning_stack()?, settings.stack.as_deref()?);
     (its != ours).then_some((its, ours))
 }
 
 /// Whether this task is configured to abandon another stack's cluster in this store. The setting has no effect on a
 /// cluster of its own stack, so it is safe to leave enabled.
 fn adopts_store(settings: &Settings, store: &Store) -> bool {
-    settings.adopt_fresh && other_stack(settings, store).is_some()
+    settings.take_over_foreign_store && other_stack(settings, store).is_some()
 }

@@ -4,8 +4,8 @@ use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::membership::duties;
 use crate::membership::evidence::our_store;
 use crate::membership::fence::fence;
-use crate::membership::joiner::stuck_and_lost;
-use crate::membership::memory::{MembershipState, MustNotRun};
+use crate::membership::joiner::leave_stuck_lost_generation;
+use crate::membership::memory::{MembershipState, QdrantMustNotRun};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, survivors};
@@ -26,10 +26,10 @@ pub(crate) fn decide(
     commits::count_time_without_commit(settings, memory, observation, label);
     let suspend = suspension::must_suspend(settings, memory, observation, label);
     // The first rule that applies decides.
-    let mut decision = fencing::superseded(settings, memory, observation, label)
+    let mut decision = fencing::fence_if_superseded(settings, memory, observation, label)
         .or_else(|| broken_peer_stops_for_claim(settings, memory, observation, label))
-        .or_else(|| own_removal::stop_removed_peer(settings, memory, observation, label))
-        .or_else(|| stuck_and_lost(settings, memory, observation, label))
+        .or_else(|| own_removal::stop_if_removed_or_broken(settings, memory, observation, label))
+        .or_else(|| leave_stuck_lost_generation(settings, memory, observation, label))
         .or_else(|| follow_own_claim(settings, memory, observation, label))
         .or_else(|| {
             clean_shutdown::restart_after_clean_shutdown(settings, memory, observation, label)
@@ -40,14 +40,14 @@ pub(crate) fn decide(
     if label.recovery_claim.is_none() && label.final_backup.is_none() {
         start_quorum_recovery(settings, memory, observation, label, &mut decision);
     }
-    decision.suspend = suspend;
+    decision.suspend_qdrant = suspend;
     decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, observation);
     if decision.quorum_lost {
-        decision.recovery.cannot_claim =
+        decision.recovery_status.cannot_claim_reason =
             may_claim::why_we_cannot_claim(settings, memory, observation, label);
     }
-    if decision.state == NodeState::Empty {
-        decision.state = match decision.phase {
+    if decision.reported_state == NodeState::Empty {
+        decision.reported_state = match decision.phase {
             Phase::Member | Phase::Joining => NodeState::Member,
             _ => NodeState::HoldsData,
         };
@@ -64,7 +64,10 @@ fn broken_peer_stops_for_claim(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let broke = matches!(memory.must_not_run, Some(MustNotRun::Stopped(_)));
+    let broke = matches!(
+        memory.must_not_run_reason,
+        Some(QdrantMustNotRun::ConsensusBroken(_))
+    );
     if !broke
         || label.recovery_claim.is_some()
         || matches!(observation.qdrant_process, QdrantProcess::Running(_))
@@ -94,27 +97,33 @@ fn start_quorum_recovery(
 ) {
     let waits = matches!(
         decision.reason,
-        Reason::NextGenerationUnreachable(_) | Reason::NoLeader | Reason::SurvivorsFirst(_)
+        Reason::NextGenerationUnreachable(_)
+            | Reason::NoLeader
+            | Reason::OtherSurvivorRejoinsFirst(_)
     );
     let idle = decision.action == Action::Wait && (decision.phase == Phase::Member || waits);
     if !idle || !may_claim::is_quorum_lost(settings, memory, observation) {
         return;
     }
-    if let Some(abandon) = may_claim::abandon_expired(settings, memory, observation, label) {
+    if let Some(abandon) = may_claim::abandon_expired_claim(settings, memory, observation, label) {
         decision.action = abandon.action;
         decision.reason = abandon.reason;
         return;
     }
     match may_claim::may_claim(settings, memory, observation, label) {
         Ok(claim) => {
-            let action = Decision::act(Phase::RecoveringQuorum, claim, Reason::MayClaimRecovery);
-            *decision = action.state(NodeState::HoldsData);
+            let action = Decision::act(
+                Phase::RecoveringQuorum,
+                claim,
+                Reason::MayClaimQuorumRecovery,
+            );
+            *decision = action.with_state(NodeState::HoldsData);
         }
         Err(why) if waits => {
             let generation = survivors::generation_to_rejoin(settings, observation, label)
                 .map_or(&label.generation, |formed| &formed.generation)
                 .clone();
-            decision.alarms.push(Alarm::SurvivorsWait {
+            decision.alarms.push(Alarm::RejoinAwaitsLeader {
                 generation,
                 why: why.into(),
             });
@@ -131,7 +140,7 @@ fn run_member(
     label: &DataLabel,
 ) -> Decision {
     if let Err((why, alarm)) = verify(settings, memory, observation, label) {
-        let reason = Reason::Unverified(why);
+        let reason = Reason::MembershipUnverified(why);
         let mut decision = match observation.qdrant_process {
             QdrantProcess::Running(_) => Decision::act(Phase::Waiting, Action::KillQdrant, reason),
             _ => Decision::wait(Phase::Waiting, reason),
@@ -147,15 +156,15 @@ fn run_member(
             Decision::act(Phase::Member, Action::StartMember, Reason::QdrantStopped)
         }
         QdrantProcess::Backoff(why) => {
-            Decision::wait(Phase::Member, Reason::BackingOff(why.clone()))
+            Decision::wait(Phase::Member, Reason::QdrantRestartBackoff(why.clone()))
         }
         QdrantProcess::Running(Observed::Unknown(_)) => {
             Decision::wait(Phase::Member, Reason::QdrantStarting)
         }
     };
-    match &observation.crash_loop {
+    match &observation.crash_loop_last_exit {
         // Restarts continue with increasing backoff while the task asks for permission to quarantine.
-        Some(why) if observation.disk.collections => {
+        Some(why) if observation.disk.has_collections => {
             let why = format!("it is in a crash loop: {why}");
             quarantine::quarantine_or_request_permission(
                 settings,
@@ -181,19 +190,19 @@ fn verify(
     observation: &Observation,
     label: &DataLabel,
 ) -> Result<(), (String, Option<Alarm>)> {
-    if memory.verified {
+    if memory.is_membership_verified {
         return Ok(());
     }
     let confirmed = evidence::confirmed_members(settings, observation);
-    let same = confirmed
-        .values()
-        .any(|(report, formed)| report.verified && formed.generation == label.generation);
+    let same = confirmed.values().any(|(report, formed)| {
+        report.is_membership_verified && formed.generation == label.generation
+    });
     let unrelated = confirmed
         .values()
         .map(|(_, formed)| *formed)
         .find(|formed| is_unrelated(formed, label));
     if same {
-        memory.verified = true;
+        memory.is_membership_verified = true;
         return Ok(());
     }
     if let Some(formed) = unrelated {
@@ -201,14 +210,14 @@ fn verify(
             "a member of generation {} of cluster {} is reachable, but this disk belongs to generation {} of cluster {}",
             formed.generation, formed.store_id, label.generation, label.store_id
         );
-        return Err((what.clone(), Some(Alarm::Contradiction(what))));
+        return Err((what.clone(), Some(Alarm::ClusterIdentityConflict(what))));
     }
     let store = match (&observation.store, our_store(settings, observation, label)) {
         (_, Some(store)) if store.identity.is_some() => Ok(()),
         (Observed::Known(_), Some(_)) => Err("the store is empty".to_owned()),
         (Observed::Known(_), None) => {
             let what = format!("this disk belongs to cluster {}", label.store_id);
-            return Err((what.clone(), Some(Alarm::ForeignStore(what))));
+            return Err((what.clone(), Some(Alarm::StoreOfOtherCluster(what))));
         }
         (Observed::Unknown(why), _) => Err(format!("the store cannot be read ({why})")),
     };
@@ -216,7 +225,7 @@ fn verify(
         dns_is_witness(settings, memory, observation)
             .map_err(|dns| (format!("{store}, {dns}"), None))?;
     }
-    memory.verified = true;
+    memory.is_membership_verified = true;
     Ok(())
 }
 
@@ -230,7 +239,12 @@ fn dns_is_witness(
     let unreachable = listed
         .iter()
         .filter(|address| **address != settings.address)
-        .find(|address| !matches!(observation.peers.get(*address), Some(Probe::Task { .. })));
+        .find(|address| {
+            !matches!(
+                observation.probes.get(*address),
+                Some(Probe::Reported { .. })
+            )
+        });
     match unreachable {
         Some(address) => Err(format!("and DNS lists {address}, which is unreachable").into()),
         None => Ok(()),
@@ -241,7 +255,7 @@ fn dns_is_witness(
 fn is_unrelated(formed: &ClusterIdentity, label: &DataLabel) -> bool {
     formed.store_id != label.store_id
         || (formed.generation.number < label.generation.number
-            && label.previous.as_ref() != Some(&formed.generation))
+            && label.previous_generation.as_ref() != Some(&formed.generation))
 }
 
 fn serve(
@@ -251,8 +265,8 @@ fn serve(
     label: &DataLabel,
     qdrant: &Qdrant,
 ) -> Decision {
-    let mut decision = Decision::wait(Phase::Member, Reason::InCluster);
-    if commits::is_stuck(settings, memory, observation) {
+    let mut decision = Decision::wait(Phase::Member, Reason::HealthyMember);
+    if commits::is_empty_and_cannot_commit(settings, memory, observation) {
         decision
             .alarms
             .extend(duties::store_alarm(settings, observation, label));
@@ -260,26 +274,26 @@ fn serve(
     }
     if let Observed::Known(Some(cluster_identity)) = &qdrant.cluster_identity
         && cluster_identity.generation != label.generation
-        && !duties::is_before_quorum_recovery(label, cluster_identity)
+        && !duties::identity_predates_recovery(label, cluster_identity)
     {
         let what = format!(
             "Qdrant reports generation {}, but this disk has {}",
             cluster_identity.generation, label.generation
         );
         // Remember the mismatch, because it cannot be observed again once Qdrant is stopped.
-        memory.must_not_run = Some(MustNotRun::Broken(what.clone()));
-        return fence(observation, Alarm::BrokenChain(what));
+        memory.must_not_run_reason = Some(QdrantMustNotRun::GenerationMismatch(what.clone()));
+        return fence(observation, Alarm::DiskGenerationNotAncestor(what));
     }
-    duties::fulfil_duties(
+    duties::decide_for_running_member(
         settings,
-        memory.joined_during_formation,
+        memory.joined_before_initial_size,
         observation,
         label,
         qdrant,
         &mut decision,
     );
     if decision.ready.is_ok() {
-        (memory.ready, memory.needs_readmission) = (true, false);
+        (memory.has_become_ready, memory.needs_readmission) = (true, false);
     }
     decision
 }

@@ -10,16 +10,17 @@ pub fn agree_on_tls(one: &str, other: &str) -> bool {
 
 /// Returns the URI of a member that this peer could not communicate with. If two peers differ in their use of TLS, both
 /// must support mixed connections.
-pub fn unreachable_peer<'a>(
+pub fn tls_incompatible_peer<'a>(
     observation: &'a Observation,
     ours: &str,
     mixes: bool,
 ) -> Option<&'a str> {
-    observation.peers.values().find_map(|probe| {
-        let Probe::Task { report, .. } = probe else {
+    observation.probes.values().find_map(|probe| {
+        let Probe::Reported { report, .. } = probe else {
             return None;
         };
-        let reached = agree_on_tls(&report.uri, ours) || (mixes && report.details.mixes_tls);
-        (report.state == NodeState::Member && !reached).then_some(report.uri.as_str())
+        let reached = agree_on_tls(&report.peer_uri, ours)
+            || (mixes && report.details.supports_mixed_tls_peers);
+        (report.state == NodeState::Member && !reached).then_some(report.peer_uri.as_str())
     })
 }

@@ -7,8 +7,8 @@ use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::ids::PeerId;
-use crate::membership::fence::{fence, leave};
-use crate::membership::memory::{MembershipState, MustNotRun, count};
+use crate::membership::fence::{fence, stop_and_wipe_if_empty};
+use crate::membership::memory::{MembershipState, QdrantMustNotRun, advance_capped};
 use crate::membership::{evidence, quarantine};
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
@@ -19,52 +19,54 @@ use crate::settings::Settings;
 const STOPS: u8 = 2;
 
 /// Stops Qdrant if this peer was removed or its consensus is broken. Returns `None` if it may keep running.
-pub(crate) fn stop_removed_peer(
+pub(crate) fn stop_if_removed_or_broken(
     settings: &Settings,
     memory: &mut MembershipState,
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    if memory.must_not_run.is_none() {
-        memory.must_not_run = majority_does_not_list_us(settings, memory, observation, label);
+    if memory.must_not_run_reason.is_none() {
+        memory.must_not_run_reason =
+            majority_does_not_list_us(settings, memory, observation, label);
     }
     // A running Qdrant overwrites a corrupt Raft state file, but a Qdrant that starts with one fails or bootstraps its
     // own cluster.
-    if memory.must_not_run.is_none()
+    if memory.must_not_run_reason.is_none()
         && !matches!(observation.qdrant_process, QdrantProcess::Running(_))
     {
-        memory.must_not_run = observation
+        memory.must_not_run_reason = observation
             .disk
             .raft_damage
             .clone()
-            .map(MustNotRun::Stopped);
+            .map(QdrantMustNotRun::ConsensusBroken);
     }
     let stopped = consensus_stopped(settings, memory, observation);
-    match &memory.must_not_run {
-        Some(MustNotRun::Removed(why)) => {
+    match &memory.must_not_run_reason {
+        Some(QdrantMustNotRun::PeerRemoved(why)) => {
             Some(leave_after_removal(settings, observation, label, why))
         }
-        Some(MustNotRun::Stopped(why)) => {
+        Some(QdrantMustNotRun::ConsensusBroken(why)) => {
             Some(leave_broken_consensus(settings, observation, label, why))
         }
-        Some(MustNotRun::Broken(what)) => {
-            Some(fence(observation, Alarm::BrokenChain(what.clone())))
-        }
+        Some(QdrantMustNotRun::GenerationMismatch(what)) => Some(fence(
+            observation,
+            Alarm::DiskGenerationNotAncestor(what.clone()),
+        )),
         None => stopped,
     }
 }
 
-/// Stops a rejoining peer's Qdrant if its consensus is broken. Unlike in [`stop_removed_peer`], the other members need
+/// Stops a rejoining peer's Qdrant if its consensus is broken. Unlike in [`stop_if_removed_or_broken`], the other members need
 /// not list the peer yet.
-pub(crate) fn stop_rejoining_peer(
+pub(crate) fn stop_rejoin_if_broken(
     settings: &Settings,
     memory: &mut MembershipState,
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
     let stopped = consensus_stopped(settings, memory, observation);
-    match &memory.must_not_run {
-        Some(MustNotRun::Removed(why) | MustNotRun::Stopped(why)) => {
+    match &memory.must_not_run_reason {
+        Some(QdrantMustNotRun::PeerRemoved(why) | QdrantMustNotRun::ConsensusBroken(why)) => {
             Some(leave_broken_consensus(settings, observation, label, why))
         }
         _ => stopped,
@@ -78,14 +80,14 @@ fn leave_cluster(
     label: &DataLabel,
     why: &str,
 ) -> Decision {
-    let reason = Reason::Removed(why.to_owned());
+    let reason = Reason::RemovedFromCluster(why.to_owned());
     let stopped = !matches!(observation.qdrant_process, QdrantProcess::Running(_));
-    match evidence::is_replicated_without_us(&settings.service, observation, label) {
-        Some(leader) if stopped && observation.disk.collections => {
-            let action = Action::Quarantine(QuarantineReason::Removed { leader });
-            Decision::act(Phase::Fenced, action, reason).state(NodeState::HoldsData)
+    match evidence::leader_not_needing_our_data(&settings.service, observation, label) {
+        Some(leader) if stopped && observation.disk.has_collections => {
+            let action = Action::Quarantine(QuarantineReason::PeerRemoved { leader });
+            Decision::act(Phase::Fenced, action, reason).with_state(NodeState::HoldsData)
         }
-        _ => leave(observation, reason),
+        _ => stop_and_wipe_if_empty(observation, reason),
     }
 }
 
@@ -98,7 +100,7 @@ fn leave_after_removal(
 ) -> Decision {
     let decision = leave_cluster(settings, observation, label, why);
     match decision.action {
-        Action::Wait => decision.alarm(Alarm::RemovedWithData),
+        Action::Wait => decision.with_alarm(Alarm::RemovedWithData),
         _ => decision,
     }
 }
@@ -114,7 +116,7 @@ fn leave_broken_consensus(
     let decision = leave_cluster(settings, observation, label, why);
     match decision.action {
         Action::Quarantine(_) => decision,
-        _ if !observation.disk.collections => decision,
+        _ if !observation.disk.has_collections => decision,
         _ => quarantine::quarantine_or_request_permission(
             settings,
             observation,
@@ -137,25 +139,28 @@ fn consensus_stopped(
     };
     if !qdrant.consensus_stopped {
         memory.consensus_stable_for = match qdrant.has_leader && qdrant.is_voter {
-            true => count(
+            true => advance_capped(
                 memory.consensus_stable_for,
                 memory.timer_step,
-                settings.loss_timeout,
+                settings.generation_loss_timeout,
             ),
             false => Duration::ZERO,
         };
-        if memory.consensus_stable_for >= settings.loss_timeout {
-            memory.consensus_stops = 0;
+        if memory.consensus_stable_for >= settings.generation_loss_timeout {
+            memory.consensus_stop_count = 0;
         }
         return None;
     }
     memory.consensus_stable_for = Duration::ZERO;
-    memory.consensus_stops = memory.consensus_stops.saturating_add(1).min(STOPS);
-    if memory.consensus_stops >= STOPS && memory.must_not_run.is_none() {
+    memory.consensus_stop_count = memory.consensus_stop_count.saturating_add(1).min(STOPS);
+    if memory.consensus_stop_count >= STOPS && memory.must_not_run_reason.is_none() {
         let why = "its consensus thread has stopped".to_owned();
-        memory.must_not_run = Some(MustNotRun::Stopped(why));
+        memory.must_not_run_reason = Some(QdrantMustNotRun::ConsensusBroken(why));
     }
-    Some(leave(observation, Reason::ConsensusStopped))
+    Some(stop_and_wipe_if_empty(
+        observation,
+        Reason::ConsensusStopped,
+    ))
 }
 
 /// Concludes that this peer was removed if a majority of the members has not listed it for long enough.
@@ -164,75 +169,75 @@ fn majority_does_not_list_us(
     memory: &mut MembershipState,
     observation: &Observation,
     label: &DataLabel,
-) -> Option<MustNotRun> {
+) -> Option<QdrantMustNotRun> {
     // A peer has its id before it is admitted, and joining can block for ten seconds, so check only after the join.
     let us = observation
         .disk
         .peer_id
-        .filter(|_| observation.disk.joined)?;
-    let listings = listing_reports(settings, observation, label, us);
+        .filter(|_| observation.disk.has_joined_raft)?;
+    let listings = raft_membership_reports(settings, observation, label, us);
     if !listings.majority_excludes_us() {
         // Unreachable members do not count as listing this peer.
-        memory.was_in_raft |= !listings.listing_us.is_empty();
+        memory.was_in_raft |= !listings.with_us_in_raft.is_empty();
         memory.missing_from_raft_for = Duration::ZERO;
         return None;
     }
     // A node report can be as old as its sender's longest iteration. A new peer gets a longer grace period, because the
     // reports may predate its join.
-    let grace_period = if memory.was_listed(observation) {
-        settings.heartbeat * 2
+    let grace_period = if memory.was_ever_in_raft(observation) {
+        settings.heartbeat_interval * 2
     } else {
         settings.max_iteration_gap * 2
     };
-    memory.missing_from_raft_for = count(
+    memory.missing_from_raft_for = advance_capped(
         memory.missing_from_raft_for,
         memory.timer_step,
         grace_period,
     );
     (memory.missing_from_raft_for >= grace_period).then(|| {
-        let others = listings.not_listing_us.len();
-        MustNotRun::Removed(format!("{others} reachable members do not list peer {us}"))
+        let others = listings.without_us_in_raft.len();
+        QdrantMustNotRun::PeerRemoved(format!("{others} reachable members do not list peer {us}"))
     })
 }
 
 /// The reports of this generation's reachable members, split by whether their Raft configuration includes this peer.
-pub(crate) struct ListingReports<'a> {
-    pub(crate) listing_us: Vec<&'a NodeReport>,
-    pub(crate) not_listing_us: Vec<&'a NodeReport>,
+pub(crate) struct RaftMembershipReports<'a> {
+    pub(crate) with_us_in_raft: Vec<&'a NodeReport>,
+    pub(crate) without_us_in_raft: Vec<&'a NodeReport>,
 }
 
-impl ListingReports<'_> {
+impl RaftMembershipReports<'_> {
     /// Whether the members that do not list this peer form a majority of their own Raft configuration.
     pub(crate) fn majority_excludes_us(&self) -> bool {
         let voters = self
-            .not_listing_us
+            .without_us_in_raft
             .iter()
-            .map(|report| report.peers.len())
+            .map(|report| report.raft_peers.len())
             .max();
-        let majority = voters.is_some_and(|voters| self.not_listing_us.len() * 2 > voters);
-        majority && self.not_listing_us.len() > self.listing_us.len()
+        let majority = voters.is_some_and(|voters| self.without_us_in_raft.len() * 2 > voters);
+        majority && self.without_us_in_raft.len() > self.with_us_in_raft.len()
     }
 }
 
-pub(crate) fn listing_reports<'a>(
+pub(crate) fn raft_membership_reports<'a>(
     settings: &Settings,
     observation: &'a Observation,
     label: &DataLabel,
     us: PeerId,
-) -> ListingReports<'a> {
-    let reports = observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, .. } => Some(report.as_ref()),
+) -> RaftMembershipReports<'a> {
+    let reports = observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported { report, .. } => Some(report.as_ref()),
         _ => None,
     });
-    let (listing_us, not_listing_us) = reports
+    let (with_us_in_raft, without_us_in_raft) = reports
         .filter(|report| {
             report.service == settings.service
                 && report.generation.as_ref() == Some(&label.generation)
-                && !report.peers.is_empty()
+                && !report.raft_peers.is_empty()
         })
-        .partition(|report| report.peers.contains(&us));
-    ListingReports {
-        listing_us,
-        not_listing_us,
+        .partition(|report| report.raft_peers.contains(&us));
+    RaftMembershipReports {
+        with_us_in_raft,
+        without_us_in_raft,
     }
 }

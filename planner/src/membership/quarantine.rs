@@ -22,9 +22,9 @@ pub(crate) fn quarantine_or_request_permission(
         evidence::quarantine_permitted_by(&settings.service, &settings.task, observation, label);
     if let Some(leader) = permitted
         && !matches!(observation.qdrant_process, QdrantProcess::Running(_))
-        && observation.disk.collections
+        && observation.disk.has_collections
     {
-        let action = Action::Quarantine(QuarantineReason::Permitted { leader });
+        let action = Action::Quarantine(QuarantineReason::PermittedByController { leader });
         let decision = Decision::act(Phase::Fenced, action, Reason::QuarantinePermitted);
         return request_admission(decision, why);
     }
@@ -33,20 +33,20 @@ pub(crate) fn quarantine_or_request_permission(
         reason,
         ..otherwise
     };
-    request_admission(decision, why.clone()).alarm(Alarm::CannotRun(why))
+    request_admission(decision, why.clone()).with_alarm(Alarm::QdrantCannotRunWithData(why))
 }
 
 /// Requests permission to quarantine the data. The request must be repeated, because the controller revokes a
 /// permission that is no longer requested.
 fn request_admission(mut decision: Decision, why: String) -> Decision {
-    decision.recovery.cannot_run = Some(why);
-    decision.state(NodeState::HoldsData)
+    decision.recovery_status.qdrant_cannot_run_reason = Some(why);
+    decision.with_state(NodeState::HoldsData)
 }
 
 /// The permission that the controller has currently granted to any task, according to any reachable peer.
 fn current_permission(observation: &Observation) -> Option<Admission> {
-    observation.peers.values().find_map(|probe| match probe {
-        Probe::Task { orders, .. } => orders.as_ref()?.admission.clone(),
+    observation.probes.values().find_map(|probe| match probe {
+        Probe::Reported { orders, .. } => orders.as_ref()?.admission.clone(),
         _ => None,
     })
 }

@@ -10,7 +10,7 @@ use crate::shutdown::hand_over;
 
 /// Checks whether a member may become ready. Once the cluster has reached its initial size, the controller admits new
 /// tasks one at a time, because ECS may stop an old task for each new one that becomes ready.
-pub(crate) fn is_ready(
+pub(crate) fn check_member_readiness(
     settings: &Settings,
     early: bool,
     label: &DataLabel,
@@ -19,23 +19,23 @@ pub(crate) fn is_ready(
 ) -> Result<(), NotReady> {
     let complete = matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity)) if cluster_identity.reached_initial_size);
     if !complete {
-        return Err(NotReady::Forming {
+        return Err(NotReady::BelowInitialSize {
             members,
-            desired: settings.ready_peers,
+            desired: settings.initial_cluster_size,
         });
     }
     // The restore would overwrite anything that clients wrote before it finished.
-    if label.restore && !restore_is_finished(qdrant) {
+    if label.has_unfinished_restore && !restore_is_finished(qdrant) {
         return Err(NotReady::Restoring);
     }
     if !qdrant.is_voter {
         return Err(NotReady::Learner);
     }
     if !qdrant.ready {
-        return Err(NotReady::Qdrant);
+        return Err(NotReady::QdrantNotReady);
     }
     let grant = qdrant
-        .orders
+        .admission_and_drain
         .known()
         .and_then(|orders| orders.admission.as_ref());
     let ours = grant
@@ -54,9 +54,9 @@ pub(crate) fn keep_ready(
     decision: &mut Decision,
 ) {
     // The task stays ready through restarts and fencing as long as its disk holds data. If the load balancer reported
-    // it as unhealthy, ECS could stop it and delete the disk. `HealthMemory::refuses_traffic` is the exception.
-    memory.ready |= observation.disk.was_ready && !memory.needs_readmission;
-    if memory.ready {
+    // it as unhealthy, ECS could stop it and delete the disk. `HealthMemory::fails_readiness_check` is the exception.
+    memory.has_become_ready |= observation.disk.was_ready && !memory.needs_readmission;
+    if memory.has_become_ready {
         decision.ready = match restoring(observation, &decision.action) {
             true => Err(NotReady::Restoring),
             false if may_be_unready(settings, observation) => Err(NotReady::QdrantHung),
@@ -74,7 +74,8 @@ fn may_be_unready(settings: &Settings, observation: &Observation) -> bool {
     let mut members = hand_over::other_members(settings, observation);
     hangs
         && members.any(|report| {
-            report.is_leader && report.details.task_allowed_unready.as_ref() == Some(&settings.task)
+            report.is_leader
+                && report.details.hung_task_allowed_unready.as_ref() == Some(&settings.task)
         })
 }
 
@@ -83,13 +84,13 @@ fn may_be_unready(settings: &Settings, observation: &Observation) -> bool {
 /// than the risk that ECS stops the task.
 fn restoring(observation: &Observation, action: &Action) -> bool {
     if let Action::StartJoiner { formed, .. } = action {
-        return formed.restore;
+        return formed.has_unfinished_restore;
     }
     let restore = observation
         .disk
         .label
         .as_ref()
-        .is_some_and(|label| label.restore);
+        .is_some_and(|label| label.has_unfinished_restore);
     let finished = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant))
         if restore_is_finished(qdrant));
     restore && !finished

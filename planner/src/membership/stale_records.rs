@@ -16,19 +16,19 @@ use crate::ids::{PeerId, TaskId};
 use crate::names::ShardRef;
 use crate::observation::{Probe, Store};
 use crate::observed::Observed;
-use crate::records::{ClusterIdentity, MemberRecord};
+use crate::records::{ClusterIdentity, HeartbeatRecord};
 
 /// A dead task's heartbeat record is kept for this many loss timeouts after its last heartbeat.
-pub const GRACE_PERIOD: u32 = 4;
+pub const RETENTION_IN_LOSS_TIMEOUTS: u32 = 4;
 
 /// Tracks how long each heartbeat record has been unchanged, on the controller's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HeartbeatWatch {
+pub struct HeartbeatAgeTracker {
     own: Option<u64>,
-    others: BTreeMap<TaskId, (MemberRecord, Duration)>,
+    others: BTreeMap<TaskId, (HeartbeatRecord, Duration)>,
 }
 
-impl HeartbeatWatch {
+impl HeartbeatAgeTracker {
     /// Records one read of the store. `step` is the time since the previous read; `None` for the first, or after a gap.
     /// `own` is this task's heartbeat as read back. If that has not advanced, the read is stale and all timers reset.
     pub fn observe(&mut self, step: Option<Duration>, store: &Observed<Store>, own: Option<u64>) {
@@ -39,7 +39,7 @@ impl HeartbeatWatch {
             return;
         };
         let before = core::mem::take(&mut self.others);
-        let counted = store.members.iter().map(|(task, member)| {
+        let counted = store.heartbeat_records.iter().map(|(task, member)| {
             let still = match before.get(task) {
                 Some((same, still)) if same == member => still.saturating_add(step),
                 _ => Duration::ZERO,
@@ -51,11 +51,11 @@ impl HeartbeatWatch {
     }
 
     /// Returns up to `few` heartbeat records that have been unchanged for at least `min_age`, oldest first.
-    pub fn unchanged_for(
+    pub fn oldest_unchanged_records(
         &self,
         min_age: Duration,
         few: usize,
-    ) -> Vec<(TaskId, MemberRecord, Duration)> {
+    ) -> Vec<(TaskId, HeartbeatRecord, Duration)> {
         let still = self.others.iter().filter(|(_, (_, for_))| *for_ >= min_age);
         let mut still: Vec<_> = still
             .map(|(task, (member, for_))| (task.clone(), member.clone(), *for_))
@@ -68,9 +68,9 @@ impl HeartbeatWatch {
 
 /// Fresh observations of a task that is about to be stopped or to have its record removed.
 #[derive(Clone, Copy, Debug)]
-pub struct RemovalEvidence<'a> {
+pub struct DeadTaskEvidence<'a> {
     /// The task's heartbeat record that was observed to stay unchanged.
-    pub record: &'a MemberRecord,
+    pub heartbeat_record: &'a HeartbeatRecord,
     pub unchanged_for: Duration,
     /// A fresh read of the store.
     pub store: &'a Observed<Store>,
@@ -88,23 +88,27 @@ pub struct RemovalEvidence<'a> {
 pub fn may_remove_record(
     loss_timeout: Duration,
     task: &TaskId,
-    seen: RemovalEvidence<'_>,
+    seen: DeadTaskEvidence<'_>,
 ) -> Result<(), Refused> {
-    is_gone(loss_timeout.saturating_mul(GRACE_PERIOD), task, seen)
+    is_gone(
+        loss_timeout.saturating_mul(RETENTION_IN_LOSS_TIMEOUTS),
+        task,
+        seen,
+    )
 }
 
 /// Checks that the task may be stopped through ECS, which deletes its disk. `losses` are the shards recorded as lost.
 pub fn may_stop_task(
     loss_timeout: Duration,
     task: &TaskId,
-    seen: RemovalEvidence<'_>,
+    seen: DeadTaskEvidence<'_>,
     losses: &Observed<BTreeSet<ShardRef>>,
 ) -> Result<(), Refused> {
     is_gone(loss_timeout, task, seen)?;
     let ours = seen.cluster_identity.known().and_then(Option::as_ref);
     let ours = ours.map(|identity| &identity.generation);
-    let generation = seen.record.generation.as_ref();
-    let why = if seen.record.quarantined {
+    let generation = seen.heartbeat_record.generation.as_ref();
+    let why = if seen.heartbeat_record.has_quarantined_data {
         "it holds quarantined data"
     } else if generation.is_some() && generation != ours {
         "it belongs to an earlier generation, and may hold writes that are missing from the current one"
@@ -117,7 +121,7 @@ pub fn may_stop_task(
 }
 
 /// Checks that the task has been unreachable for `silence` and is no longer a peer of this cluster.
-fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Result<(), Refused> {
+fn is_gone(silence: Duration, task: &TaskId, seen: DeadTaskEvidence<'_>) -> Result<(), Refused> {
     fn known<'a, T>(what: &str, seen: &'a Observed<T>) -> Result<&'a T, Refused> {
         match seen {
             Observed::Known(seen) => Ok(seen),
@@ -137,17 +141,21 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
     {
         return refuse("the store does not belong to this cluster".to_owned());
     }
-    if store.formed().map(|formed| &formed.generation) != Some(&cluster_identity.generation) {
+    if store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation)
+        != Some(&cluster_identity.generation)
+    {
         return refuse("the store's highest formed generation is not this task's".to_owned());
     }
-    match store.members.get(task) {
-        Some(record) if record == seen.record => {}
+    match store.heartbeat_records.get(task) {
+        Some(record) if record == seen.heartbeat_record => {}
         Some(_) => return refuse("it has written a new heartbeat".to_owned()),
         None => return refuse("its record has already been removed".to_owned()),
     }
     let newer = |number: u64| number > cluster_identity.generation.number;
     if seen
-        .record
+        .heartbeat_record
         .generation
         .as_ref()
         .is_some_and(|g| newer(g.number))
@@ -158,16 +166,22 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         return refuse("it has not been unreachable for long enough".to_owned());
     }
     let listed = known("the list of Raft peers", seen.raft_peers)?;
-    if let Some(peer) = seen.record.peer_id.filter(|peer| listed.contains(peer)) {
+    if let Some(peer) = seen
+        .heartbeat_record
+        .peer_id
+        .filter(|peer| listed.contains(peer))
+    {
         return refuse(format!("it is still peer {peer}"));
     }
     match seen.probe {
         Probe::Unreachable => Ok(()),
-        Probe::Task { report, .. } if report.task == *task => refuse("it is reachable".to_owned()),
-        Probe::Task { .. } => Ok(()),
+        Probe::Reported { report, .. } if report.task == *task => {
+            refuse("it is reachable".to_owned())
+        }
+        Probe::Reported { .. } => Ok(()),
         Probe::Inconclusive(why) => refuse(format!(
             "an unidentified server responds at its address: {why}"
         )),
-        Probe::NotProbed(why) => refuse(format!("its address could not be probed: {why}")),
+        Probe::FailedLocally(why) => refuse(format!("its address could not be probed: {why}")),
     }
 }

@@ -11,8 +11,8 @@
 
 use core::time::Duration;
 
-use crate::membership::memory::{MembershipState, count};
-use crate::membership::own_removal::{ListingReports, listing_reports};
+use crate::membership::memory::{MembershipState, advance_capped};
+use crate::membership::own_removal::{RaftMembershipReports, raft_membership_reports};
 use crate::observation::Observation;
 use crate::records::DataLabel;
 use crate::settings::Settings;
@@ -25,42 +25,48 @@ pub(crate) fn must_suspend(
     label: &DataLabel,
 ) -> bool {
     // A peer that never joined cannot have been removed.
-    let Some(us) = observation.disk.peer_id.filter(|_| observation.disk.joined) else {
+    let Some(us) = observation
+        .disk
+        .peer_id
+        .filter(|_| observation.disk.has_joined_raft)
+    else {
         memory.suspected_removal = None;
         return false;
     };
-    let listings = listing_reports(settings, observation, label, us);
-    if listings.majority_excludes_us() && memory.was_listed(observation) {
+    let listings = raft_membership_reports(settings, observation, label, us);
+    if listings.majority_excludes_us() && memory.was_ever_in_raft(observation) {
         memory.suspected_removal.get_or_insert_default();
     }
     let step = memory.timer_step;
     let Some(doubt) = &mut memory.suspected_removal else {
         return false;
     };
-    doubt.lasted = count(doubt.lasted, step, settings.loss_timeout);
+    doubt.suspected_for =
+        advance_capped(doubt.suspected_for, step, settings.generation_loss_timeout);
     // A node report can be one heartbeat old and predate the removal, so this peer must stay listed for that long.
     doubt.in_raft_for = match lists_us(&listings, observation) {
-        true => count(doubt.in_raft_for, step, settings.heartbeat),
+        true => advance_capped(doubt.in_raft_for, step, settings.heartbeat_interval),
         false => Duration::ZERO,
     };
     // Without a reachable majority, the peer cannot confirm its membership. That indicates a quorum loss, and quorum
     // recovery needs the surviving peers running (R8).
-    let unresolvable = listings.not_listing_us.is_empty() && doubt.lasted >= settings.loss_timeout;
-    if doubt.in_raft_for >= settings.heartbeat || unresolvable {
+    let unresolvable = listings.without_us_in_raft.is_empty()
+        && doubt.suspected_for >= settings.generation_loss_timeout;
+    if doubt.in_raft_for >= settings.heartbeat_interval || unresolvable {
         memory.suspected_removal = None;
     }
     memory.suspected_removal.is_some()
 }
 
 /// Whether this peer and the members that list it form a majority of their Raft peers, or this is the only voter.
-fn lists_us(listings: &ListingReports<'_>, observation: &Observation) -> bool {
+fn lists_us(listings: &RaftMembershipReports<'_>, observation: &Observation) -> bool {
     match listings
-        .listing_us
+        .with_us_in_raft
         .iter()
-        .map(|report| report.peers.len())
+        .map(|report| report.raft_peers.len())
         .max()
     {
-        Some(listed) => (1 + listings.listing_us.len()) * 2 > listed,
-        None => listings.not_listing_us.is_empty() && observation.disk.voters.len() <= 1,
+        Some(listed) => (1 + listings.with_us_in_raft.len()) * 2 > listed,
+        None => listings.without_us_in_raft.is_empty() && observation.disk.voters.len() <= 1,
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const OWN_HEARTBEAT_UNSEEN: &str =
     "the store does not show this task's latest heartbeat yet";
 
 /// Adds `step` to a timer, capped at `limit` so that equivalent states compare equal in the model checker.
-pub(crate) fn count(sum: Duration, step: Duration, limit: Duration) -> Duration {
+pub(crate) fn advance_capped(sum: Duration, step: Duration, limit: Duration) -> Duration {
     (sum + step).min(limit)
 }
 
@@ -36,18 +36,18 @@ pub struct UnreachableTimer {
 pub(crate) struct WatchedNodes {
     pub(crate) generation: Option<GenerationId>,
     /// The missing peers, for a quorum loss (R8).
-    pub(crate) missing: BTreeSet<PeerId>,
+    pub(crate) missing_peers: BTreeSet<PeerId>,
 }
 
 /// The signs of life observed in one iteration.
 pub(crate) struct LivenessEvidence {
     pub(crate) watched: WatchedNodes,
     /// Each watched task's heartbeat counter. Any change is a sign of life and restarts the loss timer.
-    pub(crate) heartbeats: BTreeMap<TaskId, u64>,
+    pub(crate) heartbeat_counters: BTreeMap<TaskId, u64>,
     /// Whether this task's own heartbeat was read back, which shows that the view of the store is current.
     pub(crate) own_heartbeat_seen: bool,
     /// A description of any other sign of life, from DNS or a probe.
-    pub(crate) sign_of_life: Option<String>,
+    pub(crate) other_sign_of_life: Option<String>,
 }
 
 impl LivenessEvidence {
@@ -59,24 +59,26 @@ impl LivenessEvidence {
         let Observed::Known(store) = &observation.store else {
             return Err("the store cannot be read".into());
         };
-        let generation = store.formed().map(|formed| formed.generation.clone());
-        let heartbeats = store
-            .members
+        let generation = store
+            .current_cluster_identity()
+            .map(|formed| formed.generation.clone());
+        let heartbeat_counters = store
+            .heartbeat_records
             .iter()
-            .filter(|(_, member)| !evidence::member_permits_claim(member, generation.as_ref()))
-            .map(|(task, member)| (task.clone(), member.heartbeat))
+            .filter(|(_, member)| !evidence::heartbeat_permits_claim(member, generation.as_ref()))
+            .map(|(task, member)| (task.clone(), member.counter))
             .collect();
         Ok(Self {
-            heartbeats,
+            heartbeat_counters,
             own_heartbeat_seen: store.own_heartbeat_seen,
-            sign_of_life: evidence::possible_live_member(
+            other_sign_of_life: evidence::possible_live_member(
                 settings,
                 observation,
                 generation.as_ref(),
             ),
             watched: WatchedNodes {
                 generation,
-                missing: BTreeSet::new(),
+                missing_peers: BTreeSet::new(),
             },
         })
     }
@@ -97,7 +99,7 @@ impl UnreachableTimer {
             }
         };
         let moved = watched
-            .heartbeats
+            .heartbeat_counters
             .iter()
             .find(|(task, heartbeat)| self.heartbeats.get(*task) != Some(*heartbeat));
         let hindrance = match (step, moved) {
@@ -107,13 +109,13 @@ impl UnreachableTimer {
             }
             (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
             _ if !watched.own_heartbeat_seen => Some(OWN_HEARTBEAT_UNSEEN.to_owned()),
-            _ => watched.sign_of_life,
+            _ => watched.other_sign_of_life,
         };
         self.watched = watched.watched;
-        self.heartbeats = watched.heartbeats;
+        self.heartbeats = watched.heartbeat_counters;
         match (hindrance, step) {
             (None, Some(step)) => {
-                self.lasted = count(self.lasted, step, settings.loss_timeout);
+                self.lasted = advance_capped(self.lasted, step, settings.generation_loss_timeout);
                 self.hindrance = None;
             }
             (why, _) => {
@@ -131,7 +133,7 @@ impl UnreachableTimer {
     }
 
     /// How long there has been no sign of life.
-    pub fn lasted(&self) -> Duration {
+    pub fn unreachable_for(&self) -> Duration {
         self.lasted
     }
 
@@ -141,12 +143,12 @@ impl UnreachableTimer {
     }
 
     /// Whether the loss timeout has elapsed, so that the generation counts as lost.
-    pub fn complete(&self, settings: &Settings) -> bool {
-        self.lasted >= settings.loss_timeout
+    pub fn has_reached_loss_timeout(&self, settings: &Settings) -> bool {
+        self.lasted >= settings.generation_loss_timeout
     }
 
     /// Whether the store lists a task that may hold data and the loss timeout has not elapsed yet.
-    pub fn pending(&self, settings: &Settings) -> bool {
-        !self.heartbeats.is_empty() && !self.complete(settings)
+    pub fn awaits_loss_timeout(&self, settings: &Settings) -> bool {
+        !self.heartbeats.is_empty() && !self.has_reached_loss_timeout(settings)
     }
 }

@@ -20,21 +20,21 @@ use serde_json::Value;
 
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::{CollectionName, ShardId};
-use crate::records::backup::ids::{BackupId, CollectionIndex, Sha256};
-use crate::records::backup::missing::Missing;
-use crate::records::backup::samples::Samples;
+use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
+use crate::records::backup::missing::MissingShardOrCollection;
+use crate::records::backup::samples::VerificationSamples;
 use crate::time::Utc;
 
 /// The default format of backup records.
 pub const FORMAT: u32 = 1;
 /// The format of plans, parts and manifests whose shards are stored in the restic repository instead of as files in the
 /// backup's directory. It is the newest format that this version reads.
-pub const REPOSITORY_FORMAT: u32 = 2;
+pub const RESTIC_BACKUP_RECORD_FORMAT: u32 = 2;
 
 /// Why a backup was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum BackupOrigin {
+pub enum BackupTrigger {
     #[serde(rename = "clock")]
     Scheduled,
     /// A manual backup. Retention never deletes it.
@@ -51,9 +51,11 @@ pub enum BackupOrigin {
 #[serde(deny_unknown_fields)]
 pub struct Requester {
     /// Uniquely identifies the request.
-    pub token: Token,
+    #[serde(rename = "token")]
+    pub request_token: Token,
     /// The user or client that made the request.
-    pub by: String,
+    #[serde(rename = "by")]
+    pub name: String,
 }
 
 /// Which collections a backup covers.
@@ -61,23 +63,28 @@ pub struct Requester {
 #[serde(rename_all = "snake_case")]
 pub enum BackupScope {
     /// All collections that existed at the time.
-    All,
+    #[serde(rename = "all")]
+    AllCollections,
     /// A single collection, in a manual backup.
-    One(CollectionName),
+    #[serde(rename = "one")]
+    OneCollection(CollectionName),
 }
 
 /// The origin of a backup's data. Recorded in the plan and repeated in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct BackupSource {
+pub struct BackupProvenance {
     /// The id of the store and its cluster. Backups of other clusters are never touched.
-    pub cluster: StoreId,
+    #[serde(rename = "cluster")]
+    pub store_id: StoreId,
     /// The generation that was backed up.
     pub generation: GenerationId,
     /// The Qdrant version, which snapshots do not record themselves.
-    pub qdrant: String,
+    #[serde(rename = "qdrant")]
+    pub qdrant_version: String,
     /// The version of the image that wrote the records.
-    pub image: String,
+    #[serde(rename = "image")]
+    pub image_version: String,
     /// The controller's task.
     #[serde(rename = "steward")]
     pub controller: TaskId,
@@ -87,13 +94,12 @@ pub struct BackupSource {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPlan {
-    /// Format of this record.
     pub format: u32,
     /// The backup that this record belongs to.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// What triggered the backup.
-    pub origin: BackupOrigin,
+    #[serde(rename = "origin")]
+    pub trigger: BackupTrigger,
     /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "asked")]
@@ -101,9 +107,11 @@ pub struct BackupPlan {
     /// Which collections the backup covers.
     pub scope: BackupScope,
     /// The cluster and versions that the data comes from.
-    pub source: BackupSource,
+    #[serde(rename = "source")]
+    pub provenance: BackupProvenance,
     /// When the backup was planned, by the controller's clock.
-    pub planned: Utc,
+    #[serde(rename = "planned")]
+    pub planned_at: Utc,
     /// Every collection in the scope.
     pub collections: Vec<PlannedCollection>,
     /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
@@ -118,16 +126,18 @@ pub struct BackupPlan {
 #[serde(deny_unknown_fields)]
 pub struct PlannedCollection {
     /// The number of the collection's directory in the backup.
-    pub index: CollectionIndex,
-    /// The collection's name.
+    #[serde(rename = "index")]
+    pub directory_index: CollectionDirectoryIndex,
     pub name: CollectionName,
     /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
     /// The source replica of each shard.
-    pub shards: BTreeMap<ShardId, SourceNode>,
+    #[serde(rename = "shards")]
+    pub shard_sources: BTreeMap<ShardId, SourceNode>,
     /// The shards that cannot be backed up (or the whole collection), each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub missing: Vec<Missing>,
+    #[serde(rename = "missing")]
+    pub missing_data: Vec<MissingShardOrCollection>,
 }
 
 /// The node that backs up a shard.
@@ -147,7 +157,8 @@ pub struct CollectionDescription {
     /// The configuration, as returned by Qdrant's API.
     pub config: Value,
     /// The payload indexes, as returned by Qdrant's API.
-    pub indexes: BTreeMap<String, Value>,
+    #[serde(rename = "indexes")]
+    pub payload_indexes: BTreeMap<String, Value>,
     /// The aliases that point to the collection.
     pub aliases: BTreeSet<String>,
     /// How points are assigned to shards.
@@ -156,11 +167,10 @@ pub struct CollectionDescription {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "keys")]
     pub shard_keys: BTreeMap<ShardId, ShardKey>,
-    /// The number of shards.
-    pub shards: u32,
-    /// The replication factor.
+    #[serde(rename = "shards")]
+    pub shard_count: u32,
     #[serde(rename = "copies")]
-    pub replicas: u32,
+    pub replication_factor: u32,
 }
 
 /// How points are assigned to shards.
@@ -177,9 +187,7 @@ pub enum Sharding {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ShardKey {
-    /// A numeric key.
     Number(u64),
-    /// A string key.
     #[serde(rename = "Word")]
     Text(String),
 }
@@ -188,8 +196,7 @@ pub enum ShardKey {
 /// has definitely failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PartRecord {
-    /// Format of this record.
+pub struct UploadResultRecord {
     pub format: u32,
     /// The backup that this record belongs to.
     #[serde(rename = "set")]
@@ -197,15 +204,16 @@ pub struct PartRecord {
     /// The generation in which the snapshot was taken.
     pub generation: GenerationId,
     /// The number of the collection's directory in the backup.
-    pub index: CollectionIndex,
-    /// The collection's name.
+    #[serde(rename = "index")]
+    pub collection_index: CollectionDirectoryIndex,
     pub collection: CollectionName,
     /// The shard that was backed up.
     pub shard: ShardId,
     /// The node that holds the source replica.
-    pub holder: SourceNode,
+    #[serde(rename = "holder")]
+    pub source_node: SourceNode,
     /// Whether the snapshot was stored.
-    pub outcome: PartOutcome,
+    pub outcome: ShardUploadOutcome,
 }
 
 /// The result of backing up one shard.
@@ -215,19 +223,17 @@ pub struct PartRecord {
     clippy::large_enum_variant,
     reason = "nearly all values are the large variant"
 )]
-pub enum PartOutcome {
+pub enum ShardUploadOutcome {
     /// The snapshot is durable and was read back in full.
     #[serde(rename = "taken")]
-    Stored(StoredFile),
+    Stored(StoredShardSnapshot),
     /// No snapshot was stored. Holds the error message.
     Failed(String),
 }
 
-/// A stored shard snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct StoredFile {
-    /// The snapshot's size in bytes.
+pub struct StoredShardSnapshot {
     pub bytes: u64,
     /// The hash of the snapshot, if it is stored as a file. In the restic repository, the `tree` id serves this
     /// purpose.
@@ -235,32 +241,34 @@ pub struct StoredFile {
     pub sha256: Option<Sha256>,
     /// The id of the restic tree that holds the snapshot, if it is stored in the repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tree: Option<Sha256>,
+    #[serde(rename = "tree")]
+    pub restic_tree_id: Option<Sha256>,
     /// The replica's state just before the snapshot, as seen by its own node.
-    pub state_before: String,
+    #[serde(rename = "state_before")]
+    pub replica_state_before: String,
     /// The replica's state just after the snapshot.
-    pub state_after: String,
+    #[serde(rename = "state_after")]
+    pub replica_state_after: String,
     /// When the snapshot started. It holds the shard's data as of approximately this time.
     pub started: Utc,
     /// When the snapshot became durable.
     pub ended: Utc,
     /// The replica's point count just before the snapshot.
     #[serde(rename = "before")]
-    pub points_before: PointCount,
+    pub points_before_snapshot: PointCount,
     /// The replica's point count just after the snapshot. Unless points were deleted in the meantime, the snapshot's
     /// own count is between `before` and `after`.
     #[serde(rename = "after")]
-    pub points_after: PointCount,
+    pub points_after_snapshot: PointCount,
     /// Sample points, to compare with a shard restored from the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub samples: Option<Samples>,
+    pub samples: Option<VerificationSamples>,
 }
 
 /// The point count of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PointCount {
-    /// The number of points.
     pub points: u64,
     /// Whether the count is exact. Large shards use Qdrant's estimate, because an exact count costs memory.
     pub exact: bool,
@@ -270,13 +278,12 @@ pub struct PointCount {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupManifest {
-    /// Format of this record.
     pub format: u32,
     /// The backup that this record belongs to.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// What triggered the backup.
-    pub origin: BackupOrigin,
+    #[serde(rename = "origin")]
+    pub trigger: BackupTrigger,
     /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "asked")]
@@ -284,13 +291,13 @@ pub struct BackupManifest {
     /// Which collections the backup covers.
     pub scope: BackupScope,
     /// The cluster and versions that the data comes from. It names the controller that finished the backup.
-    pub source: BackupSource,
+    #[serde(rename = "source")]
+    pub provenance: BackupProvenance,
     /// When the backup was planned.
     pub started: Utc,
     /// When the backup finished.
     pub ended: Utc,
-    /// The collections in the backup.
-    pub collections: Vec<CollectionEntry>,
+    pub collections: Vec<ManifestCollection>,
     /// Collections from earlier backups that are known to have been deleted, each mapped to the first backup after its
     /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -300,9 +307,9 @@ pub struct BackupManifest {
 
 impl BackupManifest {
     /// Finds a collection by its name, or by an alias that it had at the time of the backup.
-    pub fn named(&self, name: &str) -> Option<&CollectionEntry> {
+    pub fn collection_by_name_or_alias(&self, name: &str) -> Option<&ManifestCollection> {
         let own = self.collections.iter().find(|entry| entry.name.0 == name);
-        let has_alias = |entry: &&CollectionEntry| {
+        let has_alias = |entry: &&ManifestCollection| {
             entry
                 .description
                 .as_ref()
@@ -315,30 +322,30 @@ impl BackupManifest {
 /// A collection in a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CollectionEntry {
+pub struct ManifestCollection {
     /// The number of the collection's directory in the backup.
-    pub index: CollectionIndex,
-    /// The collection's name.
+    #[serde(rename = "index")]
+    pub directory_index: CollectionDirectoryIndex,
     pub name: CollectionName,
     /// Whether all shards are present, so that the collection can be restored from this backup.
     #[serde(rename = "whole")]
-    pub complete: bool,
+    pub has_all_shards: bool,
     /// What is missing from the backup, and why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub missing: Vec<Missing>,
+    #[serde(rename = "missing")]
+    pub missing_data: Vec<MissingShardOrCollection>,
     /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
     /// The snapshots, one per shard.
-    pub files: Vec<FileEntry>,
+    pub files: Vec<ManifestSnapshotEntry>,
 }
 
 /// A shard snapshot listed in a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FileEntry {
+pub struct ManifestSnapshotEntry {
     /// The path relative to the backup's directory.
     pub path: String,
-    /// The snapshot's size in bytes.
     pub bytes: u64,
     /// The hash of the snapshot, if it is stored as a file. In the restic repository, the `tree` id serves this
     /// purpose.
@@ -346,43 +353,49 @@ pub struct FileEntry {
     pub sha256: Option<Sha256>,
     /// The id of the restic tree that holds the snapshot. If set, there is no file at `path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tree: Option<Sha256>,
+    #[serde(rename = "tree")]
+    pub restic_tree_id: Option<Sha256>,
     /// The shard that was backed up.
     pub shard: ShardId,
     /// The peer that held the source replica.
-    pub peer: PeerId,
+    #[serde(rename = "peer")]
+    pub source_peer: PeerId,
     /// The task that ran the source peer.
-    pub task: TaskId,
+    #[serde(rename = "task")]
+    pub source_task: TaskId,
     /// When the snapshot started.
     pub started: Utc,
     /// When the snapshot became durable.
     pub ended: Utc,
     /// The replica's point count just before the snapshot.
     #[serde(rename = "before")]
-    pub points_before: PointCount,
+    pub points_before_snapshot: PointCount,
     /// The replica's point count just after the snapshot.
     #[serde(rename = "after")]
-    pub points_after: PointCount,
+    pub points_after_snapshot: PointCount,
 }
 
 /// Above this many points, a shard's point count is estimated, because an exact count collects all ids in memory.
-pub const EXACT_COUNT_LIMIT: u64 = 1_000_000;
+pub const MAX_POINTS_FOR_EXACT_COUNT: u64 = 1_000_000;
 
-impl FileEntry {
+impl ManifestSnapshotEntry {
     /// Whether the shard has too many points for an exact count.
-    pub fn is_estimated(&self) -> bool {
-        self.points_before.points.min(self.points_after.points) > EXACT_COUNT_LIMIT
+    pub fn is_point_count_estimated(&self) -> bool {
+        self.points_before_snapshot
+            .points
+            .min(self.points_after_snapshot.points)
+            > MAX_POINTS_FOR_EXACT_COUNT
     }
 
     /// Whether the size and hash of the data read match this entry. The restic repository checks each chunk itself.
-    pub fn matches(&self, bytes: u64, sha256: Sha256) -> bool {
+    pub fn matches_size_and_hash(&self, bytes: u64, sha256: Sha256) -> bool {
         bytes == self.bytes && self.sha256.is_none_or(|own| own == sha256)
     }
 }
 
 /// Whether a shard's entry has either a restic tree id or a file hash, whichever the record format requires.
 fn storage_matches_format(format: u32, sha256: Option<Sha256>, tree: Option<Sha256>) -> bool {
-    let repository = format == REPOSITORY_FORMAT;
+    let repository = format == RESTIC_BACKUP_RECORD_FORMAT;
     tree.is_some() == repository && sha256.is_none() == repository
 }
 
@@ -403,7 +416,7 @@ impl VerificationLevel {
     pub const ALL: [Self; 3] = [Self::L0, Self::L1, Self::L2];
 
     /// Parses a level name such as `l1`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
 
@@ -426,29 +439,30 @@ impl fmt::Display for VerificationLevel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VerificationRecord {
-    /// Format of this record.
     pub format: u32,
     /// The backup that was verified.
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// How thorough the verification was.
     pub level: VerificationLevel,
-    /// When the verification finished.
-    pub at: Utc,
+    #[serde(rename = "at")]
+    pub finished_at: Utc,
     /// The task that ran the verification.
     pub task: TaskId,
     /// The Qdrant version used for the verification.
-    pub qdrant: String,
-    /// The snapshots that were checked.
-    pub checked: Vec<CheckedFile>,
+    #[serde(rename = "qdrant")]
+    pub qdrant_version: String,
+    #[serde(rename = "checked")]
+    pub checked_files: Vec<FileVerificationResult>,
 }
 
 /// The verification result for one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CheckedFile {
+pub struct FileVerificationResult {
     /// The number of the collection's directory in the backup.
-    pub index: CollectionIndex,
+    #[serde(rename = "index")]
+    pub collection_index: CollectionDirectoryIndex,
     /// The shard that the snapshot holds.
     pub shard: ShardId,
     /// A description of the corruption; `None` if the snapshot is valid. A check that could not run is not recorded.
@@ -460,13 +474,13 @@ pub struct CheckedFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tombstone {
-    /// Format of this record.
     pub format: u32,
     /// The backup being deleted.
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// The cluster that owns the backup. It is stored here because the other records that name it are deleted first.
-    pub cluster: StoreId,
+    #[serde(rename = "cluster")]
+    pub store_id: StoreId,
     /// When the deletion started.
     pub at: Utc,
     /// The task that started the deletion.
@@ -479,15 +493,14 @@ pub struct Tombstone {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pin {
-    /// Format of this record.
     pub format: u32,
-    /// The pinned backup.
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// When the backup was pinned.
     pub at: Utc,
     /// The operator or restore that pinned the backup.
-    pub by: String,
+    #[serde(rename = "by")]
+    pub pinned_by: String,
     /// A human-readable reason for the pin.
     pub why: String,
 }

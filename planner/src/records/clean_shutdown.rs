@@ -10,15 +10,13 @@ use crate::records::backup::ids::BackupId;
 /// [`DataLabel::final_backup`](crate::records::DataLabel::final_backup).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CleanShutdown {
-    /// Format of this record.
     pub format: u32,
     /// The generation that has ended.
     pub generation: GenerationId,
-    /// The generation's final backup.
     #[serde(rename = "set")]
-    pub backup: BackupId,
-    /// The generation's only peer.
-    pub peer: PeerId,
+    pub final_backup: BackupId,
+    #[serde(rename = "peer")]
+    pub sole_peer: PeerId,
     /// The task that ran the generation's only peer.
     pub task: TaskId,
 }

@@ -10,7 +10,7 @@ use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
 /// The key of [`RestoreJob`] in Qdrant's cluster metadata.
-pub const JOB_KEY: &str = "entrypoint.restore_job";
+pub const RESTORE_JOB_METADATA_KEY: &str = "entrypoint.restore_job";
 
 /// The collection metadata field that holds the token of the job restoring the collection. A rollback deletes only
 /// collections that have the job's token. The field is set at creation (`metadata` of `PUT /collections/{c}`), so an
@@ -21,30 +21,28 @@ pub const JOB_TOKEN_FIELD: &str = "entrypoint.restore_job";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreJob {
-    /// Format of this record.
     pub format: u32,
     /// Identifies the job uniquely.
     pub token: Token,
-    /// The operator who requested the restore.
-    pub by: String,
+    #[serde(rename = "by")]
+    pub requested_by: String,
     /// The time of the request, by the clock of the task that received it.
-    pub at: Utc,
-    /// The backup to restore.
+    #[serde(rename = "at")]
+    pub requested_at: Utc,
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// The store that holds the backup, if it belongs to another cluster. Earlier releases reject a record with this
     /// field, so they never restore their own backup with the same id by mistake. The field is removed when the job
     /// ends.
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<SourceStore>,
+    pub source_store: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.
     #[serde(rename = "pieces")]
     pub collections: BTreeMap<CollectionName, JobCollection>,
     /// How many times this restore has found its backup corrupt.
     #[serde(default)]
     #[serde(rename = "tries")]
-    pub attempts: u32,
-    /// The job's current phase.
+    pub times_found_corrupt: u32,
     pub state: RestoreJobState,
 }
 
@@ -55,21 +53,22 @@ pub struct SourceStore {
     /// `file:///path` or `s3://bucket/prefix`.
     pub url: String,
     /// The store's identity when the restore was requested.
-    pub cluster: StoreId,
+    #[serde(rename = "cluster")]
+    pub store_id: StoreId,
 }
 
 /// One collection that a job restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JobCollection {
-    /// The collection's name in the backup.
-    pub from: CollectionName,
+    #[serde(rename = "from")]
+    pub name_in_backup: CollectionName,
     /// The progress of this collection.
     #[serde(rename = "at")]
     pub state: JobCollectionState,
     /// What happens to the existing collection with the original name, and to its aliases.
     #[serde(rename = "then")]
-    pub name_change: NameChange,
+    pub name_takeover: NameTakeover,
     /// The existing collection that `then` applies to, if it differs from `from` because an alias has moved since the
     /// backup. Earlier releases reject a record with this field, so it is dropped when the job ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,9 +77,11 @@ pub struct JobCollection {
 }
 
 impl JobCollection {
-    /// The name of the existing collection that [`JobCollection::name_change`] applies to.
+    /// The name of the existing collection that [`JobCollection::name_takeover`] applies to.
     pub fn existing_name(&self) -> &CollectionName {
-        self.existing_collection.as_ref().unwrap_or(&self.from)
+        self.existing_collection
+            .as_ref()
+            .unwrap_or(&self.name_in_backup)
     }
 }
 
@@ -89,7 +90,8 @@ impl JobCollection {
 #[serde(rename_all = "snake_case")]
 pub enum JobCollectionState {
     /// The collection has not been created.
-    Waiting,
+    #[serde(rename = "waiting")]
+    NotStarted,
     /// The collection may exist but is not fully restored. The next controller resumes or recreates it.
     #[serde(rename = "making")]
     Restoring,
@@ -103,17 +105,19 @@ pub enum JobCollectionState {
 /// What happens to the existing collection that has the restored collection's original name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NameChange {
+pub enum NameTakeover {
     /// Any existing collection is left untouched, and no alias points to the restored one.
-    Nothing,
+    #[serde(rename = "nothing")]
+    NoTakeover,
     /// No collection has the original name. That name and its former aliases become aliases of the restored collection.
     #[serde(rename = "name")]
-    TakeFreeName,
+    AliasUnusedOriginalName,
     /// The existing collection stays, and its aliases move to the restored one.
     #[serde(rename = "switch")]
     SwitchAlias,
     /// The existing collection is deleted at the end, and its name and aliases point to the restored one.
-    Replace {
+    #[serde(rename = "replace")]
+    ReplaceExisting {
         /// Qdrant's uuid of the existing collection, so that a recreated one of the same name is not deleted.
         uuid: String,
     },
@@ -129,7 +133,8 @@ pub enum RestoreJobState {
     #[serde(rename = "naming")]
     AssigningAliases,
     /// The job is being rolled back. Holds the reason.
-    Undoing(String),
+    #[serde(rename = "undoing")]
+    RollingBack(String),
     /// The job succeeded.
     Finished,
     /// The job failed. Holds the reason. Its collections are deleted, unless it was canceled while assigning aliases.
@@ -146,18 +151,19 @@ impl RestoreJob {
     }
 
     /// The text that follows the backup's id in messages: ` in URL` for another cluster's store, otherwise empty.
-    pub fn in_store(&self) -> String {
-        let source = self.source.as_ref();
+    pub fn source_store_message_suffix(&self) -> String {
+        let source = self.source_store.as_ref();
         source.map_or_else(String::new, |source| format!(" in {}", source.url))
     }
 
     /// The collections that the job has started and may still delete. Backups exclude them.
-    pub fn unfinished(&self) -> impl Iterator<Item = &CollectionName> {
+    pub fn unfinished_collections(&self) -> impl Iterator<Item = &CollectionName> {
         let half = matches!(
             self.state,
-            RestoreJobState::Running | RestoreJobState::Undoing(_)
+            RestoreJobState::Running | RestoreJobState::RollingBack(_)
         );
-        let begun = move |piece: &JobCollection| half && piece.state != JobCollectionState::Waiting;
+        let begun =
+            move |piece: &JobCollection| half && piece.state != JobCollectionState::NotStarted;
         let pieces = self
             .collections
             .iter()

@@ -14,47 +14,49 @@ use crate::records::backup::ids::BackupId;
 
 /// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DesiredService {
+pub struct DesiredServiceState {
     /// `family:revision` of the primary deployment. Revisions are only compared for equality, never ordered by number.
     pub revision: String,
     /// The desired count.
-    pub tasks: u32,
+    #[serde(rename = "tasks")]
+    pub task_count: u32,
     /// A task of the desired revision is missing, but ECS is not starting one because `maximumPercent` leaves no room.
     /// A running task must stop first.
     #[serde(default)]
     #[serde(rename = "full")]
-    pub is_at_capacity: bool,
+    pub is_blocked_by_maximum_percent: bool,
     /// ECS stops no task for failed health checks: the grace period is unlimited, and there is no deployment or surplus.
     #[serde(skip)]
     pub keeps_unready_tasks: bool,
     /// The ids of the primary ECS deployment and of this task's deployment; `None` if the task role is not allowed to
     /// call `DescribeTasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deployments: Option<Deployments>,
+    pub deployments: Option<EcsDeploymentIds>,
 }
 
 /// The ids of the primary deployment and of the task's own deployment. They can differ even if the revisions are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Deployments {
+pub struct EcsDeploymentIds {
     /// The deployment that ECS is rolling out.
     pub primary: String,
     /// The deployment that launched this task.
     pub own: String,
 }
 
-/// The state of a task's ECS scale-in protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Protection {
+pub enum ScaleInProtectionState {
     /// ECS has confirmed the protection, and it has not expired.
     #[serde(rename = "held")]
     Active,
     /// Protection was not requested, or has been released.
     Off,
     /// Protection was requested, but ECS refused or did not respond.
-    Refused,
+    #[serde(rename = "refused")]
+    RequestFailed,
     /// ECS has repeatedly refused protection because protected tasks block a deployment.
-    Blocked,
+    #[serde(rename = "blocked")]
+    DeploymentBlocked,
 }
 
 /// The part of a node report that describes the task's capabilities and its state within the ECS service.
@@ -65,54 +67,61 @@ pub struct NodeDetails {
     pub revision: Option<String>,
     /// The task's Qdrant version, such as `1.19.0`. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub qdrant: Option<String>,
+    #[serde(rename = "qdrant")]
+    pub qdrant_version: Option<String>,
     /// The task can back up shards to the restic repository and restore them from it. Older images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "repository")]
-    pub supports_repository: bool,
+    pub supports_restic_repository: bool,
     /// The task can restore from another cluster's store. Tasks of earlier images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "other_stores")]
-    pub supports_other_stores: bool,
+    pub can_restore_from_other_stores: bool,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub mixes_tls: bool,
+    #[serde(rename = "mixes_tls")]
+    pub supports_mixed_tls_peers: bool,
     /// Whether the task's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
     /// 0005). Older images do not report this.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub write_fence: bool,
+    #[serde(rename = "write_fence")]
+    pub acks_after_all_replicas: bool,
     /// The task takes part in content comparisons that count only independent replicas. Older images do not report it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "compares")]
-    pub supports_comparison: bool,
+    pub supports_replica_comparison: bool,
     /// How often the task has restarted its Qdrant after an exit, which may have damaged its replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub restarts: u64,
+    #[serde(rename = "restarts")]
+    pub qdrant_restarts: u64,
     /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "served")]
     pub backup_bytes_served: Option<u64>,
     /// When ECS created the task, in Unix milliseconds on the ECS clock.
     #[serde(default)]
-    pub created: Option<u64>,
+    #[serde(rename = "created")]
+    pub task_created_unix_ms: Option<u64>,
     /// The cluster size (number of tasks) in this task's configuration.
     #[serde(default)]
     #[serde(rename = "size")]
-    pub cluster_size: Option<u32>,
+    pub configured_cluster_size: Option<u32>,
     /// The service's desired state from the task's latest ECS API call.
     #[serde(default)]
     #[serde(rename = "wanted")]
-    pub desired_service: Option<DesiredService>,
+    pub desired_service: Option<DesiredServiceState>,
     /// The desired count, if the ECS API response did not identify the desired revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "undecided")]
-    pub desired_count_only: Option<u32>,
+    pub desired_count_without_revision: Option<u32>,
     /// The task has been admitted to serve. This stays set while only its Qdrant keeps it from serving.
     #[serde(default)]
-    pub ready: bool,
+    #[serde(rename = "ready")]
+    pub is_admitted_to_serve: bool,
     /// The state of the task's scale-in protection; `None` if protection is not in use.
     #[serde(default)]
-    pub protection: Option<Protection>,
+    #[serde(rename = "protection")]
+    pub scale_in_protection: Option<ScaleInProtectionState>,
     /// The task has received a stop signal.
     #[serde(default)]
     #[serde(rename = "ending")]
@@ -121,16 +130,16 @@ pub struct NodeDetails {
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "lingers")]
-    pub is_lingering: Option<bool>,
+    pub is_serving_while_stopping: Option<bool>,
     /// Set by the leader: the task with a hung Qdrant that is allowed to report unready, because replacing it loses no
     /// data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "unready")]
-    pub task_allowed_unready: Option<TaskId>,
+    pub hung_task_allowed_unready: Option<TaskId>,
     /// How long the task's Qdrant has been closed to clients, in milliseconds. It will acknowledge no further writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "shut")]
-    pub closed_for: Option<u64>,
+    pub closed_to_clients_for_ms: Option<u64>,
     /// The Raft commit index of the task's Qdrant.
     #[serde(default)]
     #[serde(rename = "commit")]
@@ -160,14 +169,15 @@ pub struct NodeDetails {
 pub struct NodeHealth {
     /// Why Qdrant is not serving even though it responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fault: Option<String>,
+    #[serde(rename = "fault")]
+    pub not_serving_reason: Option<String>,
     /// Qdrant's view of the states of all replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
     /// The local replicas that Raft lists as Active but that Qdrant could not load.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "unloaded")]
-    pub unloaded_replicas: BTreeSet<ShardRef>,
+    pub replicas_failed_to_load: BTreeSet<ShardRef>,
 }
 
 impl NodeHealth {
@@ -189,13 +199,10 @@ pub struct Layout {
 /// A task's disk and memory usage, in bytes, and its alarms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeResources {
-    /// The total size of the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_size: Option<u64>,
-    /// The free space on the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free: Option<u64>,
-    /// The task's memory limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_limit: Option<u64>,
     /// The memory in use that is not backed by files.
@@ -203,7 +210,8 @@ pub struct NodeResources {
     pub memory_used: Option<u64>,
     /// The task is so loaded that its clients are affected, so it takes part in fewer replica moves.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub busy: bool,
+    #[serde(rename = "busy")]
+    pub is_overloaded: bool,
     /// The names of the active alarms. They are strings because a newer image may define other alarms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
@@ -212,9 +220,12 @@ pub struct NodeResources {
 impl NodeResources {
     /// The disk's usage, if it is measured.
     pub fn disk(&self) -> Option<Usage> {
-        let (size, free) = self.disk_size.zip(self.disk_free)?;
-        let used = size.saturating_sub(free);
-        Some(Usage { used, size })
+        let (total_bytes, free) = self.disk_size.zip(self.disk_free)?;
+        let used_bytes = total_bytes.saturating_sub(free);
+        Some(Usage {
+            used_bytes,
+            total_bytes,
+        })
     }
 }
 
@@ -227,10 +238,12 @@ fn is_zero(count: &u64) -> bool {
 pub struct RecoveryStatus {
     /// Why Qdrant cannot run with the data on this disk. Setting it requests permission to quarantine the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cannot_run: Option<String>,
+    #[serde(rename = "cannot_run")]
+    pub qdrant_cannot_run_reason: Option<String>,
     /// A local reason why this task cannot start quorum recovery, so that another surviving peer may go first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cannot_claim: Option<String>,
+    #[serde(rename = "cannot_claim")]
+    pub cannot_claim_reason: Option<String>,
     /// The task reset its Raft state for a claim that failed. It can no longer vote in its generation, and its data has
     /// not changed since.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
@@ -248,16 +261,17 @@ pub struct RecoveryStatus {
     /// or fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "rests_for")]
-    pub stopped_for_claim: Option<Token>,
+    pub stopped_for_recovery_claim: Option<Token>,
 }
 
 /// A quorum recovery claim, as reported by its claimant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecoveryClaim {
-    /// The generation being claimed.
-    pub claim: GenerationId,
+    #[serde(rename = "claim")]
+    pub claimed_generation: GenerationId,
     /// The formed generation that precedes the claimed one.
-    pub previous: GenerationId,
+    #[serde(rename = "previous")]
+    pub previous_generation: GenerationId,
     /// The peers that keep their data, with their tasks.
     #[serde(deserialize_with = "by_peer")]
     pub survivors: BTreeMap<PeerId, TaskId>,
@@ -283,12 +297,11 @@ pub enum NodeState {
 
 /// `members/<task>.json`, overwritten by its own task at every heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct MemberRecord {
-    /// Format of this record.
+pub struct HeartbeatRecord {
     pub format: u32,
     /// A counter that the task increments with every heartbeat.
     #[serde(rename = "beat")]
-    pub heartbeat: u64,
+    pub counter: u64,
     /// The task's self-reported state.
     pub state: NodeState,
     /// The address at which the task serves `/v1/hello` and Qdrant's API.
@@ -297,7 +310,7 @@ pub struct MemberRecord {
     pub generation: Option<GenerationId>,
     /// The disk holds quarantined data, so the task does not count as empty for the total-loss rule (R7).
     #[serde(rename = "aside")]
-    pub quarantined: bool,
+    pub has_quarantined_data: bool,
     /// The peer id of the task's Qdrant, if it has one.
     pub peer_id: Option<PeerId>,
     /// The Availability Zone.
@@ -309,7 +322,6 @@ pub struct MemberRecord {
 /// The response to `GET /v1/hello`, which identifies the task at an address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Format of this record.
     pub format: u32,
     /// The service that the task belongs to.
     pub service: String,
@@ -321,11 +333,11 @@ pub struct NodeReport {
     pub state: NodeState,
     /// The generation that the task belongs to or is joining.
     pub generation: Option<GenerationId>,
-    /// Whether the task's disk holds quarantined data.
     #[serde(rename = "aside", default)]
-    pub quarantined: bool,
+    pub has_quarantined_data: bool,
     /// The URI at which the task's Qdrant listens for peers.
-    pub uri: String,
+    #[serde(rename = "uri")]
+    pub peer_uri: String,
     /// The task's Qdrant considers itself the leader. This proves nothing (docs/qdrant.md), but a join through a live
     /// leader succeeds, whereas a join without a leader blocks for ten seconds.
     #[serde(default)]
@@ -334,10 +346,12 @@ pub struct NodeReport {
     /// The task has confirmed that its data belongs to the current cluster (R6). Only then can other tasks rely on it
     /// to confirm theirs.
     #[serde(default)]
-    pub verified: bool,
+    #[serde(rename = "verified")]
+    pub is_membership_verified: bool,
     /// The peers in the task's Raft configuration; empty unless it is a member.
     #[serde(default)]
-    pub peers: BTreeSet<PeerId>,
+    #[serde(rename = "peers")]
+    pub raft_peers: BTreeSet<PeerId>,
     /// The peer id on the task's disk.
     #[serde(default)]
     pub peer_id: Option<PeerId>,

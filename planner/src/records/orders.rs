@@ -11,8 +11,7 @@ use crate::ids::{PeerId, TaskId};
 /// The controller's current instructions to tasks. They are stored in the cluster metadata, so a controller without a
 /// quorum cannot issue them. A task follows an instruction only while it can still read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ControllerOrders {
-    /// Format of this record.
+pub struct AdmissionAndDrain {
     pub format: u32,
     /// The permission (to join, serve or quarantine its data) that is currently granted to a task. There is at most one
     /// at a time.
@@ -55,18 +54,16 @@ pub enum AdmissionKind {
 /// The order to move all replicas off a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DrainOrder {
-    /// The task to drain.
     pub task: TaskId,
-    /// The task's peer id.
     pub peer: PeerId,
     /// Why the task was selected.
     pub why: DrainReason,
     /// The task holds no more replicas. It drops its scale-in protection and forwards requests until ECS stops it.
     #[serde(default)]
-    pub released: bool,
+    #[serde(rename = "released")]
+    pub is_drained: bool,
 }
 
-/// Why a task is being drained.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -74,11 +71,14 @@ pub struct DrainOrder {
 pub enum DrainReason {
     /// The service has more tasks than its desired count.
     #[display("there are more tasks than desired")]
-    Surplus,
+    #[serde(rename = "surplus")]
+    SurplusTask,
     /// The task belongs to an earlier deployment, and the service has one more task than its desired count.
     #[display("a newer deployment replaces it")]
-    Revision,
+    #[serde(rename = "revision")]
+    OutdatedDeployment,
     /// ECS reports that protected tasks block the deployment, and no newer task is running.
     #[display("protected tasks block the deployment")]
-    Blocked,
+    #[serde(rename = "blocked")]
+    ProtectionBlocksDeployment,
 }

@@ -34,12 +34,13 @@ pub struct CrashCause {
     /// The collection that was being loaded or changed.
     pub collection: Option<CollectionName>,
     /// The entry that was being applied; `None` while a collection was being loaded.
-    pub entry: Option<RaftEntry>,
+    #[serde(rename = "entry")]
+    pub raft_entry: Option<RaftEntry>,
 }
 
 impl fmt::Display for CrashCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.entry {
+        match &self.raft_entry {
             Some(RaftEntry { id, operation }) => {
                 write!(f, "applying Raft entry {} ({operation})", id.index)?;
             }
@@ -57,11 +58,14 @@ impl fmt::Display for CrashCause {
 #[serde(default)]
 pub struct RescueStatus {
     /// Restarts have not made Qdrant serve.
-    pub failing: bool,
+    #[serde(rename = "failing")]
+    pub is_failing_despite_restarts: bool,
     /// What Qdrant was doing when it exited or stalled, unless it has served since.
-    pub cause: Option<CrashCause>,
+    #[serde(rename = "cause")]
+    pub crash_cause: Option<CrashCause>,
     /// The collections whose local replicas an operator has set aside.
-    pub set_aside: BTreeSet<CollectionName>,
+    #[serde(rename = "set_aside")]
+    pub set_aside_collections: BTreeSet<CollectionName>,
 }
 
 impl RescueStatus {
@@ -76,17 +80,21 @@ impl RescueStatus {
 pub enum Remedy {
     /// Start Qdrant without loading this collection's replicas.
     #[display("set collection {:?} aside", _0.0)]
-    SetAside(CollectionName),
-    /// Undo [`Remedy::SetAside`].
+    #[serde(rename = "set_aside")]
+    SetCollectionAside(CollectionName),
+    /// Undo [`Remedy::SetCollectionAside`].
     #[display("load collection {:?} again", _0.0)]
-    Load(CollectionName),
+    #[serde(rename = "load")]
+    LoadSetAsideCollection(CollectionName),
     /// Move this collection's whole directory into the quarantine. This cannot be undone.
     #[display("quarantine collection {:?}", _0.0)]
-    Quarantine(CollectionName),
+    #[serde(rename = "quarantine")]
+    QuarantineCollection(CollectionName),
     /// Treat this entry as empty.
     #[display("skip Raft entry {}", _0.index)]
-    SkipEntry(RaftEntryId),
+    SkipRaftEntry(RaftEntryId),
     /// Let this task stop waiting for a quorum recovery whose claim the store has lost.
     #[display("release task {_0}")]
-    Release(TaskId),
+    #[serde(rename = "release")]
+    StopWaitingForLostClaim(TaskId),
 }

@@ -10,13 +10,12 @@ use crate::records::DataLabel;
 use crate::records::backup::ids::BackupId;
 
 /// The key of [`RestoreProgress`] in Qdrant's cluster metadata.
-pub const RESTORE_KEY: &str = "entrypoint.restore";
+pub const RESTORE_PROGRESS_KEY: &str = "entrypoint.restore";
 
 /// The progress of disaster recovery. It is in the cluster metadata, so only a controller that can commit to Raft can
 /// write it. It is written before any collection is created, and every new controller resumes from it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreProgress {
-    /// Format of this record.
     pub format: u32,
     /// The generation into which the backup is restored.
     pub generation: GenerationId,
@@ -33,11 +32,11 @@ pub struct RestoreProgress {
     /// How many times the chosen backup was found corrupt.
     #[serde(default)]
     #[serde(rename = "tries")]
-    pub attempts: u32,
+    pub times_found_corrupt: u32,
     /// The backups that failed too often, and are not chosen again.
     #[serde(default)]
     #[serde(rename = "given_up")]
-    pub abandoned: BTreeSet<BackupId>,
+    pub abandoned_backups: BTreeSet<BackupId>,
     /// The collections that were repeatedly found corrupt, each with the backup that is no longer used for it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "bad")]
@@ -76,7 +75,7 @@ impl RestoreProgress {
     /// writer.
     pub fn is_finished_for(&self, label: &DataLabel) -> bool {
         let ours = self.generation == label.generation;
-        let goes_on = !label.survivors.is_empty();
+        let goes_on = !label.quorum_loss_survivors.is_empty();
         let earlier = goes_on && self.generation.number < label.generation.number;
         self.finished && (ours || earlier)
     }
@@ -93,7 +92,7 @@ mod tests {
     fn id(number: u64, token: &str) -> GenerationId {
         GenerationId {
             number,
-            token: Token(token.to_owned()),
+            claim_token: Token(token.to_owned()),
         }
     }
 
@@ -103,14 +102,14 @@ mod tests {
             service: "vectors".to_owned(),
             store_id: "store".into(),
             generation: id(number, "ours"),
-            previous: None,
+            previous_generation: None,
             bootstrapper: PeerId(1),
             reached_initial_size: true,
-            survivors: survivors.iter().copied().map(PeerId).collect(),
-            stale_peers: BTreeSet::new(),
-            restore: true,
+            quorum_loss_survivors: survivors.iter().copied().map(PeerId).collect(),
+            outdated_survivors: BTreeSet::new(),
+            has_unfinished_restore: true,
         };
-        DataLabel::of(&formed, Stage::Member)
+        DataLabel::for_generation(&formed, Stage::Member)
     }
 
     fn record(generation: GenerationId, finished: bool) -> RestoreProgress {
@@ -133,8 +132,8 @@ mod tests {
             ]),
             fallback_backups: Default::default(),
             corrupt_collections: Default::default(),
-            attempts: 1,
-            abandoned: "20260228T093000Z".parse().into_iter().collect(),
+            times_found_corrupt: 1,
+            abandoned_backups: "20260228T093000Z".parse().into_iter().collect(),
             finished,
             loss_accepted_by: Some("ops".to_owned()),
         }
@@ -209,14 +208,16 @@ mod tests {
             |restore| DataLabel::bootstrapping("store".into(), id(1, "ours"), None, restore);
         for restore in [false, true] {
             let founding = founding(restore);
-            let formed = founding.claimed("vectors", PeerId(1)).unwrap();
-            let member = DataLabel::of(&formed, Stage::Member);
-            let again = member.formed("vectors", true).unwrap();
+            let formed = founding
+                .claimed_cluster_identity("vectors", PeerId(1))
+                .unwrap();
+            let member = DataLabel::for_generation(&formed, Stage::Member);
+            let again = member.formed_cluster_identity("vectors", true).unwrap();
             for said in [
-                founding.restore,
-                formed.restore,
-                member.restore,
-                again.restore,
+                founding.has_unfinished_restore,
+                formed.has_unfinished_restore,
+                member.has_unfinished_restore,
+                again.has_unfinished_restore,
             ] {
                 assert_eq!(said, restore);
             }
@@ -224,7 +225,7 @@ mod tests {
                 true => ClaimMode::Restore,
                 false => ClaimMode::Bootstrap,
             };
-            assert_eq!((founding.mode(), member.mode()), (mode, mode));
+            assert_eq!((founding.claim_mode(), member.claim_mode()), (mode, mode));
             let json = serde_json::to_string(&(&formed, &member)).unwrap();
             assert_eq!(json.contains("restore"), restore);
             let read: (ClusterIdentity, DataLabel) = serde_json::from_str(&json).unwrap();

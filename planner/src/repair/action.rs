@@ -24,7 +24,7 @@ pub enum RepairAction {
         to: PeerId,
     },
     /// Qdrant's `restart_transfer`, switching from a snapshot transfer to `stream_records`.
-    RestartTransfer {
+    RestartTransferAsStream {
         /// The shard being transferred.
         shard: ShardRef,
         /// The source peer.
@@ -40,31 +40,31 @@ pub enum RepairAction {
         peer: PeerId,
     },
     /// Records that these shards are lost. No replica or peer changes.
-    RecordLoss {
+    RecordLostShards {
         /// The dead peer that held the shards' last replicas.
         peer: PeerId,
         /// The lost shards.
         shards: BTreeSet<ShardRef>,
     },
     /// Removes a dead peer from Raft once it has no replicas. Never uses `force`.
-    RemovePeer {
+    RemoveDeadPeer {
         /// The dead voter.
         peer: PeerId,
     },
     /// Removes a dead peer from Raft although Qdrant still lists replicas on it, all of which are recorded as lost.
     /// Qdrant only allows this with `force`.
-    RemoveLostPeer {
+    RemovePeerWithLostShards {
         /// The dead peer.
         peer: PeerId,
     },
     /// Removes the replicas that Qdrant still lists on a peer that was excluded from Raft by quorum recovery. Each
     /// shard has a healthy replica elsewhere or is recorded as lost. Qdrant only allows this as a forced peer removal.
-    ForgetUnlisted {
+    RemoveReplicasOutsideRaft {
         /// The former member.
         peer: PeerId,
     },
     /// Removes a dead Raft learner.
-    RemoveLearner {
+    RemoveDeadLearner {
         /// The dead learner.
         peer: PeerId,
     },
@@ -100,7 +100,7 @@ pub enum RepairAction {
     /// Records in the cluster metadata that a task is fully drained, so ECS may stop it.
     LetEcsStop(DrainOrder),
     /// Records in the cluster metadata that a drained task has received new replicas and needs task protection again.
-    RevokeRelease(DrainOrder),
+    ReprotectDrainedTask(DrainOrder),
     /// Clears the drain order from the cluster metadata.
     EndDrain(DrainOrder),
     /// Raises a collection's replication factor. Qdrant only changes the setting; it creates no replicas.
@@ -112,9 +112,8 @@ pub enum RepairAction {
     },
 }
 
-/// The reason for an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum RepairReason {
     /// The source of a transfer is dead.
     SourceDead,
     /// The target of a transfer is dead.
@@ -122,20 +121,18 @@ pub enum Purpose {
     /// The target of a transfer is shutting down.
     TargetStopping,
     /// A snapshot transfer targets an older Qdrant version than its source.
-    TargetOlder,
+    TargetRunsOlderQdrant,
     /// A transfer has made no progress for this long.
-    Stalled(Duration),
+    TransferStalled(Duration),
     /// The peer is dead and the shard has another Active replica.
-    HolderDead,
-    /// The peer is dead.
+    ReplicaOnDeadPeer,
     PeerDead,
     /// Quorum recovery excluded the peer, but Qdrant still lists replicas on it.
-    NotListed,
+    PeerOutsideRaft,
     /// The peers with the last replicas have been dead for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
-    LossIsFinal,
+    ShardsPermanentlyLost,
     /// Only one healthy replica is left.
     OneLivingReplica,
-    /// The shard is under-replicated.
     TooFewReplicas {
         /// Replicas that are healthy, recovering, or on a peer that may come back.
         present: usize,
@@ -143,10 +140,9 @@ pub enum Purpose {
         desired: usize,
     },
     /// The replica has failed to become Active for the given duration, which is `Duration::MAX` if it is not loaded.
-    NotRecovering(Duration),
+    ReplicaStaysInactive(Duration),
     /// The shard has an extra replica, because a replica came back after it had been replaced.
     ExtraReplica,
-    /// The peer is being drained.
     Draining,
     /// The peer's task is shutting down.
     Stopping,
@@ -160,11 +156,11 @@ pub enum Purpose {
     /// A collection's replicas are unevenly spread. Holds its replica counts on the source and the target peer.
     BalanceCollection(u32, u32),
     /// The peers' total replica counts are uneven. Holds the counts on the source and the target peer.
-    BalanceCount(u32, u32),
+    BalanceReplicaCount(u32, u32),
     /// The source peer's replicas need much more disk space than the target's.
-    BalanceSize,
+    BalanceDiskUsage,
     /// The collection's replication factor, given here, is below the one configured for the service.
-    FactorTooLow(u32),
+    ReplicationFactorTooLow(u32),
     /// A new peer can join safely: even if it fails, the peers that hold data or are ready still form a quorum.
     JoinKeepsQuorum {
         /// Peers that hold data or are ready.
@@ -173,28 +169,27 @@ pub enum Purpose {
         listed: usize,
     },
     /// Every shard is fully replicated, as far as the number of peers allows.
-    Complete {
+    FullyReplicated {
         /// Tasks that are ready.
         ready: usize,
     },
     /// Replicas are missing, but the controller cannot replace them now.
-    CompleteAsPossible {
+    ReplicatedAsFarAsPossible {
         /// Tasks that are ready.
         ready: usize,
     },
     /// The task's Qdrant cannot run with its data, and its shards have healthy replicas elsewhere. Holds the reason why
     /// it cannot run.
-    CannotRun(String),
+    QdrantCannotRunWithData(String),
     /// A task must be drained. Holds the reason.
     TaskMustDrain(DrainReason),
-    /// The drain is no longer needed.
-    ReasonGone,
+    DrainNoLongerNeeded,
     /// The peer is hung or unreachable, so it cannot be drained.
     PeerUnreachable,
     /// The draining task has no replicas left.
     Drained,
     /// The drained task has received new replicas.
-    HasReplicasAgain,
+    DrainedTaskHasReplicas,
     /// ECS has still not stopped the drained task after the given duration.
     NotStoppedByEcs(Duration),
     /// The task has used its permission to join, serve or quarantine its data.
@@ -203,12 +198,12 @@ pub enum Purpose {
     AdmissionObsolete,
     TaskNotSeen(Duration),
     /// The task has not used its permission for the given duration, so another task gets a turn.
-    AdmissionUnused(Duration),
+    AdmissionTimedOut(Duration),
 }
 
 impl RepairAction {
     /// The shard, source and target of the transfer that this action starts, if any.
-    pub fn transfer(&self) -> Option<(&ShardRef, PeerId, PeerId)> {
+    pub fn transfer_to_start(&self) -> Option<(&ShardRef, PeerId, PeerId)> {
         match self {
             Self::Replicate { shard, from, to } | Self::MoveReplica { shard, from, to } => {
                 Some((shard, *from, *to))
@@ -222,10 +217,10 @@ impl RepairAction {
         matches!(
             self,
             Self::DropReplica { .. }
-                | Self::RemovePeer { .. }
-                | Self::RemoveLostPeer { .. }
-                | Self::ForgetUnlisted { .. }
-                | Self::RemoveLearner { .. }
+                | Self::RemoveDeadPeer { .. }
+                | Self::RemovePeerWithLostShards { .. }
+                | Self::RemoveReplicasOutsideRaft { .. }
+                | Self::RemoveDeadLearner { .. }
                 | Self::RemoveStoppingPeer { .. }
         )
     }
@@ -238,7 +233,7 @@ impl RepairAction {
                 | Self::WithdrawAdmission(_)
                 | Self::Drain(_)
                 | Self::LetEcsStop(_)
-                | Self::RevokeRelease(_)
+                | Self::ReprotectDrainedTask(_)
                 | Self::EndDrain(_)
         )
     }
@@ -250,7 +245,7 @@ impl fmt::Display for RepairAction {
             Self::AbortTransfer { shard, from, to } => {
                 write!(f, "abort the transfer of {shard} from peer {from} to {to}")
             }
-            Self::RestartTransfer { shard, from, to } => {
+            Self::RestartTransferAsStream { shard, from, to } => {
                 write!(
                     f,
                     "restart the transfer of {shard} from peer {from} to {to} with stream_records"
@@ -259,24 +254,24 @@ impl fmt::Display for RepairAction {
             Self::DropReplica { shard, peer } => {
                 write!(f, "drop the replica of {shard} on peer {peer}")
             }
-            Self::RecordLoss { peer, shards } => {
+            Self::RecordLostShards { peer, shards } => {
                 write!(
                     f,
                     "record the loss of shards whose last replica was on peer {peer}:"
                 )?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
-            Self::RemovePeer { peer } => write!(f, "remove peer {peer}"),
-            Self::RemoveLostPeer { peer } => {
+            Self::RemoveDeadPeer { peer } => write!(f, "remove peer {peer}"),
+            Self::RemovePeerWithLostShards { peer } => {
                 write!(f, "force-remove peer {peer} and its lost replicas")
             }
-            Self::ForgetUnlisted { peer } => {
+            Self::RemoveReplicasOutsideRaft { peer } => {
                 write!(
                     f,
                     "remove the leftover replicas of peer {peer}, which is no longer a Raft member"
                 )
             }
-            Self::RemoveLearner { peer } => write!(f, "remove Raft learner {peer}"),
+            Self::RemoveDeadLearner { peer } => write!(f, "remove Raft learner {peer}"),
             Self::RemoveStoppingPeer { peer } => write!(f, "remove stopping peer {peer}"),
             Self::Replicate { shard, from, to } => {
                 write!(f, "replicate {shard} from peer {from} to {to}")
@@ -298,7 +293,7 @@ impl fmt::Display for RepairAction {
             Self::LetEcsStop(leaving) => {
                 write!(f, "allow ECS to stop task {}", leaving.task.0)
             }
-            Self::RevokeRelease(leaving) => {
+            Self::ReprotectDrainedTask(leaving) => {
                 write!(f, "re-enable task protection for task {}", leaving.task.0)
             }
             Self::EndDrain(leaving) => {
@@ -314,24 +309,24 @@ impl fmt::Display for RepairAction {
     }
 }
 
-impl fmt::Display for Purpose {
+impl fmt::Display for RepairReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SourceDead => f.write_str("the source peer is dead"),
             Self::TargetDead => f.write_str("the target peer is dead"),
             Self::TargetStopping => f.write_str("the target peer is shutting down"),
-            Self::TargetOlder => f.write_str("the target runs an older Qdrant version than the source"),
-            Self::Stalled(lasted) => write!(f, "no progress for {} s", lasted.as_secs()),
-            Self::HolderDead => f.write_str("the peer is dead and the shard has another Active replica"),
+            Self::TargetRunsOlderQdrant => f.write_str("the target runs an older Qdrant version than the source"),
+            Self::TransferStalled(lasted) => write!(f, "no progress for {} s", lasted.as_secs()),
+            Self::ReplicaOnDeadPeer => f.write_str("the peer is dead and the shard has another Active replica"),
             Self::PeerDead => f.write_str("the peer is dead"),
-            Self::NotListed => f.write_str("quorum recovery excluded the peer"),
-            Self::LossIsFinal => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
+            Self::PeerOutsideRaft => f.write_str("quorum recovery excluded the peer"),
+            Self::ShardsPermanentlyLost => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
             Self::OneLivingReplica => f.write_str("only one healthy replica is left"),
             Self::TooFewReplicas { present, desired } => write!(f, "{present} of {desired} replicas"),
-            Self::NotRecovering(lasted) if *lasted == Duration::MAX => {
+            Self::ReplicaStaysInactive(lasted) if *lasted == Duration::MAX => {
                 f.write_str("the target replica is not loaded")
             }
-            Self::NotRecovering(lasted) => {
+            Self::ReplicaStaysInactive(lasted) => {
                 write!(
                     f,
                     "the target replica has not become Active in {} s",
@@ -349,25 +344,25 @@ impl fmt::Display for Purpose {
             Self::BalanceCollection(from, to) => {
                 write!(f, "rebalancing: the source has {from} replicas of the collection, the target {to}")
             }
-            Self::BalanceCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
-            Self::BalanceSize => write!(f, "rebalancing: the source uses more disk space than the target"),
-            Self::FactorTooLow(factor) => write!(f, "currently {factor}"),
+            Self::BalanceReplicaCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
+            Self::BalanceDiskUsage => write!(f, "rebalancing: the source uses more disk space than the target"),
+            Self::ReplicationFactorTooLow(factor) => write!(f, "currently {factor}"),
             Self::JoinKeepsQuorum { settled, listed } => {
                 write!(f, "{settled} of {listed} peers hold data or are ready")
             }
-            Self::Complete { ready } => write!(f, "{ready} tasks are ready and no replica is missing"),
-            Self::CompleteAsPossible { ready } => write!(
+            Self::FullyReplicated { ready } => write!(f, "{ready} tasks are ready and no replica is missing"),
+            Self::ReplicatedAsFarAsPossible { ready } => write!(
                 f,
                 "{ready} tasks are ready and the missing replicas cannot be replaced now"
             ),
-            Self::CannotRun(why) => write!(
+            Self::QdrantCannotRunWithData(why) => write!(
                 f,
                 "Qdrant cannot run with this data ({why}), and all of its shards have a healthy replica elsewhere"
             ),
             Self::TaskMustDrain(why) => write!(f, "{why}"),
-            Self::ReasonGone => f.write_str("the drain is no longer needed"),
+            Self::DrainNoLongerNeeded => f.write_str("the drain is no longer needed"),
             Self::PeerUnreachable => f.write_str("the task is unresponsive and cannot be drained"),
-            Self::HasReplicasAgain => f.write_str("the drained task has received new replicas"),
+            Self::DrainedTaskHasReplicas => f.write_str("the drained task has received new replicas"),
             Self::Drained => f.write_str("the task has no replicas left"),
             Self::NotStoppedByEcs(lasted) => {
                 write!(f, "ECS has not stopped the drained task in {} s", lasted.as_secs())
@@ -377,7 +372,7 @@ impl fmt::Display for Purpose {
             Self::TaskNotSeen(lasted) => {
                 write!(f, "the task has not been seen for {} s", lasted.as_secs())
             }
-            Self::AdmissionUnused(lasted) => {
+            Self::AdmissionTimedOut(lasted) => {
                 write!(f, "the task has not used the permission in {} s", lasted.as_secs())
             }
         }
@@ -386,10 +381,8 @@ impl fmt::Display for Purpose {
 
 /// An action together with its reason.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-#[display("{action} ({purpose})")]
+#[display("{action} ({reason})")]
 pub struct PlannedAction {
-    /// The change to make.
     pub action: RepairAction,
-    /// The reason for the change.
-    pub purpose: Purpose,
+    pub reason: RepairReason,
 }

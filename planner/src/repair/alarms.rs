@@ -19,7 +19,7 @@ use crate::repair::peer_capacity::Resource;
 use crate::repair::plan::RepairPlan;
 use crate::repair::refusal::Refusal;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shortage::{BlockedWork, Shortage};
+use crate::repair::shortage::{CapacityShortage, WorkAwaitingCapacity};
 use crate::repair::wait_reason::WaitReason;
 
 /// The number of consecutive failures of an action that raises an alarm. With backoff, they take about ten minutes.
@@ -37,19 +37,16 @@ pub enum AlarmSubject {
     /// A collection that cannot be read or changed.
     #[display("collection {_0}")]
     Collection(CollectionName),
-    /// The list of collections.
     #[display("the collection list")]
-    Collections,
+    CollectionList,
     /// A task that must be drained for a deployment or a scale-in.
     #[display("task draining")]
-    Deployment,
-    /// New tasks that are waiting to become ready.
+    TaskToDrain,
     #[display("the readiness of new tasks")]
-    Readiness,
+    TasksAwaitingReadiness,
     /// The permissions that the controller grants to tasks.
     #[display("task admission")]
-    Orders,
-    /// A shard transfer.
+    AdmissionAndDrain,
     #[display("the transfer of {shard} from peer {from} to {to}")]
     Transfer {
         /// The shard being transferred.
@@ -81,24 +78,24 @@ pub enum RepairAlarm {
     #[display(
         "dead peer {_0} held the only replica of a shard, and the new task with the same IP address cannot join until ENTRYPOINT_LOST_COPY_TIMEOUT expires: stop that task so that ECS starts one with another address"
     )]
-    AddressOccupied(PeerId),
+    NewTaskHasDeadPeerAddress(PeerId),
     /// Replicas fit on none of the tasks that could take them.
     #[display("{_0}: deploy tasks with a larger disk or more memory, or delete data")]
-    NoCapacity(Shortage),
+    NoCapacity(CapacityShortage),
     /// The repair of this subject has been blocked for too long.
     #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
-    Stuck(AlarmSubject),
+    BlockedTooLong(AlarmSubject),
     /// The controller's requests to Qdrant for this subject keep failing.
     #[display("controller actions for {_0} keep failing: search the leader's log for heal.failed")]
-    Fails(AlarmSubject),
+    RequestsKeepFailing(AlarmSubject),
 }
 
 /// The current problems and how long each has lasted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RepairAlarms {
+pub struct RepairAlarmTracker {
     all: BTreeMap<RepairAlarm, ConcernTimer>,
     /// Shortages are kept apart, because their amounts change with every write.
-    shortages: BTreeMap<(BlockedWork, Resource), (Shortage, ConcernTimer)>,
+    shortages: BTreeMap<(WorkAwaitingCapacity, Resource), (CapacityShortage, ConcernTimer)>,
     ready: BTreeSet<PeerId>,
 }
 
@@ -108,7 +105,7 @@ struct ConcernTimer {
     unseen: Duration,
 }
 
-impl RepairAlarms {
+impl RepairAlarmTracker {
     /// Records one iteration, `step` after the previous one. `plans` holds the repair plan and, when the controller
     /// only grants permissions, the permission plan too.
     pub fn observe(
@@ -119,7 +116,10 @@ impl RepairAlarms {
         memory: &ControllerMemory,
         plans: &[&RepairPlan],
     ) {
-        let ready = view.peers.iter().filter(|(_, peer)| peer.details.ready);
+        let ready = view
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.details.is_admitted_to_serve);
         let ready: BTreeSet<PeerId> = ready.map(|(peer, _)| *peer).collect();
         if !ready.is_subset(&self.ready) {
             // A deployment is making progress as long as new tasks become ready.
@@ -133,7 +133,7 @@ impl RepairAlarms {
         now.extend(
             memory
                 .failing_actions(FAILURES_FOR_ALARM)
-                .map(|action| RepairAlarm::Fails(purpose(action))),
+                .map(|action| RepairAlarm::RequestsKeepFailing(purpose(action))),
         );
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
@@ -141,10 +141,11 @@ impl RepairAlarms {
         // transfer that is not known to be stalled. A transfer's own timer only stops while the controller is paused.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
-        let busy = transfers.any(|(_, transfer)| transfer.stalled_for < settings.grace_period);
+        let busy = transfers
+            .any(|(_, transfer)| transfer.stalled_for < settings.unresponsive_grace_period);
         let clock_stopped = |concern: &RepairAlarm| match concern {
-            RepairAlarm::Stuck(AlarmSubject::Transfer { .. }) => paused,
-            RepairAlarm::Stuck(_) => paused || busy,
+            RepairAlarm::BlockedTooLong(AlarmSubject::Transfer { .. }) => paused,
+            RepairAlarm::BlockedTooLong(_) => paused || busy,
             _ => false,
         };
         for (concern, timer) in &mut self.all {
@@ -176,17 +177,17 @@ impl RepairAlarms {
         for (_, timer) in self.shortages.values_mut() {
             timer.unseen = timer.unseen.saturating_add(step);
         }
-        let waiting = plans.iter().flat_map(|plan| &plan.waiting_on);
+        let waiting = plans.iter().flat_map(|plan| &plan.wait_reasons);
         let mut seen = BTreeSet::new();
         for now in waiting.filter_map(shortage) {
-            let key = (now.blocked, now.resource);
+            let key = (now.blocked_work, now.resource);
             if !seen.insert(key) {
                 continue;
             }
             let new = || (now.clone(), ConcernTimer::default());
             let (reported, timer) = self.shortages.entry(key).or_insert_with(new);
             // Each new message is logged, so ignore small changes.
-            if reported.missing.abs_diff(now.missing) > reported.missing / 4 {
+            if reported.missing_bytes.abs_diff(now.missing_bytes) > reported.missing_bytes / 4 {
                 reported.clone_from(now);
             }
             timer.age = timer.age.saturating_add(timer.unseen);
@@ -198,7 +199,7 @@ impl RepairAlarms {
 
     /// Records an iteration in which the cluster state could not be read, `step` after the previous one. Problems
     /// observed earlier remain.
-    pub fn observe_unreadable(&mut self, step: Duration) {
+    pub fn observe_unreadable_cluster(&mut self, step: Duration) {
         let timer = self.all.entry(RepairAlarm::ClusterUnreadable).or_default();
         timer.age = timer.age.saturating_add(step);
         timer.unseen = Duration::ZERO;
@@ -207,17 +208,21 @@ impl RepairAlarms {
     /// The problems that have lasted long enough to raise an alarm.
     pub fn alarms(&self, settings: &ControllerSettings) -> Vec<RepairAlarm> {
         let is_due = |(concern, timer): &(&RepairAlarm, &ConcernTimer)| match concern {
-            RepairAlarm::ShardLost(_) | RepairAlarm::Fails(_) => true,
+            RepairAlarm::ShardLost(_) | RepairAlarm::RequestsKeepFailing(_) => true,
             RepairAlarm::NoCapacity(_) => timer.age >= settings.dead_timeout,
             RepairAlarm::ShardUnavailable(_)
             | RepairAlarm::ClusterUnreadable
-            | RepairAlarm::AddressOccupied(_) => timer.age >= settings.grace_period,
+            | RepairAlarm::NewTaskHasDeadPeerAddress(_) => {
+                timer.age >= settings.unresponsive_grace_period
+            }
             // Qdrant reports progress for only one transfer method, so give transfers a much longer timeout.
-            RepairAlarm::Stuck(AlarmSubject::Transfer { .. }) => {
+            RepairAlarm::BlockedTooLong(AlarmSubject::Transfer { .. }) => {
                 timer.age >= settings.lost_replica_timeout.saturating_mul(4)
             }
             // Use twice `lost_copy_timeout`, by which time any legitimate wait has ended.
-            RepairAlarm::Stuck(_) => timer.age >= settings.lost_replica_timeout.saturating_mul(2),
+            RepairAlarm::BlockedTooLong(_) => {
+                timer.age >= settings.lost_replica_timeout.saturating_mul(2)
+            }
         };
         let shortages = self.shortages.values();
         let shortages: Vec<_> = shortages
@@ -241,15 +246,16 @@ fn concerns(plan: &RepairPlan) -> impl Iterator<Item = RepairAlarm> {
         .iter()
         .filter(|s| !report.lost_shards.contains(s));
     let unavailable = unavailable.cloned().map(RepairAlarm::ShardUnavailable);
-    let stuck = plan.waiting_on.iter().filter_map(subject);
-    lost.chain(unavailable).chain(stuck.map(RepairAlarm::Stuck))
+    let stuck = plan.wait_reasons.iter().filter_map(subject);
+    lost.chain(unavailable)
+        .chain(stuck.map(RepairAlarm::BlockedTooLong))
 }
 
-fn shortage(waiting: &WaitReason) -> Option<&Shortage> {
+fn shortage(waiting: &WaitReason) -> Option<&CapacityShortage> {
     match waiting {
         WaitReason::NoCapacity(shortage)
-        | WaitReason::Refused {
-            why: Refusal::DoesNotFit(_, shortage),
+        | WaitReason::PreconditionFailed {
+            why: Refusal::RemainingPeersLackCapacity(_, shortage),
             ..
         } => Some(shortage),
         _ => None,
@@ -259,7 +265,7 @@ fn shortage(waiting: &WaitReason) -> Option<&Shortage> {
 /// Treats every transfer in progress as potentially stuck, whether or not a repair is waiting for it.
 fn transfers(view: &ClusterView) -> impl Iterator<Item = RepairAlarm> {
     view.transfers().map(|(name, transfer)| {
-        RepairAlarm::Stuck(AlarmSubject::Transfer {
+        RepairAlarm::BlockedTooLong(AlarmSubject::Transfer {
             shard: ShardRef {
                 collection: name.clone(),
                 shard: transfer.shard,
@@ -274,24 +280,29 @@ fn transfers(view: &ClusterView) -> impl Iterator<Item = RepairAlarm> {
 /// at the address of an existing peer that still has replicas.
 fn occupied(view: &ClusterView, plan: &RepairPlan) -> impl Iterator<Item = RepairAlarm> {
     let taken = |peer: PeerId| match view.liveness(peer) {
-        Some(Liveness::Dead { witnesses, .. }) => witnesses.contains(&DeathEvidence::AddressTaken),
+        Some(Liveness::Dead { witnesses, .. }) => {
+            witnesses.contains(&DeathEvidence::AddressTakenByOtherTask)
+        }
         _ => false,
     };
-    plan.waiting_on
+    plan.wait_reasons
         .iter()
         .filter_map(move |waiting| match waiting {
-            WaitReason::LastReplicas { peer, .. } if taken(*peer) => {
-                Some(RepairAlarm::AddressOccupied(*peer))
+            WaitReason::DeadPeerHoldsLastReplicas { peer, .. } if taken(*peer) => {
+                Some(RepairAlarm::NewTaskHasDeadPeerAddress(*peer))
             }
             _ => None,
         })
 }
 
 fn is_of_deployments(concern: &RepairAlarm) -> bool {
-    let RepairAlarm::Stuck(subject) = concern else {
+    let RepairAlarm::BlockedTooLong(subject) = concern else {
         return false;
     };
-    matches!(subject, AlarmSubject::Deployment | AlarmSubject::Readiness)
+    matches!(
+        subject,
+        AlarmSubject::TaskToDrain | AlarmSubject::TasksAwaitingReadiness
+    )
 }
 
 /// The shard, peer or other subject whose repair is blocked; `None` if the wait is bounded, intentional or
@@ -299,34 +310,35 @@ fn is_of_deployments(concern: &RepairAlarm) -> bool {
 fn subject(waiting: &WaitReason) -> Option<AlarmSubject> {
     match waiting {
         WaitReason::ActionNotVisibleYet { action, .. }
-        | WaitReason::Refused { action, .. }
+        | WaitReason::PreconditionFailed { action, .. }
         | WaitReason::BackingOff { action, .. } => Some(purpose(action)),
-        WaitReason::Unreadable(Some(name), _) => Some(AlarmSubject::Collection(name.clone())),
-        WaitReason::Unreadable(None, _) => Some(AlarmSubject::Collections),
-        WaitReason::PeerUnresponsive { peer, .. } | WaitReason::Unlisted { peer, .. } => {
-            Some(AlarmSubject::Peer(*peer))
+        WaitReason::CollectionUnreadable(Some(name), _) => {
+            Some(AlarmSubject::Collection(name.clone()))
         }
+        WaitReason::CollectionUnreadable(None, _) => Some(AlarmSubject::CollectionList),
+        WaitReason::PeerUnresponsive { peer, .. }
+        | WaitReason::ReplicasOutsideRaft { peer, .. } => Some(AlarmSubject::Peer(*peer)),
         WaitReason::NoSource(shard)
         | WaitReason::NoTarget(shard)
-        | WaitReason::SizeUnknown(shard) => Some(AlarmSubject::Shard(shard.clone())),
-        WaitReason::Recovering { shard, .. } => Some(AlarmSubject::Shard(shard.clone())),
-        WaitReason::OrdersUnreadable(_) => Some(AlarmSubject::Orders),
-        WaitReason::ReadyWaits { .. } => Some(AlarmSubject::Readiness),
+        | WaitReason::ShardSizeUnknown(shard) => Some(AlarmSubject::Shard(shard.clone())),
+        WaitReason::ReplicaRecovering { shard, .. } => Some(AlarmSubject::Shard(shard.clone())),
+        WaitReason::AdmissionAndDrainUnreadable(_) => Some(AlarmSubject::AdmissionAndDrain),
+        WaitReason::ReadinessAwaitsReplication { .. } => Some(AlarmSubject::TasksAwaitingReadiness),
         WaitReason::ReplacementNotReady
-        | WaitReason::Blocked { .. }
-        | WaitReason::Surplus { .. } => Some(AlarmSubject::Deployment),
+        | WaitReason::BlockedDeploymentDrainDelay { .. }
+        | WaitReason::SurplusTaskDrainDelay { .. } => Some(AlarmSubject::TaskToDrain),
         WaitReason::AllChangesBlocked(_)
         | WaitReason::NoCapacity(_)
-        | WaitReason::Transfer { .. }
+        | WaitReason::TransferInProgress { .. }
         | WaitReason::CollectionBusy(_)
         | WaitReason::ZoneUnknown(_)
-        | WaitReason::LastReplicas { .. }
-        | WaitReason::Replacement { .. }
-        | WaitReason::BalanceLater { .. }
-        | WaitReason::Unsettled(_)
-        | WaitReason::Backup
+        | WaitReason::DeadPeerHoldsLastReplicas { .. }
+        | WaitReason::RepairAwaitsReplacementTask { .. }
+        | WaitReason::RebalanceAwaitsReplacementTask { .. }
+        | WaitReason::MovesAwaitUnresponsivePeer(_)
+        | WaitReason::BackupRunning
         | WaitReason::DisasterRecovery
-        | WaitReason::ExtraReplicas { .. }
+        | WaitReason::ExtraReplicasNotYetDroppable { .. }
         | WaitReason::AdmissionOutstanding(_)
         | WaitReason::SurplusTaskToStop(_) => None,
     }
@@ -335,23 +347,23 @@ fn subject(waiting: &WaitReason) -> Option<AlarmSubject> {
 fn purpose(action: &RepairAction) -> AlarmSubject {
     match action {
         RepairAction::AbortTransfer { shard, .. }
-        | RepairAction::RestartTransfer { shard, .. }
+        | RepairAction::RestartTransferAsStream { shard, .. }
         | RepairAction::DropReplica { shard, .. }
         | RepairAction::Replicate { shard, .. }
         | RepairAction::MoveReplica { shard, .. } => AlarmSubject::Shard(shard.clone()),
-        RepairAction::RecordLoss { peer, .. }
-        | RepairAction::RemovePeer { peer }
-        | RepairAction::RemoveLostPeer { peer }
-        | RepairAction::ForgetUnlisted { peer }
-        | RepairAction::RemoveLearner { peer }
+        RepairAction::RecordLostShards { peer, .. }
+        | RepairAction::RemoveDeadPeer { peer }
+        | RepairAction::RemovePeerWithLostShards { peer }
+        | RepairAction::RemoveReplicasOutsideRaft { peer }
+        | RepairAction::RemoveDeadLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer } => AlarmSubject::Peer(*peer),
         // The permission is refused in every iteration while the task waits for its turn.
-        RepairAction::Admit(_) => AlarmSubject::Readiness,
-        RepairAction::WithdrawAdmission(_) => AlarmSubject::Orders,
+        RepairAction::Admit(_) => AlarmSubject::TasksAwaitingReadiness,
+        RepairAction::WithdrawAdmission(_) => AlarmSubject::AdmissionAndDrain,
         RepairAction::Drain(_)
         | RepairAction::LetEcsStop(_)
-        | RepairAction::RevokeRelease(_)
-        | RepairAction::EndDrain(_) => AlarmSubject::Deployment,
+        | RepairAction::ReprotectDrainedTask(_)
+        | RepairAction::EndDrain(_) => AlarmSubject::TaskToDrain,
         RepairAction::RaiseReplicationFactor { collection, .. } => {
             AlarmSubject::Collection(collection.clone())
         }
@@ -365,9 +377,9 @@ impl RepairAlarm {
             Self::ClusterUnreadable => AlarmName::RepairBlind,
             Self::ShardLost(_) => AlarmName::ShardLost,
             Self::ShardUnavailable(_) => AlarmName::ShardUnavailable,
-            Self::AddressOccupied(_) => AlarmName::AddressOccupied,
-            Self::Stuck(_) | Self::NoCapacity(_) => AlarmName::RepairStuck,
-            Self::Fails(_) => AlarmName::RepairFails,
+            Self::NewTaskHasDeadPeerAddress(_) => AlarmName::AddressOccupied,
+            Self::BlockedTooLong(_) | Self::NoCapacity(_) => AlarmName::RepairStuck,
+            Self::RequestsKeepFailing(_) => AlarmName::RepairFails,
         }
     }
 }

@@ -7,17 +7,17 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::PeerId;
-use crate::repair::missing_writes::ClockTicks;
+use crate::repair::missing_writes::WriteClockTicks;
 
 /// How long a gap must be unchanged to count as permanent. Qdrant deactivates a replica that is unresponsive for two
 /// seconds (patch `silent-holders`). If the write arrives later after all, the next read of its points finds it.
-pub const PERMANENT_AFTER: Duration = Duration::from_secs(3);
+pub const GAP_PERMANENT_AFTER: Duration = Duration::from_secs(3);
 
 type Clock = (PeerId, u32);
 
 /// The clocks of one shard whose ticks differ between its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClockGaps {
+pub struct WriteClockGaps {
     gaps: BTreeMap<Clock, Gap>,
 }
 
@@ -39,12 +39,12 @@ impl Gap {
     }
 }
 
-impl ClockGaps {
+impl WriteClockGaps {
     /// Records a read of every replica's ticks, `step` after the previous one.
-    pub fn observe(&mut self, read: &BTreeMap<PeerId, ClockTicks>, step: Duration) {
+    pub fn observe(&mut self, read: &BTreeMap<PeerId, WriteClockTicks>, step: Duration) {
         let clocks: BTreeSet<_> = read.values().flat_map(BTreeMap::keys).collect();
         let gaps = clocks.into_iter().map(|clock| {
-            let tick = |all: &ClockTicks| all.get(clock).copied().unwrap_or(0);
+            let tick = |all: &WriteClockTicks| all.get(clock).copied().unwrap_or(0);
             let ticks = read.iter().map(|(peer, all)| (*peer, tick(all))).collect();
             let same = self.gaps.get(clock).filter(|gap| gap.ticks == ticks);
             let unchanged = same.map_or(Duration::ZERO, |gap| gap.unchanged + step);
@@ -57,10 +57,10 @@ impl ClockGaps {
 
     /// Whether, in the latest read, every replica has received all writes that any replica had in `before`, except
     /// those that it will never receive.
-    pub fn caught_up(&self, before: &BTreeMap<PeerId, ClockTicks>) -> bool {
+    pub fn all_replicas_caught_up(&self, before: &BTreeMap<PeerId, WriteClockTicks>) -> bool {
         before.values().flatten().all(|(clock, tick)| {
             self.gaps.get(clock).is_none_or(|gap| {
-                gap.unchanged >= PERMANENT_AFTER || gap.ticks.values().all(|now| now >= tick)
+                gap.unchanged >= GAP_PERMANENT_AFTER || gap.ticks.values().all(|now| now >= tick)
             })
         })
     }
@@ -68,19 +68,19 @@ impl ClockGaps {
     /// For each permanent gap, the replicas that have missed the write.
     pub fn replicas_behind(&self) -> impl Iterator<Item = BTreeSet<PeerId>> {
         let gaps = self.gaps.values();
-        gaps.filter(|gap| gap.unchanged >= PERMANENT_AFTER)
+        gaps.filter(|gap| gap.unchanged >= GAP_PERMANENT_AFTER)
             .map(Gap::replicas_behind)
     }
 
     /// The ticks that close the gaps which are unchanged since `earlier`, for each replica that needs some. `None` if
     /// one of those gaps is not permanent yet.
-    pub fn to_close(&self, earlier: &Self) -> Option<BTreeMap<PeerId, ClockTicks>> {
-        let mut all = BTreeMap::<_, ClockTicks>::new();
+    pub fn ticks_to_close_gaps(&self, earlier: &Self) -> Option<BTreeMap<PeerId, WriteClockTicks>> {
+        let mut all = BTreeMap::<_, WriteClockTicks>::new();
         for (clock, gap) in &self.gaps {
             if (earlier.gaps.get(clock)).is_none_or(|old| old.ticks != gap.ticks) {
                 continue;
             }
-            if gap.unchanged < PERMANENT_AFTER {
+            if gap.unchanged < GAP_PERMANENT_AFTER {
                 return None;
             }
             for peer in gap.replicas_behind() {

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::observed::Observed;
-use crate::records::{ControllerOrders, NodeDetails, NodeState, Protection};
+use crate::records::{AdmissionAndDrain, NodeDetails, NodeState, ScaleInProtectionState};
 use crate::repair::action::RepairAction;
-use crate::repair::lineage::Lineages;
+use crate::repair::lineage::CopyLineagesByShard;
 use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::{ComparedReplicas, MissingData};
+use crate::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 
 /// The cluster state observed in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,7 @@ pub struct ClusterView {
     pub desired_tasks: Option<usize>,
     /// Every Raft member, by id.
     pub peers: BTreeMap<PeerId, Peer>,
-    /// The age of the information in `peers`.
-    pub age: Duration,
+    pub peer_status_age: Duration,
     /// Every collection. Unknown when the list itself could not be read.
     pub collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
     /// Shards that are recorded as lost.
@@ -41,33 +40,32 @@ pub struct ClusterView {
 pub struct ServiceView {
     /// The target task definition as `family:revision`, if known.
     pub desired_revision: Option<String>,
-    /// The id of the primary deployment, when it is known.
-    pub deployment: Option<String>,
+    pub primary_deployment_id: Option<String>,
     /// The desired count comes from the ECS API. Otherwise it comes from a task's configuration at startup, which
     /// goes stale when the service is scaled.
-    pub from_ecs: bool,
+    pub is_desired_count_from_ecs: bool,
     /// ECS has no capacity to start a task of the target revision until another task stops.
-    pub at_capacity: bool,
+    pub ecs_cannot_start_task: bool,
     /// Whether the cluster has reached its initial size. Until then, tasks join without waiting for permission.
     pub reached_initial_size: bool,
     /// The permission and the drain order that the controller has currently issued.
-    pub orders: ControllerOrders,
+    pub admission_and_drain: AdmissionAndDrain,
     /// The error if `orders` could not be read. No permission or drain order is then written or cleared.
-    pub orders_unreadable: Option<String>,
+    pub admission_and_drain_error: Option<String>,
     /// Reachable tasks that are not Raft members.
-    pub waiting_tasks: BTreeMap<TaskId, WaitingTask>,
+    pub non_member_tasks: BTreeMap<TaskId, NonMemberTask>,
     /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
     /// rejoined yet.
-    pub survivors: BTreeSet<PeerId>,
+    pub quorum_recovery_survivors: BTreeSet<PeerId>,
     /// Peers that are not in Raft but on which Qdrant still lists replicas, each with how long this has lasted on the
     /// local clock.
-    pub holders_outside_raft: BTreeMap<PeerId, Duration>,
+    pub replica_holders_outside_raft: BTreeMap<PeerId, Duration>,
     /// The extra replicas that the controller created to replace unreachable ones.
     pub extra_replicas: ExtraReplicas,
     /// Which replicas were copied from each other since their shard was last found equal.
-    pub lineages: Lineages,
+    pub lineages: CopyLineagesByShard,
     /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
-    pub cached_params: BTreeSet<CollectionName>,
+    pub collections_with_cached_factor: BTreeSet<CollectionName>,
     /// A backup is being planned or is running. It needs its source replicas until it ends, so optional moves and
     /// drops wait.
     pub backing_up: bool,
@@ -78,23 +76,22 @@ pub struct ServiceView {
 impl ServiceView {
     /// Whether this task is outdated, so that the primary deployment will replace it; `None` while a revision is
     /// unknown.
-    pub(crate) fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
+    pub(crate) fn is_task_outdated(&self, task: &NodeDetails) -> Option<bool> {
         let other_revision = task.revision.as_ref()? != self.desired_revision.as_ref()?;
         let own = task
             .desired_service
             .as_ref()
             .and_then(|desired| desired.deployments.as_ref());
-        let ids = own.zip(self.deployment.as_ref());
+        let ids = own.zip(self.primary_deployment_id.as_ref());
         Some(other_revision || ids.is_some_and(|(ids, primary)| ids.own != *primary))
     }
 }
 
 /// A reachable task that is not a Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WaitingTask {
+pub struct NonMemberTask {
     /// The task's membership state.
     pub state: NodeState,
-    /// The task's Availability Zone.
     pub zone: Option<Zone>,
     /// The peer id stored on the task's disk, if any.
     pub peer_id: Option<PeerId>,
@@ -106,8 +103,7 @@ pub struct WaitingTask {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pause {
     /// The operator or job that requested the pause.
-    pub owner: String,
-    /// The reason given for the pause.
+    pub requested_by: String,
     pub reason: String,
 }
 
@@ -147,8 +143,7 @@ pub struct Collection {
     /// The replication factor in the collection's configuration.
     pub replication_factor: u32,
     /// The operation during which the controller leaves the collection alone, if any.
-    pub busy_with: Option<CollectionOperation>,
-    /// The shards, by id.
+    pub running_operation: Option<CollectionOperation>,
     pub shards: BTreeMap<ShardId, Shard>,
     /// All shard transfers in progress, including those that the controller did not start.
     pub transfers: Vec<Transfer>,
@@ -169,9 +164,9 @@ pub struct Replica {
     /// The replica state in consensus.
     pub state: ReplicaState,
     /// The disk space that the replica occupies, once it is measured and included in its task's disk usage.
-    pub bytes: Option<u64>,
+    pub disk_bytes: Option<u64>,
     /// An estimate of the memory that the replica needs, excluding the page cache.
-    pub memory: Option<u64>,
+    pub estimated_memory_bytes: Option<u64>,
     /// How long the replica has been in a state other than Active, measured on the local clock; zero if it is Active.
     pub inactive_for: Duration,
     /// The data that this replica is known to be missing compared with the others.
@@ -200,11 +195,8 @@ impl ReplicaState {
 /// A transfer of a shard from one peer to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// The shard being transferred.
     pub shard: ShardId,
-    /// The source peer.
     pub from: PeerId,
-    /// The target peer.
     pub to: PeerId,
     /// True if the source keeps its replica, false for a move.
     pub keeps_source: bool,
@@ -215,7 +207,6 @@ pub struct Transfer {
 }
 
 impl Replica {
-    /// Whether the replica is Active.
     pub fn is_active(&self) -> bool {
         self.state == ReplicaState::Active
     }
@@ -224,7 +215,7 @@ impl Replica {
 impl Shard {
     /// Whether the replica on `peer` is missing data while a peer that is not dead has a complete Active replica.
     /// Using this replica as a source, or keeping only this one, would lose that data.
-    pub(crate) fn has_better_replica(&self, view: &ClusterView, peer: PeerId) -> bool {
+    pub(crate) fn has_more_complete_replica(&self, view: &ClusterView, peer: PeerId) -> bool {
         let complete = |replica: &Replica| replica.missing_data.is_none();
         let incomplete = self
             .replicas
@@ -239,7 +230,6 @@ impl Shard {
 }
 
 impl ClusterView {
-    /// The collections that could be read.
     pub fn readable_collections(&self) -> impl Iterator<Item = (&CollectionName, &Collection)> {
         let all = self.collections.known().into_iter().flatten();
         all.filter_map(|(name, collection)| Some((name, collection.known()?)))
@@ -279,12 +269,12 @@ impl ClusterView {
 
     /// Treats an Active replica as not Active if its node could not load it. It needs a transfer immediately, because
     /// Qdrant repairs such a replica only after a write has failed on it.
-    pub fn mark_unloaded(&mut self) {
+    pub fn treat_unloaded_as_inactive(&mut self) {
         let Observed::Known(all) = &mut self.collections else {
             return;
         };
         for (peer, member) in &self.peers {
-            for name in &member.details.health.unloaded_replicas {
+            for name in &member.details.health.replicas_failed_to_load {
                 if let Some(Observed::Known(collection)) = all.get_mut(&name.collection)
                     && let Some(shard) = collection.shards.get_mut(&name.shard)
                     && let Some(replica) = shard.replicas.get_mut(peer).filter(|it| it.is_active())
@@ -298,21 +288,26 @@ impl ClusterView {
 
     /// Excludes a collection from repairs if a user is recovering it from a snapshot, that is, if `peer` runs more
     /// snapshot recoveries on it than it has incoming transfers.
-    pub fn mark_recoveries(&mut self, name: &CollectionName, peer: PeerId, running: usize) {
+    pub fn flag_snapshot_recoveries(
+        &mut self,
+        name: &CollectionName,
+        peer: PeerId,
+        running: usize,
+    ) {
         if let Some(collection) = self.collection_mut(name) {
             let incoming = collection.transfers.iter().filter(|it| it.to == peer);
             if running > incoming.count() {
                 collection
-                    .busy_with
+                    .running_operation
                     .get_or_insert(CollectionOperation::SnapshotRecovery);
             }
         }
     }
 
     /// Excludes a collection from repairs while it is being restored from a backup.
-    pub fn mark_restoring(&mut self, name: &CollectionName) {
+    pub fn flag_collection_restoring(&mut self, name: &CollectionName) {
         if let Some(collection) = self.collection_mut(name) {
-            collection.busy_with = Some(CollectionOperation::Restore);
+            collection.running_operation = Some(CollectionOperation::Restore);
         }
     }
 
@@ -352,8 +347,8 @@ impl ClusterView {
         };
         let recovering = Replica {
             state: ReplicaState::Other("Partial".to_owned()),
-            bytes: None,
-            memory: None,
+            disk_bytes: None,
+            estimated_memory_bytes: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
@@ -370,8 +365,7 @@ impl ClusterView {
         }
     }
 
-    /// The live peer that runs in the given task.
-    pub(crate) fn peer_of(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
+    pub(crate) fn live_peer_of_task(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
         let mut peers = self.peers.iter();
         let peer =
             peers.find(|(_, p)| p.liveness == Liveness::Alive && p.task.as_ref() == Some(task))?;
@@ -381,7 +375,7 @@ impl ClusterView {
     /// The desired task count, if it is reliable enough to enforce: it comes from ECS, or from the newest task during a
     /// rolling update. Without the ECS API, extra tasks are assumed to be a scale-out if all tasks have the same
     /// revision.
-    pub fn enforced_task_count(&self) -> Option<usize> {
+    pub fn reliable_desired_task_count(&self) -> Option<usize> {
         let peers = self
             .peers
             .values()
@@ -389,7 +383,7 @@ impl ClusterView {
             .map(|p| &p.details);
         let outside = self
             .service
-            .waiting_tasks
+            .non_member_tasks
             .values()
             .map(|task| &task.details);
         let revisions: BTreeSet<_> = peers
@@ -397,18 +391,21 @@ impl ClusterView {
             .filter_map(|s| s.revision.as_ref())
             .collect();
         self.desired_tasks
-            .filter(|_| self.service.from_ecs || revisions.len() > 1)
+            .filter(|_| self.service.is_desired_count_from_ecs || revisions.len() > 1)
     }
 
     /// The number of tasks that report ready for traffic, whether or not they are Raft members.
-    pub(crate) fn ready_tasks(&self) -> usize {
+    pub(crate) fn ready_task_count(&self) -> usize {
         let peers = self
             .peers
             .values()
             .filter(|p| p.liveness == Liveness::Alive);
-        let peers = peers.filter(|p| p.details.ready).count();
-        let outside = self.service.waiting_tasks.values();
-        peers + outside.filter(|task| task.details.ready).count()
+        let peers = peers.filter(|p| p.details.is_admitted_to_serve).count();
+        let outside = self.service.non_member_tasks.values();
+        peers
+            + outside
+                .filter(|task| task.details.is_admitted_to_serve)
+                .count()
     }
 
     /// Whether this peer's Qdrant responds.
@@ -433,7 +430,7 @@ pub type ReadError<'a> = (Option<&'a CollectionName>, &'a str);
 impl Peer {
     /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
     /// toward the desired replica count and receive new replicas.
-    pub fn is_eligible(&self) -> bool {
+    pub fn is_eligible_for_replicas(&self) -> bool {
         self.liveness == Liveness::Alive
             && self.voter
             && !self.draining
@@ -441,13 +438,13 @@ impl Peer {
     }
 
     /// Whether the peer is alive and either holds data or is ready. This excludes a peer that has only just joined.
-    pub fn is_settled(&self, holds: bool) -> bool {
-        self.liveness == Liveness::Alive && (self.details.ready || holds)
+    pub fn is_alive_with_data_or_ready(&self, holds: bool) -> bool {
+        self.liveness == Liveness::Alive && (self.details.is_admitted_to_serve || holds)
     }
 
     /// Whether ECS has confirmed task protection for the peer's task.
-    pub(crate) fn is_protected(&self) -> bool {
-        self.details.protection == Some(Protection::Active)
+    pub(crate) fn has_task_protection(&self) -> bool {
+        self.details.scale_in_protection == Some(ScaleInProtectionState::Active)
     }
 
     /// Whether the peer is alive and shutting down.
@@ -488,9 +485,14 @@ impl ExtraReplicaCount {
     }
 
     /// Records the shard's health and the result of a comparison, if one ran.
-    pub(super) fn compare(&mut self, complete: bool, found: Option<&ComparedReplicas>) {
-        let agree = |found: &ComparedReplicas| found.values().all(Option::is_none);
-        let again = |found: &ComparedReplicas| agree(found) && self.holders.iter().eq(found.keys());
+    pub(super) fn record_comparison(
+        &mut self,
+        complete: bool,
+        found: Option<&ReplicaComparisonResult>,
+    ) {
+        let agree = |found: &ReplicaComparisonResult| found.values().all(Option::is_none);
+        let again =
+            |found: &ReplicaComparisonResult| agree(found) && self.holders.iter().eq(found.keys());
         if !complete || !found.is_none_or(again) {
             self.agreed = 0;
         }

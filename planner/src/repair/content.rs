@@ -1,10 +1,10 @@
 //! Decides whether the replicas of a shard hold the same points, and how a difference is repaired.
 //!
-//! * A point *differs* only if [`STABLE_READS`] reads in a row show the same differing values, and between
-//!   them every replica applied all writes that any of them had received ([`Candidates`]). A replica that has
+//! * A point *differs* only if [`READS_TO_CONFIRM_DIFFERENCE`] reads in a row show the same differing values, and between
+//!   them every replica applied all writes that any of them had received ([`SuspectedDifferences`]). A replica that has
 //!   merely applied a recent write before the others is therefore never outvoted.
 //! * A value wins the [`vote`] on a point if more than half of the replicas hold it, and those are independent
-//!   [`witnesses`].
+//!   [`witness_groups`].
 //! * Outvoted points are overwritten one by one. An Active replica is never replaced by a transfer, which would also
 //!   destroy the values on which it is right.
 
@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::clock_gaps::ClockGaps;
+use crate::repair::clock_gaps::WriteClockGaps;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::lineage::Lineage;
+use crate::repair::lineage::ReplicaCopyLineage;
 use crate::repair::missing_writes::MissingData;
 
 /// The number of consecutive reads that must show the same difference.
-pub const STABLE_READS: u32 = 3;
+pub const READS_TO_CONFIRM_DIFFERENCE: u32 = 3;
 /// The tolerance for payload floats, in units in the last place (ULPs). Qdrant stores payloads as JSON and does not
 /// parse floats exactly, so each rewrite of a segment can change a float slightly.
 const FLOAT_DRIFT: u64 = 64;
@@ -37,16 +37,18 @@ pub struct PointDigest {
     pub hash: u64,
     /// The bit patterns of the floats in the payload, which are compared with a tolerance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub floats: Vec<u64>,
+    #[serde(rename = "floats")]
+    pub payload_float_bits: Vec<u64>,
     /// Sketches of the vectors that Qdrant may re-encode, which are compared with a tolerance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sketches: Vec<Sketch>,
+    #[serde(rename = "sketches")]
+    pub vector_sketches: Vec<VectorSketch>,
 }
 
 /// Random projections of a vector. The root mean square of the difference between two sketches estimates the
 /// distance between their vectors.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sketch {
+pub struct VectorSketch {
     /// Sums of the vector's components, each with its own fixed sequence of signs.
     pub projections: [f64; 8],
     /// The largest distance between two vectors that Qdrant's re-encoding can explain.
@@ -56,8 +58,11 @@ pub struct Sketch {
 impl PointDigest {
     /// Whether both digests describe the same point, apart from Qdrant's own rounding.
     pub fn matches(&self, other: &Self) -> bool {
-        let mut floats = self.floats.iter().zip(&other.floats);
-        let mut sketches = self.sketches.iter().zip(&other.sketches);
+        let mut floats = self
+            .payload_float_bits
+            .iter()
+            .zip(&other.payload_float_bits);
+        let mut sketches = self.vector_sketches.iter().zip(&other.vector_sketches);
         // The hash covers how many floats and sketches there are, so equal hashes imply equal lengths.
         self.hash == other.hash
             && floats.all(|(ours, theirs)| ours.abs_diff(*theirs) <= FLOAT_DRIFT)
@@ -65,7 +70,7 @@ impl PointDigest {
     }
 }
 
-impl Sketch {
+impl VectorSketch {
     fn matches(&self, other: &Self) -> bool {
         let pairs = self.projections.iter().zip(&other.projections);
         let squares: f64 = pairs.map(|(ours, theirs)| (ours - theirs).powi(2)).sum();
@@ -74,7 +79,7 @@ impl Sketch {
 }
 
 /// The digests of one point on every replica; `None` where the point is absent.
-pub type ReplicaValues = BTreeMap<PeerId, Option<PointDigest>>;
+pub type PointDigestsByReplica = BTreeMap<PeerId, Option<PointDigest>>;
 
 /// Whether two replicas hold the same value for a point. `None` is an absent point.
 pub fn same_value(one: Option<&PointDigest>, other: Option<&PointDigest>) -> bool {
@@ -85,13 +90,13 @@ pub fn same_value(one: Option<&PointDigest>, other: Option<&PointDigest>) -> boo
 }
 
 /// The peers whose replica has a different value for the point than `value`.
-fn dissenters(values: &ReplicaValues, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
+fn dissenters(values: &PointDigestsByReplica, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
     let differing = (values.iter()).filter(|(_, other)| !same_value(value, other.as_ref()));
     differing.map(|(peer, _)| *peer).collect()
 }
 
 /// Whether all replicas hold the same value for a point.
-pub fn all_replicas_agree(values: &ReplicaValues) -> bool {
+pub fn all_replicas_agree(values: &PointDigestsByReplica) -> bool {
     let mut all = values.values();
     all.any(|value| dissenters(values, value.as_ref()).is_empty())
 }
@@ -100,15 +105,15 @@ pub fn all_replicas_agree(values: &ReplicaValues) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Majority {
     /// A peer whose replica holds the majority's value.
-    pub source: PeerId,
+    pub source_peer: PeerId,
     /// The replicas that hold another value.
     pub outvoted: BTreeSet<PeerId>,
 }
 
 /// The majority value of one point, if any.
-pub fn vote(values: &ReplicaValues, witnesses: &Lineage) -> Option<Majority> {
+pub fn vote(values: &PointDigestsByReplica, witnesses: &ReplicaCopyLineage) -> Option<Majority> {
     let mut options = values.iter().map(|(peer, value)| Majority {
-        source: *peer,
+        source_peer: *peer,
         outvoted: dissenters(values, value.as_ref()),
     });
     options.find(|option| {
@@ -120,7 +125,11 @@ pub fn vote(values: &ReplicaValues, witnesses: &Lineage) -> Option<Majority> {
 
 /// The replicas of a shard that count as one witness in a [`vote`]: those copied from each other, and those that have
 /// missed writes.
-pub fn witnesses(view: &ClusterView, shard: &ShardRef, gaps: &ClockGaps) -> Lineage {
+pub fn witness_groups(
+    view: &ClusterView,
+    shard: &ShardRef,
+    gaps: &WriteClockGaps,
+) -> ReplicaCopyLineage {
     let mut lineage = view
         .service
         .lineages
@@ -129,19 +138,24 @@ pub fn witnesses(view: &ClusterView, shard: &ShardRef, gaps: &ClockGaps) -> Line
         .unwrap_or_default();
     let replicas = || view.shard(shard).into_iter().flat_map(|it| &it.replicas);
     // An older controller records no lineage, but passes these marks on to a copy.
-    let marked = replicas().filter(|(_, it)| it.missing_data > Some(MissingData::Unclear));
+    let marked =
+        replicas().filter(|(_, it)| it.missing_data > Some(MissingData::OutvotedOnSomePoints));
     let marked = marked.map(|(peer, _)| *peer).collect();
     lineage.copied_groups.insert(marked);
     // Without the write fence, a write that only a minority has may have been acknowledged.
-    if !view.peers.values().all(|peer| peer.details.write_fence) {
+    if !view
+        .peers
+        .values()
+        .all(|peer| peer.details.acks_after_all_replicas)
+    {
         lineage.copied_groups.extend(gaps.replicas_behind());
     }
-    lineage.retain(&replicas().map(|(peer, _)| *peer).collect());
+    lineage.retain_replicas(&replicas().map(|(peer, _)| *peer).collect());
     lineage
 }
 
 /// One replica for each distinct value that the replicas hold for a point.
-pub fn one_holder_of_each_value(values: &ReplicaValues) -> impl Iterator<Item = PeerId> {
+pub fn one_holder_of_each_value(values: &PointDigestsByReplica) -> impl Iterator<Item = PeerId> {
     values.iter().filter_map(|(peer, value)| {
         let mut earlier = values.range(..peer);
         let is_new = !earlier.any(|(_, other)| same_value(value.as_ref(), other.as_ref()));
@@ -151,29 +165,28 @@ pub fn one_holder_of_each_value(values: &ReplicaValues) -> impl Iterator<Item = 
 
 /// Points that differed in one read and are being re-read to confirm the difference.
 #[derive(Clone, Debug)]
-pub struct Candidates<Id> {
+pub struct SuspectedDifferences<Id> {
     points: BTreeMap<Id, Candidate>,
 }
 
 #[derive(Clone, Debug)]
 struct Candidate {
-    values: ReplicaValues,
+    values: PointDigestsByReplica,
     /// The number of consecutive reads that returned `values`, with no write pending between them.
     reads: u32,
 }
 
 /// The outcome of re-reading some points.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Confirmed<Id> {
-    /// The points that differ.
-    pub differing: BTreeMap<Id, ReplicaValues>,
+pub struct RereadOutcome<Id> {
+    pub differing_points: BTreeMap<Id, PointDigestsByReplica>,
     /// The points for which writes or unoptimized segments make it impossible to tell whether the replicas agree.
-    pub changing: BTreeSet<Id>,
+    pub inconclusive_points: BTreeSet<Id>,
 }
 
-impl<Id: Ord> Candidates<Id> {
+impl<Id: Ord> SuspectedDifferences<Id> {
     /// Starts with the points that differ in a first read.
-    pub fn new(differing: BTreeMap<Id, ReplicaValues>) -> Self {
+    pub fn new(differing: BTreeMap<Id, PointDigestsByReplica>) -> Self {
         let first = |(id, values)| (id, Candidate { values, reads: 1 });
         Self {
             points: differing.into_iter().map(first).collect(),
@@ -181,14 +194,21 @@ impl<Id: Ord> Candidates<Id> {
     }
 
     /// The points to read again, in order. Empty when no further read is needed.
-    pub fn to_reread(&self) -> Vec<&Id> {
-        let open = self.points.values().any(|point| point.reads < STABLE_READS);
+    pub fn points_to_reread(&self) -> Vec<&Id> {
+        let open = self
+            .points
+            .values()
+            .any(|point| point.reads < READS_TO_CONFIRM_DIFFERENCE);
         self.points.keys().filter(|_| open).collect()
     }
 
-    /// Records the points that differ in another read of [`Self::to_reread`]. `drained` means that, since the previous
+    /// Records the points that differ in another read of [`Self::points_to_reread`]. `drained` means that, since the previous
     /// read, every replica has applied all earlier writes, and that `prevent_unoptimized` is not hiding any points.
-    pub fn reread(&mut self, mut differing: BTreeMap<Id, ReplicaValues>, drained: bool) {
+    pub fn record_reread(
+        &mut self,
+        mut differing: BTreeMap<Id, PointDigestsByReplica>,
+        drained: bool,
+    ) {
         self.points.retain(|id, point| {
             let Some(values) = differing.remove(id) else {
                 return false;
@@ -207,18 +227,18 @@ impl<Id: Ord> Candidates<Id> {
     }
 
     /// Classifies the points as differing or changing.
-    pub fn finish(self) -> Confirmed<Id> {
-        let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());
+    pub fn finish(self) -> RereadOutcome<Id> {
+        let (mut differing_points, mut inconclusive_points) = (BTreeMap::new(), BTreeSet::new());
         for (id, point) in self.points {
-            if point.reads >= STABLE_READS {
-                differing.insert(id, point.values);
+            if point.reads >= READS_TO_CONFIRM_DIFFERENCE {
+                differing_points.insert(id, point.values);
             } else {
-                changing.insert(id);
+                inconclusive_points.insert(id);
             }
         }
-        Confirmed {
-            differing,
-            changing,
+        RereadOutcome {
+            differing_points,
+            inconclusive_points,
         }
     }
 }
@@ -240,12 +260,12 @@ impl Points {
 
 /// The results of the votes on points that differ, for the alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct PointVoteTally {
     outvoted: BTreeMap<PeerId, Points>,
     undecided: Points,
 }
 
-impl Tally {
+impl PointVoteTally {
     /// Counts the result of the vote on one point.
     pub fn add(&mut self, id: String, majority: Option<&Majority>) {
         let id = [id];
@@ -268,8 +288,7 @@ impl Tally {
         }
     }
 
-    /// Whether any point differs.
-    pub fn differs(&self) -> bool {
+    pub fn any_point_differs(&self) -> bool {
         !self.outvoted.is_empty() || self.undecided.count > 0
     }
 }
@@ -286,7 +305,7 @@ impl fmt::Display for Points {
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for PointVoteTally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let undecided =
             (self.undecided.count > 0).then(|| format!("no majority on {}", self.undecided));

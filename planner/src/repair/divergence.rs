@@ -11,14 +11,14 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::missing_writes::{self, ClockTicks};
+use crate::repair::missing_writes::{self, WriteClockTicks};
 
 /// The number of consecutive comparisons in which the same replicas must be behind to count as diverged.
 pub const COMPARISONS_TO_CONFIRM: u32 = 3;
 
 /// The replicas that have not seen the newest writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Difference {
+pub struct LaggingReplicas {
     behind: BTreeSet<PeerId>,
 }
 
@@ -36,39 +36,38 @@ pub enum DivergenceState {
 
 /// A change in whether a shard's replicas have diverged.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-#[display("shard {shard}: {difference}")]
-pub struct Change {
-    /// The affected shard.
+#[display("shard {shard}: {lagging_replicas}")]
+pub struct DivergenceChange {
     pub shard: ShardRef,
     pub new_state: DivergenceState,
     /// Which of the shard's replicas are missing writes.
-    pub difference: Difference,
+    pub lagging_replicas: LaggingReplicas,
 }
 
 /// The divergence state of every shard, kept from one comparison of replica clocks to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Divergence {
+pub struct DivergenceTracker {
     shards: BTreeMap<ShardRef, ShardState>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ShardState {
     /// Each replica's clock ticks in the previous comparison; `None` if that comparison was interrupted.
-    ticks: Option<BTreeMap<PeerId, ClockTicks>>,
-    differing: Difference,
+    ticks: Option<BTreeMap<PeerId, WriteClockTicks>>,
+    differing: LaggingReplicas,
     /// How many comparisons in a row found `differing`.
     streak: u32,
     new_state: DivergenceState,
 }
 
-impl Divergence {
+impl DivergenceTracker {
     /// Records one comparison, and returns the shard's state if it changed. `ticks` is `None` unless every
     /// replica is Active and answered.
-    pub fn record(
+    pub fn record_comparison(
         &mut self,
         shard: &ShardRef,
-        ticks: Option<BTreeMap<PeerId, ClockTicks>>,
-    ) -> Option<Change> {
+        ticks: Option<BTreeMap<PeerId, WriteClockTicks>>,
+    ) -> Option<DivergenceChange> {
         let state = self.shards.entry(shard.clone()).or_default();
         let before = std::mem::replace(&mut state.ticks, ticks);
         let Some((before, now)) = before.as_ref().zip(state.ticks.as_ref()) else {
@@ -81,17 +80,19 @@ impl Divergence {
             (false, true) => state.streak.saturating_add(1),
             (false, false) => 1,
         };
-        state.differing = Difference { behind };
+        state.differing = LaggingReplicas { behind };
         let new_state = match state.streak {
             0 => DivergenceState::Equal,
             COMPARISONS_TO_CONFIRM.. => DivergenceState::Diverged,
             // A shard stays diverged until a comparison finds its clocks equal.
             _ => state.new_state.max(DivergenceState::Suspect),
         };
-        (std::mem::replace(&mut state.new_state, new_state) != new_state).then(|| Change {
-            shard: shard.clone(),
-            new_state,
-            difference: state.differing.clone(),
+        (std::mem::replace(&mut state.new_state, new_state) != new_state).then(|| {
+            DivergenceChange {
+                shard: shard.clone(),
+                new_state,
+                lagging_replicas: state.differing.clone(),
+            }
         })
     }
 
@@ -103,13 +104,13 @@ impl Divergence {
     }
 
     /// Whether any suspected divergence still needs further comparisons.
-    pub fn is_undecided(&self) -> bool {
+    pub fn needs_more_comparisons(&self) -> bool {
         let mut shards = self.shards.values();
         shards.any(|state| (1..COMPARISONS_TO_CONFIRM).contains(&state.streak))
     }
 
     /// Discards the previous ticks of these shards, so that comparison starts over. Their state is unchanged.
-    pub fn interrupted(&mut self, which: impl Fn(&ShardRef) -> bool) {
+    pub fn restart_comparison(&mut self, which: impl Fn(&ShardRef) -> bool) {
         for (_, state) in self.shards.iter_mut().filter(|(shard, _)| which(shard)) {
             state.ticks = None;
             state.streak = 0;
@@ -122,14 +123,17 @@ impl Divergence {
     }
 
     /// The shards that are in the given divergence state, each with the replicas that are behind.
-    pub fn of(&self, verdict: DivergenceState) -> impl Iterator<Item = (&ShardRef, &Difference)> {
+    pub fn shards_in_state(
+        &self,
+        verdict: DivergenceState,
+    ) -> impl Iterator<Item = (&ShardRef, &LaggingReplicas)> {
         let of = move |(_, state): &(&ShardRef, &ShardState)| state.new_state == verdict;
         let all = self.shards.iter().filter(of);
         all.map(|(shard, state)| (shard, &state.differing))
     }
 }
 
-impl fmt::Display for Difference {
+impl fmt::Display for LaggingReplicas {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.behind.is_empty() {
             return f.write_str("no replica is behind");

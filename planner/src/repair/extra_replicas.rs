@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::missing_writes::ComparedReplicas;
+use crate::repair::missing_writes::ReplicaComparisonResult;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
 pub use crate::repair::cluster_view::{ExtraReplicaCount, ExtraReplicas};
@@ -44,7 +44,7 @@ pub fn record_action(extra: &mut ExtraReplicas, view: &ClusterView, action: &Rep
 /// means. Counts for unreadable collections are unchanged.
 pub fn observe(
     extra: &mut ExtraReplicas,
-    found: &BTreeMap<ShardRef, ComparedReplicas>,
+    found: &BTreeMap<ShardRef, ReplicaComparisonResult>,
     view: &ClusterView,
 ) {
     let unread = |name: &CollectionName| match view.collections.known() {
@@ -53,9 +53,9 @@ pub fn observe(
     };
     extra.retain(|shard, extra| {
         let replica_set = view.shard(shard);
-        let complete =
-            replica_set.is_some_and(|replica_set| ShardHealth::of(view, replica_set).is_complete());
-        extra.compare(complete, found.get(shard));
+        let complete = replica_set
+            .is_some_and(|replica_set| ShardHealth::of(view, replica_set).all_replicas_healthy());
+        extra.record_comparison(complete, found.get(shard));
         if !unread(&shard.collection) {
             let listed = replica_set.map_or(0, |replica_set| replica_set.replicas.len());
             extra.replicas = listed

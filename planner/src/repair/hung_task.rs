@@ -3,7 +3,7 @@
 
 use crate::ids::{PeerId, TaskId};
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::{changes_allowed, replacement_peers, shards_on};
+use crate::repair::guard::{changes_allowed, peers_with_replacement_replica, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
@@ -11,7 +11,7 @@ use crate::repair::settings::ControllerSettings;
 pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(PeerId, TaskId)> {
     let mut peers = view.peers.iter();
     peers.find_map(|(peer, member)| match member.liveness {
-        Liveness::Hung { lasted } if lasted >= settings.grace_period => {
+        Liveness::Hung { lasted } if lasted >= settings.unresponsive_grace_period => {
             Some((*peer, member.task.clone()?))
         }
         _ => None,
@@ -20,12 +20,19 @@ pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(P
 
 /// The one task that may report unready now. Raft must be committing, each of the task's shards must have enough
 /// replicas on other eligible peers, and a majority of the voters must be alive without it.
-pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Option<TaskId> {
+pub fn task_allowed_to_be_unready(
+    settings: &ControllerSettings,
+    view: &ClusterView,
+) -> Option<TaskId> {
     let (peer, task) = hung_task(settings, view)?;
     if changes_allowed(view).is_err() || view.first_read_error().is_some() {
         return None;
     }
-    let is_eligible = |peer: PeerId| view.peers.get(&peer).is_some_and(Peer::is_eligible);
+    let is_eligible = |peer: PeerId| {
+        view.peers
+            .get(&peer)
+            .is_some_and(Peer::is_eligible_for_replicas)
+    };
     let safe = |collection: u32, others: usize| {
         // Require at least two other replicas: with only one, a single further failure would lose the shard.
         let desired = collection.saturating_sub(1).max(2);
@@ -36,18 +43,18 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
         collection.is_some_and(|collection| {
             let shard = collection.shards.get(&name.shard);
             let others = shard.map_or(0, |shard| {
-                replacement_peers(shard, peer)
+                peers_with_replacement_replica(shard, peer)
                     .filter(|other| is_eligible(*other))
                     .count()
             });
-            collection.busy_with.is_none() && safe(collection.replication_factor, others)
+            collection.running_operation.is_none() && safe(collection.replication_factor, others)
         })
     });
     let voters = view.peers.values().filter(|member| member.voter).count();
     let alive = view
         .peers
         .values()
-        .filter(|member| member.is_eligible())
+        .filter(|member| member.is_eligible_for_replicas())
         .count();
     (replaced && alive * 2 > voters).then_some(task)
 }

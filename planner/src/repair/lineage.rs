@@ -11,21 +11,21 @@ use crate::repair::cluster_view::{ClusterView, Collection, ReplicaState, Shard};
 
 /// The replicas of one shard that may have the same damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lineage {
+pub struct ReplicaCopyLineage {
     /// Sets of replicas that a single fault may have affected together, while it spared the others.
     pub copied_groups: BTreeSet<BTreeSet<PeerId>>,
     /// The replicas that may have been copied from any other one. They are no witness at all.
     pub of_unknown_origin: BTreeSet<PeerId>,
 }
 
-impl Lineage {
+impl ReplicaCopyLineage {
     /// Whether all replicas are independent.
     pub fn is_empty(&self) -> bool {
         self.copied_groups.is_empty() && self.of_unknown_origin.is_empty()
     }
 
     /// Records that the new replica on `to` is a copy of the one on `from`.
-    pub fn copied(&mut self, from: PeerId, to: PeerId) {
+    pub fn record_copy(&mut self, from: PeerId, to: PeerId) {
         if self.of_unknown_origin.contains(&from) {
             self.of_unknown_origin.insert(to);
             return;
@@ -44,7 +44,7 @@ impl Lineage {
 
     /// Forgets all but these replicas. A family of all replicas is forgotten too: damage that they share makes no
     /// replica differ, so it explains no vote.
-    pub fn retain(&mut self, replicas: &BTreeSet<PeerId>) {
+    pub fn retain_replicas(&mut self, replicas: &BTreeSet<PeerId>) {
         let families = self.copied_groups.iter().map(|family| family & replicas);
         let is_part = |family: &BTreeSet<PeerId>| (2..replicas.len()).contains(&family.len());
         self.copied_groups = families.filter(is_part).collect();
@@ -64,12 +64,12 @@ impl Lineage {
 }
 
 /// The lineage of every shard that has one.
-pub type Lineages = BTreeMap<ShardRef, Lineage>;
+pub type CopyLineagesByShard = BTreeMap<ShardRef, ReplicaCopyLineage>;
 
 /// Derives the lineages from the controller's transfers and from consecutive views of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineageTracker {
-    lineages: Lineages,
+    lineages: CopyLineagesByShard,
     replicas: BTreeMap<ShardRef, BTreeMap<PeerId, Stage>>,
     /// How often each peer's Qdrant had been restarted in the previous view.
     restarts: BTreeMap<PeerId, u64>,
@@ -85,20 +85,19 @@ enum Stage {
 
 impl LineageTracker {
     /// Continues from the lineages that an earlier leader has recorded.
-    pub fn new(lineages: Lineages) -> Self {
+    pub fn new(lineages: CopyLineagesByShard) -> Self {
         Self {
             lineages,
             ..Self::default()
         }
     }
 
-    /// The current lineages.
-    pub fn lineages(&self) -> &Lineages {
+    pub fn lineages(&self) -> &CopyLineagesByShard {
         &self.lineages
     }
 
     /// Records a transfer that is about to be requested.
-    pub fn transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
+    pub fn record_planned_transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) {
         let lineage = self.lineages.entry(shard.clone()).or_default();
         let stages = self.replicas.entry(shard.clone()).or_default();
         record_transfer(lineage, stages, from, to);
@@ -106,7 +105,7 @@ impl LineageTracker {
 
     /// Records that a full comparison has found the shard's replicas equal, and that [`Self::observe`] has not returned
     /// the shard since that comparison began.
-    pub fn verified(&mut self, shard: &ShardRef) {
+    pub fn record_replicas_equal(&mut self, shard: &ShardRef) {
         self.lineages.remove(shard);
     }
 
@@ -115,7 +114,7 @@ impl LineageTracker {
     pub fn observe(&mut self, view: &ClusterView) -> Vec<ShardRef> {
         let restarts = view.peers.iter();
         let restarts: BTreeMap<_, _> = restarts
-            .map(|(id, peer)| (*id, peer.details.restarts))
+            .map(|(id, peer)| (*id, peer.details.qdrant_restarts))
             .collect();
         let before = std::mem::replace(&mut self.restarts, restarts.clone());
         let crashed = |peer: &PeerId| {
@@ -179,7 +178,7 @@ impl LineageTracker {
         }
         stages.retain(|peer, _| shard.replicas.contains_key(peer));
         if !lineage.is_empty() {
-            lineage.retain(&shard.replicas.keys().copied().collect());
+            lineage.retain_replicas(&shard.replicas.keys().copied().collect());
         }
         if !lineage.is_empty() {
             self.lineages.insert(name.clone(), lineage);
@@ -189,13 +188,13 @@ impl LineageTracker {
 }
 
 fn record_transfer(
-    lineage: &mut Lineage,
+    lineage: &mut ReplicaCopyLineage,
     stages: &mut BTreeMap<PeerId, Stage>,
     from: PeerId,
     to: PeerId,
 ) {
     match stages.entry(to).or_insert(Stage::Arriving) {
-        Stage::Arriving => lineage.copied(from, to),
+        Stage::Arriving => lineage.record_copy(from, to),
         Stage::Filled => drop(lineage.of_unknown_origin.insert(to)),
     }
 }

@@ -24,9 +24,9 @@ pub enum Liveness {
         lasted: Duration,
     },
     /// The peer is unreachable but not confirmed dead.
-    Unsure {
+    SuspectedDead {
         /// Why the peer is not considered dead.
-        why: UnsureReason,
+        why: DeathUnconfirmedReason,
         /// How long the peer has been unreachable.
         lasted: Duration,
     },
@@ -53,35 +53,30 @@ pub enum DeathEvidence {
     /// The heartbeat of the peer's task in the store has stopped.
     #[display("its heartbeat has stopped")]
     HeartbeatStopped,
-    /// The peer's address is no longer in DNS.
     #[display("it is no longer in DNS")]
     NotInDns,
-    /// Another task has taken over the peer's address.
     #[display("another task has taken over its address")]
-    AddressTaken,
+    AddressTakenByOtherTask,
 }
 
 /// Why an unreachable peer is not considered dead.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-pub enum UnsureReason {
-    /// The dead timeout has not expired yet.
+pub enum DeathUnconfirmedReason {
     #[display("ENTRYPOINT_DEAD_TIMEOUT has not expired yet")]
-    TooSoon,
-    /// The probe failed because of a local error.
+    DeadTimeoutNotReached,
     #[display("this task could not probe it: {_0}")]
-    NotProbed(String),
+    ProbeFailedLocally(String),
     /// Something responds at the peer's address, but the response is not usable.
     #[display("its address returns an unexpected response: {_0}")]
-    Unreadable(String),
+    UnusableResponse(String),
     /// The peer's task recently updated its heartbeat in the store.
     #[display("it still writes heartbeats to the store")]
     HeartbeatAdvances,
     /// Another member reports that it can reach the peer.
     #[display("peer {_0} can still reach it")]
-    ReachableFrom(PeerId),
-    /// No second signal confirms the failure.
+    ReachableFromOtherMember(PeerId),
     #[display("neither its heartbeat nor DNS confirms that it is dead")]
-    NoEvidence,
+    NoConfirmingSignal,
 }
 
 impl fmt::Display for Liveness {
@@ -95,7 +90,7 @@ impl fmt::Display for Liveness {
                     lasted.as_secs()
                 )
             }
-            Self::Unsure { why, lasted } => {
+            Self::SuspectedDead { why, lasted } => {
                 write!(f, "unreachable for {} s: {why}", lasted.as_secs())
             }
             Self::Dead { witnesses, lasted } => {

@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::PeerId;
 use crate::observed::Observed;
-use crate::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
+use crate::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use crate::repair::settings::ControllerSettings;
-use crate::settings::DNS_ANSWERS;
+use crate::settings::DNS_RESPONSES_TO_BOOTSTRAP;
 
 /// The observations of one peer in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerObservation {
     /// The result of probing the peer's Qdrant. Only a response with this peer id counts.
-    pub qdrant: ProbeResult,
+    pub qdrant_probe: ProbeResult,
     /// The result of probing the peer's entrypoint. Only a response with this peer id counts: a task that rejoined
     /// under another id is a different peer.
-    pub entrypoint: ProbeResult,
+    pub entrypoint_probe: ProbeResult,
     /// The sequence number of the task's latest heartbeat in the store; `Known(None)` if it has no record.
-    pub heartbeat: Observed<Option<u64>>,
+    pub heartbeat_counter: Observed<Option<u64>>,
     /// Whether this iteration's DNS response lists the peer's address.
     pub dns: Observed<DnsListing>,
     /// Whether another task, or another peer id of this cluster, responded at the peer's address.
@@ -36,10 +36,10 @@ pub enum ProbeResult {
     /// Nothing responded.
     Unreachable,
     /// The probe failed because of a local error, described here.
-    NotProbed(String),
+    FailedLocally(String),
     /// The response was not usable, as described here. It may come from an unrelated host that reused the address, or
     /// from the peer itself with a different API key.
-    Unreadable(String),
+    UnusableResponse(String),
 }
 
 /// Whether a DNS response lists an address.
@@ -47,7 +47,6 @@ pub enum ProbeResult {
 pub enum DnsListing {
     /// The address is listed. This does not prove liveness, because records of dead tasks linger.
     Listed,
-    /// The address is not listed.
     Absent {
         /// The response had fewer records than Cloud Map's limit, so it was not truncated.
         complete: bool,
@@ -114,12 +113,12 @@ impl LivenessTracker {
 
     /// The time until the next unreachable peer reaches the dead timeout. The caller should run an iteration at that
     /// moment, because repair of the peer's replicas cannot start earlier.
-    pub fn due(&self, settings: &ControllerSettings) -> Option<Duration> {
+    pub fn time_to_next_dead_timeout(&self, settings: &ControllerSettings) -> Option<Duration> {
         let waits = |timers: &&PeerTimers| {
             matches!(
                 timers.liveness,
-                Liveness::Unsure {
-                    why: UnsureReason::TooSoon,
+                Liveness::SuspectedDead {
+                    why: DeathUnconfirmedReason::DeadTimeoutNotReached,
                     ..
                 }
             )
@@ -132,8 +131,8 @@ impl LivenessTracker {
     /// This peer's liveness; `Unsure` if it has never been probed.
     pub fn liveness(&self, peer: PeerId) -> Liveness {
         self.peers.get(&peer).map_or(
-            Liveness::Unsure {
-                why: UnsureReason::TooSoon,
+            Liveness::SuspectedDead {
+                why: DeathUnconfirmedReason::DeadTimeoutNotReached,
                 lasted: Duration::ZERO,
             },
             |timers| timers.liveness.clone(),
@@ -143,7 +142,7 @@ impl LivenessTracker {
 
 impl PeerTimers {
     fn record(&mut self, settings: &ControllerSettings, step: Duration, seen: &PeerObservation) {
-        match &seen.heartbeat {
+        match &seen.heartbeat_counter {
             Observed::Known(heartbeat) if *heartbeat == self.heartbeat => {
                 self.heartbeat_age += step
             }
@@ -159,7 +158,7 @@ impl PeerTimers {
         };
         match &seen.dns {
             Observed::Known(DnsListing::Absent { complete }) => {
-                self.absent = (self.absent + 1).min(DNS_ANSWERS);
+                self.absent = (self.absent + 1).min(DNS_RESPONSES_TO_BOOTSTRAP);
                 self.absent_complete |= complete;
             }
             Observed::Known(DnsListing::Listed) => {
@@ -178,7 +177,7 @@ impl PeerTimers {
         step: Duration,
         seen: &PeerObservation,
     ) -> Liveness {
-        if seen.qdrant == ProbeResult::Responds {
+        if seen.qdrant_probe == ProbeResult::Responds {
             (
                 self.qdrant_down,
                 self.unreachable,
@@ -189,14 +188,14 @@ impl PeerTimers {
         }
         self.qdrant_down += step;
         let lasted = self.qdrant_down;
-        if seen.entrypoint == ProbeResult::Responds {
+        if seen.entrypoint_probe == ProbeResult::Responds {
             (self.unreachable, self.unidentified, self.dead) = Default::default();
             return Liveness::Hung { lasted };
         }
         match self.confirm_dead(settings, step, seen) {
             Err(why) => {
                 self.dead = Duration::ZERO;
-                Liveness::Unsure { why, lasted }
+                Liveness::SuspectedDead { why, lasted }
             }
             Ok(witnesses) => {
                 if self.liveness.is_dead() {
@@ -214,15 +213,15 @@ impl PeerTimers {
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
-    ) -> Result<BTreeSet<DeathEvidence>, UnsureReason> {
+    ) -> Result<BTreeSet<DeathEvidence>, DeathUnconfirmedReason> {
         let mut unknown_responder = None;
-        for answer in [&seen.qdrant, &seen.entrypoint] {
+        for answer in [&seen.qdrant_probe, &seen.entrypoint_probe] {
             match answer {
-                ProbeResult::NotProbed(why) => {
+                ProbeResult::FailedLocally(why) => {
                     (self.unreachable, self.unidentified) = Default::default();
-                    return Err(UnsureReason::NotProbed(why.clone()));
+                    return Err(DeathUnconfirmedReason::ProbeFailedLocally(why.clone()));
                 }
-                ProbeResult::Unreadable(why) => unknown_responder = Some(why),
+                ProbeResult::UnusableResponse(why) => unknown_responder = Some(why),
                 ProbeResult::Responds | ProbeResult::Unreachable => {}
             }
         }
@@ -232,30 +231,30 @@ impl PeerTimers {
             None => self.unreachable + step,
         };
         if let Some(peer) = seen.reachable_from {
-            return Err(UnsureReason::ReachableFrom(peer));
+            return Err(DeathUnconfirmedReason::ReachableFromOtherMember(peer));
         }
         if let Some(why) = unknown_responder {
             return self.unknown_responder(settings, seen, why);
         }
         if self.unreachable < settings.dead_timeout {
-            return Err(UnsureReason::TooSoon);
+            return Err(DeathUnconfirmedReason::DeadTimeoutNotReached);
         }
-        let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
+        let heartbeats = matches!(seen.heartbeat_counter, Observed::Known(Some(_)));
         let taken = seen.address_taken == Observed::Known(true);
         if heartbeats && self.heartbeat_age < settings.dead_timeout {
-            return Err(UnsureReason::HeartbeatAdvances);
+            return Err(DeathUnconfirmedReason::HeartbeatAdvances);
         }
         let absent = self.absent_lately(seen) && self.absent_complete;
         let witnesses: BTreeSet<DeathEvidence> = [
             (heartbeats, DeathEvidence::HeartbeatStopped),
             (absent, DeathEvidence::NotInDns),
-            (taken, DeathEvidence::AddressTaken),
+            (taken, DeathEvidence::AddressTakenByOtherTask),
         ]
         .into_iter()
         .filter_map(|(confirmed, witness)| confirmed.then_some(witness))
         .collect();
         match witnesses.is_empty() {
-            true => Err(UnsureReason::NoEvidence),
+            true => Err(DeathUnconfirmedReason::NoConfirmingSignal),
             false => Ok(witnesses),
         }
     }
@@ -267,8 +266,8 @@ impl PeerTimers {
         settings: &ControllerSettings,
         seen: &PeerObservation,
         why: &str,
-    ) -> Result<BTreeSet<DeathEvidence>, UnsureReason> {
-        let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
+    ) -> Result<BTreeSet<DeathEvidence>, DeathUnconfirmedReason> {
+        let heartbeats = matches!(seen.heartbeat_counter, Observed::Known(Some(_)));
         let lasted = self
             .heartbeat_age
             .min(self.unidentified)
@@ -276,13 +275,13 @@ impl PeerTimers {
         let stopped = heartbeats && lasted >= settings.lost_replica_timeout;
         match stopped && self.absent_lately(seen) {
             true => Ok([DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into()),
-            false => Err(UnsureReason::Unreadable(why.to_owned())),
+            false => Err(DeathUnconfirmedReason::UnusableResponse(why.to_owned())),
         }
     }
 
     /// Whether several consecutive DNS responses, including the current one, omit the peer's address.
     fn absent_lately(&self, seen: &PeerObservation) -> bool {
         let now = matches!(seen.dns, Observed::Known(DnsListing::Absent { .. }));
-        now && self.absent >= DNS_ANSWERS
+        now && self.absent >= DNS_RESPONSES_TO_BOOTSTRAP
     }
 }

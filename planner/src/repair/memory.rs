@@ -10,11 +10,11 @@ use crate::ids::{PeerId, TaskId};
 use crate::names::ShardRef;
 use crate::records::{Admission, DrainOrder};
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_counts::ClusterCounts;
+use crate::repair::cluster_counts::ReplicaDistribution;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::blocks_deployment;
 use crate::repair::liveness::Liveness;
-use crate::repair::progress::{Progress, progress};
+use crate::repair::progress::{ActionProgress, action_progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::under_replication::first_under_replicated;
 
@@ -31,7 +31,7 @@ const COLLECTION_CHANGES_EXPECTED: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
     requested: Vec<PendingAction>,
-    failures: BTreeMap<RepairAction, Failures>,
+    failures: BTreeMap<RepairAction, ActionFailures>,
     alive: usize,
     since_loss: Duration,
     steady: Duration,
@@ -72,10 +72,9 @@ struct PendingAction {
 
 /// The failure count and backoff of an action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Failures {
+pub struct ActionFailures {
     /// Consecutive failures.
     pub count: u32,
-    /// The remaining backoff.
     pub backoff_left: Duration,
     idle: Duration,
 }
@@ -86,9 +85,12 @@ impl ControllerMemory {
         let alive = view
             .peers
             .values()
-            .filter(|peer| peer.is_eligible())
+            .filter(|peer| peer.is_eligible_for_replicas())
             .count();
-        let mut stay = view.peers.values().filter(|peer| peer.is_eligible());
+        let mut stay = view
+            .peers
+            .values()
+            .filter(|peer| peer.is_eligible_for_replicas());
         let before = std::mem::take(&mut self.transfers);
         let transfers = view.transfers().map(|(name, transfer)| {
             let shard = ShardRef {
@@ -119,11 +121,11 @@ impl ControllerMemory {
         };
         self.alive = alive;
         let more = view
-            .enforced_task_count()
+            .reliable_desired_task_count()
             .is_some_and(|limit| alive > limit);
         self.surplus = more.then(|| lasted(self.surplus, step));
         if view
-            .enforced_task_count()
+            .reliable_desired_task_count()
             .is_some_and(|limit| view.peers.len() <= limit)
         {
             self.not_stopped_by_ecs.clear();
@@ -142,7 +144,7 @@ impl ControllerMemory {
         }
         // Forget the failures of an action that has not been retried for the maximum backoff.
         self.failures
-            .retain(|_, failures| failures.idle < settings.backoff_longest);
+            .retain(|_, failures| failures.idle < settings.max_backoff);
         for requested in std::mem::take(&mut self.requested) {
             let left = self.follow(settings, step, view, requested);
             self.requested.extend(left);
@@ -157,7 +159,7 @@ impl ControllerMemory {
             .map(|requested| requested.action.clone());
         let leaving = self.leaving.as_ref().map(|(leaving, ..)| {
             RepairAction::Drain(DrainOrder {
-                released: false,
+                is_drained: false,
                 ..leaving.clone()
             })
         });
@@ -169,12 +171,15 @@ impl ControllerMemory {
             *since = since.saturating_add(step);
             *since < MEASURED_WITHIN
         });
-        let requested = self.requested.iter().filter_map(|it| it.action.transfer());
+        let requested = self
+            .requested
+            .iter()
+            .filter_map(|it| it.action.transfer_to_start());
         (self.received).extend(requested.map(|(.., to)| (to, Duration::ZERO)));
     }
 
     /// Whether a replica that the controller sent to this peer may not be measured yet.
-    pub(crate) fn has_just_received(&self, peer: PeerId) -> bool {
+    pub(crate) fn has_just_received_replica(&self, peer: PeerId) -> bool {
         self.received.contains_key(&peer)
     }
 
@@ -191,7 +196,7 @@ impl ControllerMemory {
     }
 
     /// Whether a collection was created or deleted in the last few seconds.
-    pub(crate) fn collections_are_changing(&self) -> bool {
+    pub(crate) fn collection_list_just_changed(&self) -> bool {
         self.collections.is_some_and(|(_, left)| !left.is_zero())
     }
 
@@ -200,7 +205,10 @@ impl ControllerMemory {
             *since = since.saturating_add(step);
         }
         // A short transfer can start and finish between two iterations, so requested transfers count too.
-        let requested = self.requested.iter().filter_map(|it| it.action.transfer());
+        let requested = self
+            .requested
+            .iter()
+            .filter_map(|it| it.action.transfer_to_start());
         let requested = requested.map(|(shard, _, to)| (shard, to));
         let running = self.transfers.keys().map(|(shard, _, to)| (shard, *to));
         for (shard, to) in requested.chain(running) {
@@ -208,16 +216,16 @@ impl ControllerMemory {
         }
         self.reloaded.retain(|(shard, peer), _| {
             let peer = view.peers.get(peer);
-            peer.is_some_and(|peer| peer.details.health.unloaded_replicas.contains(shard))
+            peer.is_some_and(|peer| peer.details.health.replicas_failed_to_load.contains(shard))
         });
     }
 
     fn observe_orders(&mut self, step: Duration, view: &ClusterView) {
         let service = &view.service;
-        self.granted = service.orders.admission.as_ref().map(|grant| {
+        self.granted = service.admission_and_drain.admission.as_ref().map(|grant| {
             let before = self.granted.take().filter(|before| before.grant == *grant);
-            let present = service.waiting_tasks.contains_key(&grant.task)
-                || view.peer_of(&grant.task).is_some();
+            let present = service.non_member_tasks.contains_key(&grant.task)
+                || view.live_peer_of_task(&grant.task).is_some();
             let lasted = |count: fn(&Granted) -> Duration| {
                 let count = before.as_ref().map(count);
                 count.map_or(Duration::ZERO, |count| count.saturating_add(step))
@@ -232,9 +240,9 @@ impl ControllerMemory {
                 grant: grant.clone(),
             }
         });
-        self.leaving = service.orders.drain.as_ref().map(|leaving| {
+        self.leaving = service.admission_and_drain.drain.as_ref().map(|leaving| {
             let before = self.leaving.take().filter(|(before, ..)| before == leaving);
-            let present = service.waiting_tasks.contains_key(&leaving.task)
+            let present = service.non_member_tasks.contains_key(&leaving.task)
                 || view.peers.contains_key(&leaving.peer);
             let (age, unseen) = before.map_or_else(Default::default, |(_, age, unseen)| {
                 (age.saturating_add(step), unseen.saturating_add(step))
@@ -246,11 +254,12 @@ impl ControllerMemory {
             )
         });
         let busy = !self.requested.is_empty() || !self.transfers.is_empty();
-        let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
+        let waits =
+            |peer: &Peer| peer.is_eligible_for_replicas() && !peer.details.is_admitted_to_serve;
         let requested = service.reached_initial_size && view.peers.values().any(waits);
         self.repair_stalled = match requested
             && !busy
-            && first_under_replicated(view, &ClusterCounts::of(view)).is_some()
+            && first_under_replicated(view, &ReplicaDistribution::of(view)).is_some()
         {
             true => self.repair_stalled.saturating_add(step),
             false => Duration::ZERO,
@@ -265,22 +274,22 @@ impl ControllerMemory {
         mut requested: PendingAction,
     ) -> Option<PendingAction> {
         requested.age = requested.age.saturating_add(step);
-        let late = requested.age >= settings.appear_timeout;
-        let stalled = requested.age >= settings.stall_timeout;
-        let missed =
-            requested.action.transfer().is_some() && requested.age >= TRANSFER_VISIBLE_TIMEOUT;
-        match progress(view, &requested.action) {
-            Progress::Done => {
+        let late = requested.age >= settings.action_visible_timeout;
+        let stalled = requested.age >= settings.transfer_stall_timeout;
+        let missed = requested.action.transfer_to_start().is_some()
+            && requested.age >= TRANSFER_VISIBLE_TIMEOUT;
+        match action_progress(view, &requested.action) {
+            ActionProgress::Done => {
                 self.failures.remove(&requested.action);
                 None
             }
-            Progress::Running => {
+            ActionProgress::Running => {
                 requested.seen = true;
                 requested.age = Duration::ZERO;
                 Some(requested)
             }
             // A transfer whose source or target is dead will never appear, so fail it without waiting.
-            Progress::NotVisibleYet
+            ActionProgress::NotVisibleYet
                 if requested.seen
                     || late
                     || missed
@@ -290,8 +299,8 @@ impl ControllerMemory {
                 None
             }
             // The outcome cannot be determined, so eventually stop tracking the action without counting a failure.
-            Progress::Unknown if late && (!requested.seen || stalled) => None,
-            Progress::NotVisibleYet | Progress::Unknown => Some(requested),
+            ActionProgress::Unknown if late && (!requested.seen || stalled) => None,
+            ActionProgress::NotVisibleYet | ActionProgress::Unknown => Some(requested),
         }
     }
 
@@ -305,12 +314,12 @@ impl ControllerMemory {
             self.record_failure(settings, &RepairAction::Admit(grant.clone()));
         }
         if let RepairAction::EndDrain(leaving) = &action {
-            if leaving.released && self.drain_timers().0 >= settings.release_timeout {
+            if leaving.is_drained && self.drain_timers().0 >= settings.drained_task_stop_timeout {
                 self.not_stopped_by_ecs.retain(|task| *task != leaving.task);
                 self.not_stopped_by_ecs.push(leaving.task.clone());
             }
             let again = DrainOrder {
-                released: false,
+                is_drained: false,
                 ..leaving.clone()
             };
             self.record_failure(settings, &RepairAction::Drain(again));
@@ -334,9 +343,9 @@ impl ControllerMemory {
         failures.count = failures.count.saturating_add(1);
         failures.idle = Duration::ZERO;
         failures.backoff_left = settings
-            .backoff_first
+            .initial_backoff
             .saturating_mul(1 << doublings)
-            .min(settings.backoff_longest);
+            .min(settings.max_backoff);
     }
 
     /// The actions that have failed at least this many times in a row.
@@ -347,13 +356,12 @@ impl ControllerMemory {
     }
 
     /// A requested action whose effect is not visible yet. No new action starts until the effect is visible.
-    pub fn unconfirmed_action(&self) -> Option<(&RepairAction, Duration)> {
+    pub fn action_not_visible_yet(&self) -> Option<(&RepairAction, Duration)> {
         let unseen = self.requested.iter().find(|requested| !requested.seen)?;
         Some((&unseen.action, unseen.age))
     }
 
-    /// Whether any requested action has not finished.
-    pub fn is_busy(&self) -> bool {
+    pub fn has_unfinished_action(&self) -> bool {
         !self.requested.is_empty()
     }
 
@@ -366,20 +374,24 @@ impl ControllerMemory {
 
     /// Whether one of this peer's transfers has run for at least `replacement_wait`. Replicas that are queued for the
     /// peer are then placed elsewhere.
-    pub(crate) fn is_slow(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
+    pub(crate) fn has_slow_transfer(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
         let mut transfers = self.transfers.iter();
         transfers.any(|((_, from, to), age)| {
-            (*from == peer || *to == peer) && *age >= settings.replacement_wait
+            (*from == peer || *to == peer) && *age >= settings.replacement_task_wait
         })
     }
 
     /// The time since the last transfer to this replica, if its peer has reported it as not loaded ever since.
-    pub(crate) fn since_reload(&self, shard: &ShardRef, peer: PeerId) -> Option<Duration> {
+    pub(crate) fn unloaded_after_transfer_for(
+        &self,
+        shard: &ShardRef,
+        peer: PeerId,
+    ) -> Option<Duration> {
         self.reloaded.get(&(shard.clone(), peer)).copied()
     }
 
     /// The failure record of this action while it is backing off; otherwise `None`.
-    pub fn backoff_of(&self, action: &RepairAction) -> Option<Failures> {
+    pub fn backoff_of(&self, action: &RepairAction) -> Option<ActionFailures> {
         let failures = self.failures.get(action)?;
         (!failures.backoff_left.is_zero()).then_some(*failures)
     }
@@ -397,17 +409,17 @@ impl ControllerMemory {
     }
 
     /// The drained tasks that ECS did not stop, most recent last. Cleared once the service has no surplus tasks.
-    pub(crate) fn not_stopped_by_ecs(&self) -> &[TaskId] {
+    pub(crate) fn drained_tasks_not_stopped(&self) -> &[TaskId] {
         &self.not_stopped_by_ecs
     }
 
     /// How long a task has been waiting to become ready while replicas are missing and no repair is in progress.
-    pub(crate) fn repair_stalled(&self) -> Duration {
+    pub(crate) fn repair_stalled_for(&self) -> Duration {
         self.repair_stalled
     }
 
     /// How long the cluster has had more tasks than desired.
-    pub fn surplus_for(&self) -> Duration {
+    pub fn time_with_surplus_tasks(&self) -> Duration {
         self.surplus.unwrap_or_default()
     }
 
@@ -417,7 +429,7 @@ impl ControllerMemory {
     }
 
     /// How long the number of eligible peers has been stable with no transfer in progress.
-    pub fn stable_for(&self) -> Duration {
+    pub fn cluster_stable_for(&self) -> Duration {
         self.steady
     }
 
@@ -427,7 +439,7 @@ impl ControllerMemory {
     }
 
     /// The time since the number of eligible peers last decreased.
-    pub fn since_loss(&self) -> Duration {
+    pub fn time_since_peer_loss(&self) -> Duration {
         self.since_loss
     }
 }
@@ -439,7 +451,7 @@ fn lasted(before: Option<Duration>, step: Duration) -> Duration {
 
 /// Whether the source or the target of this transfer is dead.
 fn source_or_target_is_dead(view: &ClusterView, action: &RepairAction) -> bool {
-    let transfer = action.transfer();
+    let transfer = action.transfer_to_start();
     transfer.is_some_and(|(_, from, to)| view.is_dead(from) || view.is_dead(to))
 }
 
@@ -447,7 +459,7 @@ fn source_or_target_is_dead(view: &ClusterView, action: &RepairAction) -> bool {
 fn aborts(action: &RepairAction, transfer: &RepairAction) -> bool {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {
-            transfer.transfer() == Some((shard, *from, *to))
+            transfer.transfer_to_start() == Some((shard, *from, *to))
         }
         _ => false,
     }

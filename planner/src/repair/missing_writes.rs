@@ -19,18 +19,21 @@ use serde::{Deserialize, Serialize};
 use crate::ids::PeerId;
 
 /// The newest write number (tick) that a replica has seen for each Qdrant clock, keyed by peer and clock id.
-pub type ClockTicks = BTreeMap<(PeerId, u32), u64>;
+pub type WriteClockTicks = BTreeMap<(PeerId, u32), u64>;
 
 /// The kind of data that a replica is missing, from the weakest evidence to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {
     /// The replica was outvoted on some points, and may be wrong on others.
-    Unclear,
+    #[serde(rename = "unclear")]
+    OutvotedOnSomePoints,
     /// The replica was outvoted on many points. Only older controllers set this mark.
-    Points,
+    #[serde(rename = "points")]
+    OutvotedOnManyPoints,
     /// The replica's clocks show that it missed writes.
-    Writes,
+    #[serde(rename = "writes")]
+    MissedWrites,
 }
 
 /// The replicas that are marked as missing data.
@@ -38,19 +41,19 @@ pub type IncompleteReplicas = BTreeMap<PeerId, MissingData>;
 
 /// The result of one comparison of a shard: the data that each replica is missing, or `None` if its content is
 /// verified. Replicas for which the comparison was inconclusive are omitted.
-pub type ComparedReplicas = BTreeMap<PeerId, Option<MissingData>>;
+pub type ReplicaComparisonResult = BTreeMap<PeerId, Option<MissingData>>;
 
 /// The replicas that are missing writes, because they have an older clock tick than another replica. A clock that
 /// advanced on any replica between the two reads is ignored; the other clocks are conclusive even under write load.
 pub fn replicas_behind(
-    before: &BTreeMap<PeerId, ClockTicks>,
-    now: &BTreeMap<PeerId, ClockTicks>,
+    before: &BTreeMap<PeerId, WriteClockTicks>,
+    now: &BTreeMap<PeerId, WriteClockTicks>,
 ) -> BTreeSet<PeerId> {
     let clocks: BTreeSet<_> = now.values().flat_map(BTreeMap::keys).collect();
     let mut behind = BTreeSet::new();
     for clock in clocks {
-        let of = |read: &BTreeMap<PeerId, ClockTicks>| -> BTreeMap<PeerId, u64> {
-            let tick = |ticks: &ClockTicks| ticks.get(clock).copied().unwrap_or(0);
+        let of = |read: &BTreeMap<PeerId, WriteClockTicks>| -> BTreeMap<PeerId, u64> {
+            let tick = |ticks: &WriteClockTicks| ticks.get(clock).copied().unwrap_or(0);
             read.iter().map(|(peer, all)| (*peer, tick(all))).collect()
         };
         let ticks = of(now);
@@ -70,9 +73,9 @@ pub fn replicas_behind(
 /// same points but stay one tick apart, so none needs replacing. If the write was not retried, content comparison finds
 /// the difference.
 pub fn without_interrupted_writes(
-    mut replicas: BTreeMap<PeerId, ClockTicks>,
-) -> BTreeMap<PeerId, ClockTicks> {
-    let mut newest = ClockTicks::new();
+    mut replicas: BTreeMap<PeerId, WriteClockTicks>,
+) -> BTreeMap<PeerId, WriteClockTicks> {
+    let mut newest = WriteClockTicks::new();
     for (clock, tick) in replicas.values().flatten() {
         let known = newest.entry(*clock).or_default();
         *known = (*known).max(*tick);
@@ -89,15 +92,18 @@ pub fn without_interrupted_writes(
 
 /// The marks for the replicas that are `behind`. If most replicas are, none is marked: a write that only a minority
 /// has was most likely never acknowledged.
-pub fn marks_for_lagging(behind: &BTreeSet<PeerId>, replicas: usize) -> ComparedReplicas {
+pub fn marks_for_lagging(behind: &BTreeSet<PeerId>, replicas: usize) -> ReplicaComparisonResult {
     let marked = behind.iter().filter(|_| behind.len() * 2 <= replicas);
     marked
-        .map(|peer| (*peer, Some(MissingData::Writes)))
+        .map(|peer| (*peer, Some(MissingData::MissedWrites)))
         .collect()
 }
 
 /// Updates the replicas marked as incomplete after a comparison. Equal content ends every mark.
-pub fn update_marks(known: &IncompleteReplicas, found: &ComparedReplicas) -> IncompleteReplicas {
+pub fn update_marks(
+    known: &IncompleteReplicas,
+    found: &ReplicaComparisonResult,
+) -> IncompleteReplicas {
     let mut all = known.clone();
     all.retain(|peer, _| found.get(peer) != Some(&None));
     for (peer, lack) in found {
@@ -111,7 +117,7 @@ pub fn update_marks(known: &IncompleteReplicas, found: &ComparedReplicas) -> Inc
 
 /// The replicas that hold fewer points than another one in two consecutive counts of all replicas. Writes between the
 /// counts do not explain that, but a backlog of writes does, so it is only a reason to compare the content.
-pub fn short_of_points(counts: &[BTreeMap<PeerId, u64>; 2]) -> BTreeSet<PeerId> {
+pub fn replicas_with_fewer_points(counts: &[BTreeMap<PeerId, u64>; 2]) -> BTreeSet<PeerId> {
     let [first, second] = counts;
     let both = (first.iter()).filter_map(|(peer, one)| Some((*peer, *one, *second.get(peer)?)));
     let most = both.clone().map(|(_, one, other)| one.min(other)).max();

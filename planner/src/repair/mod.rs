@@ -23,7 +23,7 @@
 //! | [`lineage`] | which replicas were copied from each other |
 //! | [`saved_points`] | when the values that a repair has saved expire, and may be put back |
 //! | [`extra_replicas`] | extra replicas left after a replaced one came back |
-//! | [`may_be_unready()`] | which task with a hung Qdrant may report unready |
+//! | [`task_allowed_to_be_unready()`] | which task with a hung Qdrant may report unready |
 //! | [`report`] | the summary of one iteration, for status output and metrics |
 //!
 //! The planner must never act on unknown state, drop a last replica, remove a peer that may be alive, or make two
@@ -66,6 +66,6 @@ mod transfer_limits;
 mod workload;
 
 pub use action::PlannedAction;
-pub(crate) use cluster_counts::moves_wait_for_sizes;
-pub use hung_task::{hung_task, may_be_unready};
-pub use plan::{RepairPlan, plan_permissions, plan_repairs};
+pub(crate) use cluster_counts::moves_await_shard_sizes;
+pub use hung_task::{hung_task, task_allowed_to_be_unready};
+pub use plan::{RepairPlan, plan_admissions_only, plan_repairs};

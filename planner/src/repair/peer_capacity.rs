@@ -33,19 +33,22 @@ impl Resource {
 
 /// The disk space and memory that replicas need, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Size {
+pub(crate) struct ReplicaFootprint {
     pub(crate) disk: u64,
     pub(crate) memory: u64,
 }
 
-impl Size {
+impl ReplicaFootprint {
     /// The size of the shard's largest Active replica; `None` until one is measured. Replicas differ with the state of
     /// their segments, and one size for all keeps a plan independent of the source.
     pub(crate) fn of(shard: &Shard) -> Option<Self> {
         let active = || shard.replicas.values().filter(|it| it.is_active());
         Some(Self {
-            disk: active().filter_map(|it| it.bytes).max()?,
-            memory: active().filter_map(|it| it.memory).max().unwrap_or(0),
+            disk: active().filter_map(|it| it.disk_bytes).max()?,
+            memory: active()
+                .filter_map(|it| it.estimated_memory_bytes)
+                .max()
+                .unwrap_or(0),
         })
     }
 
@@ -75,9 +78,9 @@ impl Size {
 ///
 /// The two smallest reserves ignore memory: an estimate must not cost a shard its last replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reserve {
+pub(crate) enum Headroom {
     /// 1 %, for a replica that is lost unless it moves now.
-    Margin,
+    Emergency,
     /// 5 %, for replicating a shard's last healthy replica, and for overwriting a replica.
     Minimal,
     /// 10 %, for repairs and zone moves.
@@ -86,15 +89,15 @@ pub(crate) enum Reserve {
     /// block the update that replaces full tasks with larger ones.
     Drain,
     /// 15 %, for rebalancing, which must not take the room that repairs need.
-    Ample,
+    Rebalancing,
 }
 
-/// The limit of each 5 % of a [`Reserve`]: what writes and merges need does not grow with the disk.
+/// The limit of each 5 % of a [`Headroom`]: what writes and merges need does not grow with the disk.
 const LARGEST_RESERVE_STEP: u64 = 4 << 30;
-/// The limit of [`Reserve::Margin`].
+/// The limit of [`Headroom::Emergency`].
 const LARGEST_MARGIN: u64 = 256 << 20;
 
-impl Reserve {
+impl Headroom {
     /// The reserve for adding a replica of this shard.
     pub(crate) fn for_repair(health: &ShardHealth) -> Self {
         match health.healthy.len() {
@@ -105,19 +108,19 @@ impl Reserve {
 
     /// The reserve for moving a replica of this shard off a draining peer. An unknown size is not negligible.
     pub(crate) fn for_drain(shard: &Shard) -> Self {
-        Size::of(shard).map_or(Self::Normal, |_| Self::Drain)
+        ReplicaFootprint::of(shard).map_or(Self::Normal, |_| Self::Drain)
     }
 
     /// The bytes that must stay free after `added` bytes have arrived.
-    pub(crate) fn of(self, capacity: u64, added: u64) -> u64 {
+    pub(crate) fn bytes_to_keep_free(self, capacity: u64, added: u64) -> u64 {
         let margin = (capacity / 100).min(LARGEST_MARGIN);
         let step = (capacity / 20).min(LARGEST_RESERVE_STEP);
         match self {
-            Self::Margin => margin,
+            Self::Emergency => margin,
             Self::Drain if added <= margin => margin,
             Self::Minimal => step,
             Self::Normal | Self::Drain => 2 * step,
-            Self::Ample => 3 * step,
+            Self::Rebalancing => 3 * step,
         }
     }
 }
@@ -125,7 +128,7 @@ impl Reserve {
 /// What one peer lacks for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Shortfall {
-    pub(crate) missing: u64,
+    pub(crate) missing_bytes: u64,
     pub(crate) resource: Resource,
     pub(crate) peer: PeerId,
 }
@@ -138,7 +141,7 @@ pub(crate) struct PeerCapacity {
     memory: Option<Usage>,
     /// What the peer's replicas may still add to the measured usage. It is an upper bound, because the measurement
     /// includes the part of a transfer that has arrived.
-    expected: Size,
+    expected: ReplicaFootprint,
 }
 
 impl PeerCapacity {
@@ -148,8 +151,11 @@ impl PeerCapacity {
         Self {
             peer: id,
             disk: reported.disk(),
-            memory: memory.map(|(size, used)| Usage { used, size }),
-            expected: Size::default(),
+            memory: memory.map(|(total_bytes, used_bytes)| Usage {
+                used_bytes,
+                total_bytes,
+            }),
+            expected: ReplicaFootprint::default(),
         }
     }
 
@@ -160,42 +166,55 @@ impl PeerCapacity {
         }
     }
 
-    pub(crate) fn is_measured(&self) -> bool {
+    pub(crate) fn is_disk_usage_known(&self) -> bool {
         self.disk.is_some()
     }
 
     /// The free disk space once all expected data has arrived; unlimited if the disk is not measured.
-    pub(crate) fn free(&self) -> u64 {
-        let free = self.disk.map_or(u64::MAX, Usage::free);
+    pub(crate) fn projected_free_disk(&self) -> u64 {
+        let free = self.disk.map_or(u64::MAX, Usage::free_bytes);
         free.saturating_sub(self.expected.disk)
     }
 
     /// What is missing for `size` on top of all expected data; `None` if it is certain to fit.
-    pub(crate) fn shortfall(&self, size: Size, reserve: Reserve) -> Option<Shortfall> {
+    pub(crate) fn projected_shortfall(
+        &self,
+        size: ReplicaFootprint,
+        reserve: Headroom,
+    ) -> Option<Shortfall> {
         self.missing(size, self.expected, reserve)
     }
 
-    /// What is missing for `size` even if no more data arrives. Unlike [`Self::shortfall`], this never counts a byte
+    /// What is missing for `size` even if no more data arrives. Unlike [`Self::shortfall_for_transfer`], this never counts a byte
     /// twice, so it is a reason to choose another peer or to raise an alarm.
-    pub(crate) fn certain_shortfall(&self, size: Size, reserve: Reserve) -> Option<Shortfall> {
-        self.missing(size, Size::default(), reserve)
+    pub(crate) fn current_shortfall(
+        &self,
+        size: ReplicaFootprint,
+        reserve: Headroom,
+    ) -> Option<Shortfall> {
+        self.missing(size, ReplicaFootprint::default(), reserve)
     }
 
-    fn missing(&self, size: Size, expected: Size, reserve: Reserve) -> Option<Shortfall> {
+    fn missing(
+        &self,
+        size: ReplicaFootprint,
+        expected: ReplicaFootprint,
+        reserve: Headroom,
+    ) -> Option<Shortfall> {
         let added = size.plus(expected);
         let lacks = |resource| {
             let level = self.usage(resource)?;
             let added = added.get(resource);
-            let needed = added.saturating_add(reserve.of(level.size, added));
-            let missing = needed.saturating_sub(level.free());
-            (missing > 0).then_some(Shortfall {
-                missing,
+            let needed = added.saturating_add(reserve.bytes_to_keep_free(level.total_bytes, added));
+            let missing_bytes = needed.saturating_sub(level.free_bytes());
+            (missing_bytes > 0).then_some(Shortfall {
+                missing_bytes,
                 resource,
                 peer: self.peer,
             })
         };
         let checks_memory =
-            size.memory > 0 && !matches!(reserve, Reserve::Margin | Reserve::Minimal);
+            size.memory > 0 && !matches!(reserve, Headroom::Emergency | Headroom::Minimal);
         lacks(Resource::Disk).or_else(|| lacks(Resource::Memory).filter(|_| checks_memory))
     }
 }
@@ -206,7 +225,10 @@ pub(crate) struct PeerCapacities(BTreeMap<PeerId, PeerCapacity>);
 
 impl PeerCapacities {
     pub(crate) fn of(view: &ClusterView) -> Self {
-        let eligible = view.peers.iter().filter(|(_, peer)| peer.is_eligible());
+        let eligible = view
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_eligible_for_replicas());
         let mut capacities = Self(
             eligible
                 .map(|(id, peer)| (*id, PeerCapacity::of(*id, peer)))
@@ -216,7 +238,7 @@ impl PeerCapacities {
             for (id, shard) in &collection.shards {
                 let replicas = shard.replicas.iter();
                 for (peer, replica) in replicas.filter(|(_, it)| !is_measured(it)) {
-                    let size = Size::of(shard).unwrap_or_default();
+                    let size = ReplicaFootprint::of(shard).unwrap_or_default();
                     let mut transfers = collection.transfers.iter();
                     // A transfer clears the replica, so an earlier measurement says nothing about what is there now.
                     match transfers.any(|it| it.shard == *id && it.to == *peer) {
@@ -230,15 +252,20 @@ impl PeerCapacities {
     }
 
     /// The room that the peers report, without the data that is expected to arrive.
-    pub(crate) fn as_measured(&self) -> Self {
+    pub(crate) fn without_incoming_data(&self) -> Self {
         let mut capacities = self.clone();
-        (capacities.0.values_mut()).for_each(|capacity| capacity.expected = Size::default());
+        (capacities.0.values_mut())
+            .for_each(|capacity| capacity.expected = ReplicaFootprint::default());
         capacities
     }
 
     /// Whether each peer alone could take this much data.
-    pub(crate) fn all_have_capacity_for(&self, size: Size) -> bool {
-        (self.0.values()).all(|capacity| capacity.shortfall(size, Reserve::Normal).is_none())
+    pub(crate) fn all_have_capacity_for(&self, size: ReplicaFootprint) -> bool {
+        (self.0.values()).all(|capacity| {
+            capacity
+                .projected_shortfall(size, Headroom::Normal)
+                .is_none()
+        })
     }
 
     pub(crate) fn get(&self, peer: PeerId) -> Option<&PeerCapacity> {
@@ -250,53 +277,53 @@ impl PeerCapacities {
     }
 
     /// Records that this much data will arrive on the peer.
-    pub(crate) fn add_incoming(&mut self, peer: PeerId, size: Size) {
+    pub(crate) fn add_incoming(&mut self, peer: PeerId, size: ReplicaFootprint) {
         if let Some(capacity) = self.0.get_mut(&peer) {
             capacity.expected = capacity.expected.plus(size);
         }
     }
 
     /// What `to` lacks for a transfer of this shard, which may overwrite a replica.
-    pub(crate) fn shortfall(
+    pub(crate) fn shortfall_for_transfer(
         &self,
         shard: &Shard,
         to: PeerId,
-        reserve: Reserve,
+        reserve: Headroom,
     ) -> Option<Shortfall> {
-        let size = Size::of(shard).unwrap_or_default();
+        let size = ReplicaFootprint::of(shard).unwrap_or_default();
         let size = match shard.replicas.get(&to) {
             None => size,
             Some(replica) if is_measured(replica) => growth(size, replica),
             // The replica's growth is expected already.
-            Some(_) => Size::default(),
+            Some(_) => ReplicaFootprint::default(),
         };
-        self.get(to)?.shortfall(size, reserve)
+        self.get(to)?.projected_shortfall(size, reserve)
     }
 
     /// What `to` lacks for overwriting its replica of this shard, even if no other data arrives. A replica without a
     /// size may not grow at all.
-    pub(crate) fn certain_shortfall_to_overwrite(
+    pub(crate) fn current_shortfall_to_overwrite(
         &self,
         shard: &Shard,
         to: PeerId,
     ) -> Option<Shortfall> {
-        let replica = shard.replicas.get(&to).filter(|it| it.bytes.is_some());
-        let size = Size::of(shard).zip(replica);
+        let replica = shard.replicas.get(&to).filter(|it| it.disk_bytes.is_some());
+        let size = ReplicaFootprint::of(shard).zip(replica);
         let size = size.map(|(size, replica)| growth(size, replica));
         self.get(to)?
-            .certain_shortfall(size.unwrap_or_default(), Reserve::Minimal)
+            .current_shortfall(size.unwrap_or_default(), Headroom::Minimal)
     }
 }
 
 /// Whether the replica is complete and included in its peer's usage.
 fn is_measured(replica: &Replica) -> bool {
-    replica.is_active() && replica.bytes.is_some()
+    replica.is_active() && replica.disk_bytes.is_some()
 }
 
 /// How much a replica grows until it has the given size.
-fn growth(size: Size, replica: &Replica) -> Size {
-    match replica.bytes {
-        Some(disk) => size.minus(Size {
+fn growth(size: ReplicaFootprint, replica: &Replica) -> ReplicaFootprint {
+    match replica.disk_bytes {
+        Some(disk) => size.minus(ReplicaFootprint {
             disk,
             memory: size.memory,
         }),

@@ -9,9 +9,9 @@ use core::cmp::Reverse;
 
 use crate::ids::PeerId;
 use crate::names::CollectionName;
-use crate::repair::cluster_counts::{ClusterCounts, PeerLoad};
+use crate::repair::cluster_counts::{PeerLoad, ReplicaDistribution};
 use crate::repair::cluster_view::{ClusterView, Shard};
-use crate::repair::peer_capacity::{PeerCapacities, Reserve, Shortfall, Size};
+use crate::repair::peer_capacity::{Headroom, PeerCapacities, ReplicaFootprint, Shortfall};
 use crate::repair::shard_health::replicas_per_zone;
 
 /// A candidate peer for a new replica.
@@ -27,7 +27,7 @@ pub(crate) struct ReplicaTarget {
 impl ReplicaTarget {
     /// Whether the zone has no replica of the shard and the peer has none of the collection. Rebalancing will not
     /// move a replica that is placed there.
-    pub(crate) fn is_free(self) -> bool {
+    pub(crate) fn is_ideal_placement(self) -> bool {
         self.crowd == 0 && self.collection_replicas == 0
     }
 }
@@ -36,13 +36,13 @@ impl ReplicaTarget {
 /// removed.
 pub(crate) fn candidate_targets(
     view: &ClusterView,
-    facts: &ClusterCounts<'_>,
+    facts: &ReplicaDistribution<'_>,
     capacities: &PeerCapacities,
     (name, shard): (&CollectionName, &Shard),
     without: Option<PeerId>,
-    reserve: Reserve,
+    reserve: Headroom,
 ) -> Vec<ReplicaTarget> {
-    let size = Size::of(shard).unwrap_or_default();
+    let size = ReplicaFootprint::of(shard).unwrap_or_default();
     let crowd = replicas_per_zone(view, shard, without);
     let crowded = |candidate: &PeerLoad<'_>| {
         let in_zone = crowd.get(&candidate.zone).copied().unwrap_or(0);
@@ -54,22 +54,22 @@ pub(crate) fn candidate_targets(
     let mut places: Vec<_> = capacities
         .iter()
         .filter(|(peer, capacity)| {
-            capacity.certain_shortfall(size, reserve).is_none()
+            capacity.current_shortfall(size, reserve).is_none()
                 && !shard.replicas.contains_key(peer)
         })
-        .filter_map(|(peer, capacity)| Some((facts.eligible.get(peer)?, capacity)))
+        .filter_map(|(peer, capacity)| Some((facts.eligible_peer_loads.get(peer)?, capacity)))
         .map(|(candidate, capacity)| {
-            let tight = capacity.certain_shortfall(size, Reserve::Normal).is_some();
+            let tight = capacity.current_shortfall(size, Headroom::Normal).is_some();
             let place = ReplicaTarget {
                 peer: candidate.peer,
                 crowd: crowded(candidate),
-                collection_replicas: facts.of_collection(name, candidate.peer),
+                collection_replicas: facts.collection_replicas_on_peer(name, candidate.peer),
             };
             let load = (
                 place.collection_replicas,
                 candidate.replicas,
                 candidate.bytes,
-                !candidate.protected,
+                !candidate.has_task_protection,
             );
             ((tight, place.crowd, load, candidate.peer), place)
         })
@@ -80,7 +80,7 @@ pub(crate) fn candidate_targets(
 
 /// The candidate sources for a transfer to `to`, best first: complete replicas, then those in the same zone
 /// (cross-zone traffic is billed), then the lowest peer id.
-pub(crate) fn sources(
+pub(crate) fn candidate_sources(
     view: &ClusterView,
     shard: &Shard,
     healthy: &[PeerId],
@@ -100,15 +100,15 @@ pub(crate) fn sources(
 
 /// The smallest shortfall among the `suitable` peers without a replica of this shard; `None` if there is no such peer
 /// or one may have room.
-pub(crate) fn closest_fit(
+pub(crate) fn smallest_capacity_shortfall(
     capacities: &PeerCapacities,
     shard: &Shard,
-    reserve: Reserve,
+    reserve: Headroom,
     suitable: impl Fn(PeerId) -> bool,
 ) -> Option<Shortfall> {
-    let size = Size::of(shard).unwrap_or_default();
+    let size = ReplicaFootprint::of(shard).unwrap_or_default();
     let targets = capacities.iter();
     let targets = targets.filter(|(id, _)| !shard.replicas.contains_key(id) && suitable(**id));
-    let shortfalls = targets.map(|(_, capacity)| capacity.certain_shortfall(size, reserve));
+    let shortfalls = targets.map(|(_, capacity)| capacity.current_shortfall(size, reserve));
     shortfalls.min().flatten()
 }

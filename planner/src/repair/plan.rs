@@ -50,9 +50,9 @@ pub struct RepairPlan {
     /// The actions to run now, concurrently: a single action, or several independent ones of the same kind.
     pub actions: Vec<PlannedAction>,
     /// The action that would run if changes were not blocked, and the reason why they are blocked.
-    pub withheld: Option<(PlannedAction, Refusal)>,
+    pub blocked_action: Option<(PlannedAction, Refusal)>,
     /// The reasons why other actions must wait.
-    pub waiting_on: Vec<WaitReason>,
+    pub wait_reasons: Vec<WaitReason>,
     /// A summary of the cluster's health.
     pub report: ClusterReport,
 }
@@ -68,12 +68,12 @@ pub fn plan_repairs(
 
 /// Plans only the permissions to join and to become ready. They change no replica or peer, so they are granted even
 /// when repairs are disabled; otherwise new tasks would wait forever.
-pub fn plan_permissions(
+pub fn plan_admissions_only(
     settings: &ControllerSettings,
     memory: &ControllerMemory,
     view: &ClusterView,
 ) -> RepairPlan {
-    planned(settings, memory, view, &steps::ORDERS, true)
+    planned(settings, memory, view, &steps::ADMISSION_STEPS, true)
 }
 
 fn planned(
@@ -85,8 +85,8 @@ fn planned(
 ) -> RepairPlan {
     let mut builder = PlanBuilder::new(settings, memory, view, repairs_disabled);
     steps::report_unknowns(&mut builder);
-    match memory.unconfirmed_action() {
-        Some((action, age)) => builder.wait(WaitReason::ActionNotVisibleYet {
+    match memory.action_not_visible_yet() {
+        Some((action, age)) => builder.add_wait_reason(WaitReason::ActionNotVisibleYet {
             action: action.clone(),
             age,
         }),
@@ -94,22 +94,22 @@ fn planned(
             all.iter().any(|step| step(&mut builder));
         }
     }
-    let shortages = builder.shortages.totals();
+    let shortages = builder.capacity_shortages.totals();
     builder
-        .waiting
+        .wait_reasons
         .extend(shortages.map(WaitReason::NoCapacity));
     let mut plan = RepairPlan {
         actions: Vec::new(),
-        withheld: None,
-        waiting_on: builder.waiting,
-        report: report(settings, view, &builder.counts),
+        blocked_action: None,
+        wait_reasons: builder.wait_reasons,
+        report: report(settings, view, &builder.replica_distribution),
     };
     match (guard::changes_allowed(view), builder.actions) {
         (Ok(()), chosen) => plan.actions.extend(chosen),
         (Err(why), chosen) => {
-            plan.waiting_on
+            plan.wait_reasons
                 .insert(0, WaitReason::AllChangesBlocked(why.clone()));
-            plan.withheld = chosen.into_iter().next().map(|planned| (planned, why));
+            plan.blocked_action = chosen.into_iter().next().map(|planned| (planned, why));
         }
     }
     plan

@@ -5,40 +5,40 @@ use std::collections::BTreeSet;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::action::{PlannedAction, Purpose, RepairAction};
-use crate::repair::cluster_counts::ClusterCounts;
+use crate::repair::action::{PlannedAction, RepairAction, RepairReason};
+use crate::repair::cluster_counts::ReplicaDistribution;
 use crate::repair::cluster_view::{ClusterView, Shard, Transfer};
 use crate::repair::guard;
 use crate::repair::liveness::Liveness;
 use crate::repair::memory::ControllerMemory;
-use crate::repair::peer_capacity::{Reserve, Shortfall, Size};
-use crate::repair::placement::{ReplicaTarget, candidate_targets, closest_fit};
+use crate::repair::peer_capacity::{Headroom, ReplicaFootprint, Shortfall};
+use crate::repair::placement::{ReplicaTarget, candidate_targets, smallest_capacity_shortfall};
 use crate::repair::refusal::Refusal;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shortage::{BlockedWork, Shortages};
+use crate::repair::shortage::{CapacityShortages, WorkAwaitingCapacity};
 use crate::repair::transfer_limits::Priority;
 use crate::repair::wait_reason::WaitReason;
-use crate::repair::workload::Workload;
+use crate::repair::workload::TransferLoad;
 
 pub(crate) struct PlanBuilder<'a> {
     pub(crate) settings: &'a ControllerSettings,
     pub(crate) memory: &'a ControllerMemory,
     pub(crate) view: &'a ClusterView,
-    pub(crate) counts: ClusterCounts<'a>,
-    pub(crate) workload: Workload,
+    pub(crate) replica_distribution: ReplicaDistribution<'a>,
+    pub(crate) transfer_load: TransferLoad,
     /// Repairs are disabled, so readiness does not wait for missing replicas.
     pub(crate) repairs_disabled: bool,
-    pub(crate) waiting: Vec<WaitReason>,
+    pub(crate) wait_reasons: Vec<WaitReason>,
     pub(crate) actions: Vec<PlannedAction>,
     max_actions: usize,
     /// The expected cluster view once all chosen actions have started.
     after: Option<ClusterView>,
     /// The peers that the replication of a shard's only replica waits for. They are reserved, so that less urgent
     /// transfers cannot delay it.
-    pub(crate) reserved_peers: BTreeSet<PeerId>,
+    pub(crate) reserved_for_urgent_transfers: BTreeSet<PeerId>,
     /// An action waits for a transfer to end.
     pub(crate) awaits_transfer: bool,
-    pub(crate) shortages: Shortages,
+    pub(crate) capacity_shortages: CapacityShortages,
     /// The controller's transfers in unreadable collections, and the time since each was last observed.
     hidden: Vec<(&'a RepairAction, Duration)>,
     /// The transfers and the full peers that `waiting` already names.
@@ -63,16 +63,16 @@ impl<'a> PlanBuilder<'a> {
             settings,
             memory,
             view,
-            counts: ClusterCounts::of(view),
-            workload: Workload::of(view),
+            replica_distribution: ReplicaDistribution::of(view),
+            transfer_load: TransferLoad::of(view),
             repairs_disabled,
-            waiting: Vec::new(),
+            wait_reasons: Vec::new(),
             actions: Vec::new(),
             max_actions: MAX_ACTIONS,
             after: None,
-            reserved_peers: BTreeSet::new(),
+            reserved_for_urgent_transfers: BTreeSet::new(),
             awaits_transfer: false,
-            shortages: Shortages::default(),
+            capacity_shortages: CapacityShortages::default(),
             hidden: memory.unobserved_transfers().collect(),
             awaited: BTreeSet::new(),
             full: BTreeSet::new(),
@@ -80,9 +80,9 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// Adds the action to the plan and returns true if it can run now; otherwise records why it must wait.
-    pub(crate) fn add_if_allowed(&mut self, action: RepairAction, purpose: Purpose) -> bool {
+    pub(crate) fn add_if_allowed(&mut self, action: RepairAction, reason: RepairReason) -> bool {
         if let Some(failures) = self.memory.backoff_of(&action) {
-            self.wait(WaitReason::BackingOff {
+            self.add_wait_reason(WaitReason::BackingOff {
                 action,
                 failures: failures.count,
                 left: failures.backoff_left,
@@ -90,19 +90,19 @@ impl<'a> PlanBuilder<'a> {
             return false;
         }
         let after = self.after.as_ref().unwrap_or(self.view);
-        match guard::may_act_without_gate(self.settings, after, &self.workload, &action) {
+        match guard::check_action_precondition(self.settings, after, &self.transfer_load, &action) {
             Ok(()) => {
                 let after = self.after.get_or_insert_with(|| self.view.clone());
                 after.apply_planned(&action);
-                self.counts.apply_planned(self.view, &action);
-                self.workload.add(self.view, &action);
-                self.actions.push(PlannedAction { action, purpose });
+                self.replica_distribution.apply_planned(self.view, &action);
+                self.transfer_load.add_planned_transfer(self.view, &action);
+                self.actions.push(PlannedAction { action, reason });
                 true
             }
-            Err(Refusal::NoCapacity(peer)) if !self.full.insert(peer) => false,
+            Err(Refusal::TargetLacksCapacity(peer)) if !self.full.insert(peer) => false,
             Err(why) => {
                 self.awaits_transfer |= matches!(why, Refusal::TransferInProgress { .. });
-                self.wait(WaitReason::Refused { action, why });
+                self.add_wait_reason(WaitReason::PreconditionFailed { action, why });
                 false
             }
         }
@@ -113,18 +113,17 @@ impl<'a> PlanBuilder<'a> {
         &mut self,
         shards: &[ShardRef],
         peer: PeerId,
-        why: &Purpose,
+        why: &RepairReason,
     ) -> bool {
         let mut chosen = false;
         for shard in shards.iter().cloned() {
             let action = RepairAction::DropReplica { shard, peer };
-            chosen |= self.has_capacity() && self.add_if_allowed(action, why.clone());
+            chosen |= self.can_add_action() && self.add_if_allowed(action, why.clone());
         }
         chosen
     }
 
-    /// Whether the plan can take another action.
-    pub(crate) fn has_capacity(&self) -> bool {
+    pub(crate) fn can_add_action(&self) -> bool {
         self.actions.len() < self.max_actions
     }
 
@@ -135,61 +134,79 @@ impl<'a> PlanBuilder<'a> {
         name: &ShardRef,
         shard: &Shard,
         without: Option<PeerId>,
-        reserve: Reserve,
+        reserve: Headroom,
     ) -> Vec<ReplicaTarget> {
-        let (capacities, shard) = (&self.workload.capacities, (&name.collection, shard));
-        candidate_targets(self.view, &self.counts, capacities, shard, without, reserve)
+        let (capacities, shard) = (&self.transfer_load.capacities, (&name.collection, shard));
+        candidate_targets(
+            self.view,
+            &self.replica_distribution,
+            capacities,
+            shard,
+            without,
+            reserve,
+        )
     }
 
     /// Whether to wait for one of the [`Self::candidate_targets`] that lacks room. A replica that the controller has just sent
     /// there counts twice until it is measured, and one that went elsewhere meanwhile would have to move again.
-    pub(crate) fn awaits_capacity(&mut self, shard: &Shard, to: PeerId, reserve: Reserve) -> bool {
-        let mut planned = self.actions.iter().filter_map(|it| it.action.transfer());
+    pub(crate) fn awaits_target_capacity(
+        &mut self,
+        shard: &Shard,
+        to: PeerId,
+        reserve: Headroom,
+    ) -> bool {
+        let mut planned = self
+            .actions
+            .iter()
+            .filter_map(|it| it.action.transfer_to_start());
         let waits = self
-            .workload
+            .transfer_load
             .capacities
-            .shortfall(shard, to, reserve)
+            .shortfall_for_transfer(shard, to, reserve)
             .is_some()
-            && (self.memory.has_just_received(to) || planned.any(|(.., peer)| peer == to))
-            && !self.memory.is_slow(self.settings, to);
+            && (self.memory.has_just_received_replica(to) || planned.any(|(.., peer)| peer == to))
+            && !self.memory.has_slow_transfer(self.settings, to);
         self.awaits_transfer |= waits;
         waits
     }
 
     /// Whether this move is allowed, but would leave no room for another replica of the draining peer. The second check
     /// visits every shard.
-    pub(crate) fn strands_others(&self, action: &RepairAction) -> bool {
+    pub(crate) fn crowds_out_other_replicas(&self, action: &RepairAction) -> bool {
         let after = self.after.as_ref().unwrap_or(self.view);
-        let strands = |route| guard::strands_others(after, &self.workload.capacities, route);
+        let strands =
+            |route| guard::crowds_out_other_replicas(after, &self.transfer_load.capacities, route);
         self.memory.backoff_of(action).is_none()
-            && guard::may_act_without_gate(self.settings, after, &self.workload, action).is_ok()
-            && action.transfer().is_some_and(strands)
+            && guard::check_action_precondition(self.settings, after, &self.transfer_load, action)
+                .is_ok()
+            && action.transfer_to_start().is_some_and(strands)
     }
 
     /// Records why no peer can take a replica of this shard.
     pub(crate) fn report_no_target(
         &mut self,
-        blocked: BlockedWork,
+        blocked: WorkAwaitingCapacity,
         name: &ShardRef,
         shard: &Shard,
-        reserve: Reserve,
+        reserve: Headroom,
     ) {
-        match closest_fit(&self.workload.capacities, shard, reserve, |_| true) {
+        match smallest_capacity_shortfall(&self.transfer_load.capacities, shard, reserve, |_| true)
+        {
             Some(shortfall) => self.report_no_capacity(blocked, name, shard, shortfall),
-            None => self.wait(WaitReason::NoTarget(name.clone())),
+            None => self.add_wait_reason(WaitReason::NoTarget(name.clone())),
         }
     }
 
     /// Records what the best target lacks for a replica of this shard.
     pub(crate) fn report_no_capacity(
         &mut self,
-        blocked: BlockedWork,
+        blocked: WorkAwaitingCapacity,
         name: &ShardRef,
         shard: &Shard,
         shortfall: Shortfall,
     ) {
-        let size = Size::of(shard).unwrap_or_default();
-        self.shortages.add(blocked, name, size, shortfall);
+        let size = ReplicaFootprint::of(shard).unwrap_or_default();
+        self.capacity_shortages.add(blocked, name, size, shortfall);
     }
 
     /// Whether the shard has a transfer that is in progress or planned.
@@ -208,11 +225,13 @@ impl<'a> PlanBuilder<'a> {
         priority: Priority,
     ) -> bool {
         let meets = |peer: PeerId| peer == from || peer == to;
-        if self.reserved_peers.contains(&from) || self.reserved_peers.contains(&to) {
+        if self.reserved_for_urgent_transfers.contains(&from)
+            || self.reserved_for_urgent_transfers.contains(&to)
+        {
             return false;
         }
         let hidden = self.hidden.iter().copied().find(|(action, _)| {
-            let transfer = action.transfer();
+            let transfer = action.transfer_to_start();
             transfer.is_some_and(|(_, from, to)| meets(from) || meets(to))
         });
         if let Some((action, age)) = hidden {
@@ -220,8 +239,8 @@ impl<'a> PlanBuilder<'a> {
             return false;
         }
         let after = self.after.as_ref().unwrap_or(self.view);
-        let traffic = &self.workload.traffic;
-        match traffic.admits(self.settings, after, (shard, from, to), priority) {
+        let traffic = &self.transfer_load.running_transfers;
+        match traffic.may_start_transfer(self.settings, after, (shard, from, to), priority) {
             Err(Refusal::TransferInProgress { shard, from, to }) => {
                 self.await_transfer(shard, from, to);
                 false
@@ -230,24 +249,24 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    pub(crate) fn wait(&mut self, why: WaitReason) {
-        self.waiting.push(why);
+    pub(crate) fn add_wait_reason(&mut self, why: WaitReason) {
+        self.wait_reasons.push(why);
     }
 
     fn await_transfer(&mut self, shard: ShardRef, from: PeerId, to: PeerId) {
         self.awaits_transfer = true;
         if self.awaited.insert((shard.clone(), from, to)) {
-            self.wait(WaitReason::Transfer { shard, from, to });
+            self.add_wait_reason(WaitReason::TransferInProgress { shard, from, to });
         }
     }
 
     fn await_hidden(&mut self, action: &RepairAction, age: Duration) {
         self.awaits_transfer = true;
-        if let Some((shard, from, to)) = action.transfer()
+        if let Some((shard, from, to)) = action.transfer_to_start()
             && self.awaited.insert((shard.clone(), from, to))
         {
             let action = action.clone();
-            self.wait(WaitReason::ActionNotVisibleYet { action, age });
+            self.add_wait_reason(WaitReason::ActionNotVisibleYet { action, age });
         }
     }
 
@@ -286,27 +305,27 @@ impl<'a> PlanBuilder<'a> {
             .find(|(_, peer)| match peer.liveness {
                 Liveness::Alive => false,
                 Liveness::Hung { lasted }
-                | Liveness::Unsure { lasted, .. }
-                | Liveness::Dead { lasted, .. } => lasted < self.settings.grace_period,
+                | Liveness::SuspectedDead { lasted, .. }
+                | Liveness::Dead { lasted, .. } => lasted < self.settings.unresponsive_grace_period,
             });
-        let why = match (failed, self.counts.unmeasured) {
+        let why = match (failed, self.replica_distribution.shard_of_unknown_size) {
             _ if self.view.service.defers_rebalancing => WaitReason::DisasterRecovery,
-            (Some((peer, _)), _) => WaitReason::Unsettled(*peer),
-            (None, Some((name, shard))) => WaitReason::SizeUnknown(ShardRef {
+            (Some((peer, _)), _) => WaitReason::MovesAwaitUnresponsivePeer(*peer),
+            (None, Some((name, shard))) => WaitReason::ShardSizeUnknown(ShardRef {
                 collection: name.clone(),
                 shard,
             }),
             (None, None) => return self.limit_optional_moves(),
         };
-        if !self.waiting.contains(&why) {
-            self.wait(why);
+        if !self.wait_reasons.contains(&why) {
+            self.add_wait_reason(why);
         }
         false
     }
 
     /// Applies [`MOVES_BESIDE_CLIENTS`] to this plan, and returns whether another move may start.
     fn limit_optional_moves(&mut self) -> bool {
-        if self.memory.collections_are_changing() {
+        if self.memory.collection_list_just_changed() {
             match MOVES_BESIDE_CLIENTS.saturating_sub(self.view.transfers().count()) {
                 0 => return self.no_transfer_running(),
                 left => self.max_actions = left,
@@ -318,8 +337,8 @@ impl<'a> PlanBuilder<'a> {
     /// Whether no backup depends on the current replicas. Otherwise records the backup as the reason for waiting.
     pub(crate) fn no_backup_running(&mut self) -> bool {
         let running = self.view.service.backing_up;
-        if running && !self.waiting.contains(&WaitReason::Backup) {
-            self.wait(WaitReason::Backup);
+        if running && !self.wait_reasons.contains(&WaitReason::BackupRunning) {
+            self.add_wait_reason(WaitReason::BackupRunning);
         }
         !running
     }
@@ -328,19 +347,20 @@ impl<'a> PlanBuilder<'a> {
     /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
     /// stops waits ten seconds or more for that peer (docs/qdrant.md).
     pub(crate) fn drain_pending(&mut self) -> bool {
-        let leaving = self.view.service.orders.drain.as_ref();
+        let leaving = self.view.service.admission_and_drain.drain.as_ref();
         let leaving = leaving.map(|leaving| leaving.task.clone());
         let limit = self
             .view
-            .enforced_task_count()
+            .reliable_desired_task_count()
             .filter(|_| self.may_drain_tasks());
-        let too_many = limit.is_some_and(|limit| self.counts.eligible.len() > limit);
+        let too_many =
+            limit.is_some_and(|limit| self.replica_distribution.eligible_peer_loads.len() > limit);
         if leaving.is_none() && !too_many {
             return false;
         }
         let why = WaitReason::SurplusTaskToStop(leaving);
-        if !self.waiting.contains(&why) {
-            self.wait(why);
+        if !self.wait_reasons.contains(&why) {
+            self.add_wait_reason(why);
         }
         true
     }
@@ -352,8 +372,8 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// The remaining time to wait for a replacement task; `None` if none is expected.
-    pub(crate) fn replacement_due(&self) -> Option<Duration> {
-        let eligible_peers = self.counts.eligible.len();
+    pub(crate) fn replacement_task_wait_left(&self) -> Option<Duration> {
+        let eligible_peers = self.replica_distribution.eligible_peer_loads.len();
         if self
             .view
             .desired_tasks
@@ -361,8 +381,8 @@ impl<'a> PlanBuilder<'a> {
         {
             return None;
         }
-        let wait = self.settings.replacement_wait;
-        let left = wait.saturating_sub(self.memory.since_loss());
+        let wait = self.settings.replacement_task_wait;
+        let left = wait.saturating_sub(self.memory.time_since_peer_loss());
         (!left.is_zero()).then_some(left)
     }
 }

@@ -7,7 +7,7 @@ use crate::repair::cluster_view::{ClusterView, Replica, Transfer};
 use crate::repair::guard::shards_on;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum ActionProgress {
     /// The action's result is visible.
     Done,
     /// The action's transfer is in progress.
@@ -18,30 +18,30 @@ pub(crate) enum Progress {
     Unknown,
 }
 
-pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
+pub(crate) fn action_progress(view: &ClusterView, action: &RepairAction) -> ActionProgress {
     let done = match action {
         RepairAction::AbortTransfer { shard, from, to } => {
             read(view, shard, || transfer(view, shard, *from, *to).is_none())
         }
-        RepairAction::RestartTransfer { shard, from, to } => read(view, shard, || {
+        RepairAction::RestartTransferAsStream { shard, from, to } => read(view, shard, || {
             transfer(view, shard, *from, *to).is_none_or(|running| !running.is_snapshot)
         }),
         RepairAction::DropReplica { shard, peer } => {
             read(view, shard, || copy(view, shard, *peer).is_none())
         }
-        RepairAction::RecordLoss { shards, .. } => Some(shards.is_subset(&view.lost_shards)),
-        RepairAction::RemovePeer { peer }
-        | RepairAction::RemoveLostPeer { peer }
-        | RepairAction::RemoveLearner { peer }
+        RepairAction::RecordLostShards { shards, .. } => Some(shards.is_subset(&view.lost_shards)),
+        RepairAction::RemoveDeadPeer { peer }
+        | RepairAction::RemovePeerWithLostShards { peer }
+        | RepairAction::RemoveDeadLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer } => Some(!view.peers.contains_key(peer)),
-        RepairAction::ForgetUnlisted { peer } => view
+        RepairAction::RemoveReplicasOutsideRaft { peer } => view
             .first_read_error()
             .is_none()
             .then(|| shards_on(view, *peer).next().is_none()),
         RepairAction::Replicate { shard, from, to }
         | RepairAction::MoveReplica { shard, from, to } => {
             if transfer(view, shard, *from, *to).is_some() {
-                return Progress::Running;
+                return ActionProgress::Running;
             }
             read(view, shard, || {
                 let arrived = copy(view, shard, *to).is_some_and(Replica::is_active);
@@ -49,24 +49,26 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
                 arrived && (keeps_source || copy(view, shard, *from).is_none())
             })
         }
-        RepairAction::Admit(grant) => Some(view.service.orders.admission.as_ref() == Some(grant)),
+        RepairAction::Admit(grant) => {
+            Some(view.service.admission_and_drain.admission.as_ref() == Some(grant))
+        }
         RepairAction::WithdrawAdmission(grant) => {
-            Some(view.service.orders.admission.as_ref() != Some(grant))
+            Some(view.service.admission_and_drain.admission.as_ref() != Some(grant))
         }
         RepairAction::Drain(leaving)
         | RepairAction::LetEcsStop(leaving)
-        | RepairAction::RevokeRelease(leaving) => {
-            Some(view.service.orders.drain.as_ref() == Some(leaving))
+        | RepairAction::ReprotectDrainedTask(leaving) => {
+            Some(view.service.admission_and_drain.drain.as_ref() == Some(leaving))
         }
-        RepairAction::EndDrain(_) => Some(view.service.orders.drain.is_none()),
+        RepairAction::EndDrain(_) => Some(view.service.admission_and_drain.drain.is_none()),
         RepairAction::RaiseReplicationFactor { collection, factor } => view
             .collection(collection)
             .map(|collection_state| collection_state.replication_factor >= *factor),
     };
     match done {
-        Some(true) => Progress::Done,
-        Some(false) => Progress::NotVisibleYet,
-        None => Progress::Unknown,
+        Some(true) => ActionProgress::Done,
+        Some(false) => ActionProgress::NotVisibleYet,
+        None => ActionProgress::Unknown,
     }
 }
 

@@ -7,8 +7,8 @@ use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Admission;
 use crate::repair::cluster_view::Transfer;
-use crate::repair::liveness::UnsureReason;
-use crate::repair::shortage::Shortage;
+use crate::repair::liveness::DeathUnconfirmedReason;
+use crate::repair::shortage::CapacityShortage;
 
 /// Why an action is not allowed now. This is not an error: the next iteration checks again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,14 +20,12 @@ pub enum Refusal {
         /// The reason given for the pause.
         reason: String,
     },
-    /// Raft is not committing entries.
-    NotCommitting,
-    /// It is unknown whether Raft is committing entries.
-    CommitUnknown(String),
+    RaftNotCommitting,
+    RaftCommitStatusUnknown(String),
     /// The peer status is too old for an irreversible action.
-    ViewStale(Duration),
+    PeerStatusTooOld(Duration),
     /// A collection could not be read; `None` means the collection list.
-    Unreadable(Option<CollectionName>, String),
+    CollectionUnreadable(Option<CollectionName>, String),
     /// The collection is being restored or resharded.
     CollectionBusy(CollectionName),
     /// The action would interfere with a transfer in progress.
@@ -41,33 +39,30 @@ pub enum Refusal {
     },
     /// The peer is not a Raft member.
     NoSuchPeer(PeerId),
-    /// The peer is still a Raft member.
     StillInRaft(PeerId),
     /// The shard, replica or transfer no longer exists.
     NotFound,
     PeerAlive(PeerId),
     /// The peer's entrypoint still responds.
-    Hung(PeerId),
+    PeerHungNotDead(PeerId),
     /// The peer is unreachable but not confirmed dead.
-    Unsure(PeerId, UnsureReason),
+    PeerNotConfirmedDead(PeerId, DeathUnconfirmedReason),
     /// No Active replica would remain on a live peer.
     LastReplica(ShardRef),
     /// Another replica is Active on a peer that may come back.
     ReplicaMayReturn(ShardRef, PeerId),
-    /// The shard would be under-replicated.
-    StillDesired(ShardRef),
+    WouldUnderReplicate(ShardRef),
     /// Comparisons have not yet found the shard's replicas identical.
-    NotCompared(ShardRef),
+    ReplicasNotConfirmedEqual(ShardRef),
     /// No majority of independent replicas disagrees with this peer's replica on a point.
     NotOutvoted(PeerId),
     /// A value on this peer's replica is not saved in the store.
-    NotSaved(PeerId),
+    PointNotSavedInStore(PeerId),
     /// A backup is running and may need the replica.
     BackingUp,
     /// The peer still holds this many replicas.
     HoldsReplicas(PeerId, usize),
-    /// The peer is unavailable or about to leave the cluster.
-    Unsettled(PeerId),
+    PeerUnavailableOrLeaving(PeerId),
     /// A required waiting period has not ended.
     TooSoon {
         /// The remaining wait.
@@ -78,10 +73,8 @@ pub enum Refusal {
     /// Too few live voters would remain.
     TooFewVoters,
     /// The action is for a voter and the peer is a learner, or vice versa.
-    WrongRole(PeerId),
-    /// The peer is not being drained.
+    WrongRaftRole(PeerId),
     NotDraining(PeerId),
-    /// The peer is not shutting down.
     NotStopping(PeerId),
     /// The peer is shutting down but still serves clients.
     StillServingClients(PeerId),
@@ -92,46 +85,44 @@ pub enum Refusal {
     /// The target is not a live voter, is leaving the cluster, or already holds the shard.
     TargetIneligible(PeerId),
     /// The target's free disk space or memory would fall below its reserve.
-    NoCapacity(PeerId),
+    TargetLacksCapacity(PeerId),
     /// The replicas of this peer do not fit on the peers that remain.
-    DoesNotFit(PeerId, Shortage),
+    RemainingPeersLackCapacity(PeerId, CapacityShortage),
     /// An optional move cannot be checked against the target's disk, because the shard is not measured.
-    SizeUnknown(ShardRef),
+    ShardSizeUnknown(ShardRef),
     /// The shard has missing or unhealthy replicas, which must be repaired first.
-    NotComplete(ShardRef),
+    ShardNeedsRepairFirst(ShardRef),
     /// The move would worsen the spread across zones; `None` if a zone is unknown.
     WorsensZoneSpread(Option<Zone>),
     /// The transfer needs no abort or restart: both peers are alive and it is making progress.
     TransferHealthy,
     /// The replication factor is already at least the requested one.
-    FactorReached,
+    ReplicationFactorReached,
     /// The controller cannot read its admission and drain orders from the cluster metadata.
-    OrdersUnreadable(String),
+    AdmissionAndDrainUnreadable(String),
     /// Another permission is outstanding, and only one is granted at a time.
     AdmissionOutstanding(Admission),
-    /// Another task is being drained.
     OtherTaskDraining(TaskId),
-    /// There is no reason to drain this task.
-    NoReason,
+    NoReasonToDrain,
     /// The replica's current peer has ECS task protection, and no possible target does.
-    Unprotected,
+    TargetsLackTaskProtection,
     /// The permission being revoked is not currently granted.
-    NotAdmitted,
+    NoAdmissionToWithdraw,
     /// The task is not waiting for this permission.
-    NotWaiting(TaskId),
+    NotAwaitingAdmission(TaskId),
     /// This peer is unreachable but still in Raft, and may have just quarantined its data.
-    StillListed(PeerId),
+    UnreachablePeerStillInRaft(PeerId),
     /// If another empty peer joined and then failed, the peers that hold data or are ready would not form a quorum.
-    Dataless {
+    JoinWouldRiskQuorum {
         /// Peers that hold data or are ready.
         settled: usize,
         /// All Raft members.
         listed: usize,
     },
     /// ECS would stop this task as soon as it became healthy, because all other tasks are protected.
-    StoppedFirst(TaskId),
+    EcsWouldStopTaskOnceReady(TaskId),
     /// The number of ready tasks already exceeds the desired count.
-    EnoughReady {
+    TooManyReadyTasks {
         /// Tasks that are ready.
         ready: usize,
         /// The desired task count.
@@ -139,7 +130,7 @@ pub enum Refusal {
     },
 }
 
-pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
+pub(crate) fn transfer_in_progress_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
     Refusal::TransferInProgress {
         shard: ShardRef {
             collection: name.clone(),
@@ -154,17 +145,19 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Paused { owner, reason } => write!(f, "paused by {owner}: {reason}"),
-            Self::NotCommitting => f.write_str("Raft is not committing entries"),
-            Self::CommitUnknown(why) => {
+            Self::RaftNotCommitting => f.write_str("Raft is not committing entries"),
+            Self::RaftCommitStatusUnknown(why) => {
                 write!(f, "cannot tell whether Raft is committing entries: {why}")
             }
-            Self::ViewStale(age) => {
+            Self::PeerStatusTooOld(age) => {
                 write!(f, "the peer status is stale ({} ms old)", age.as_millis())
             }
-            Self::Unreadable(Some(name), why) => {
+            Self::CollectionUnreadable(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
             }
-            Self::Unreadable(None, why) => write!(f, "the collections could not be listed: {why}"),
+            Self::CollectionUnreadable(None, why) => {
+                write!(f, "the collections could not be listed: {why}")
+            }
             Self::CollectionBusy(name) => {
                 write!(f, "collection {name} is being restored or resharded")
             }
@@ -178,8 +171,10 @@ impl fmt::Display for Refusal {
             Self::StillInRaft(peer) => write!(f, "peer {peer} is still a Raft member"),
             Self::NotFound => f.write_str("the shard, replica or transfer no longer exists"),
             Self::PeerAlive(peer) => write!(f, "peer {peer} is alive"),
-            Self::Hung(peer) => write!(f, "the entrypoint of peer {peer} still responds"),
-            Self::Unsure(peer, why) => write!(f, "peer {peer} may be alive: {why}"),
+            Self::PeerHungNotDead(peer) => {
+                write!(f, "the entrypoint of peer {peer} still responds")
+            }
+            Self::PeerNotConfirmedDead(peer, why) => write!(f, "peer {peer} may be alive: {why}"),
             Self::LastReplica(shard) => {
                 write!(
                     f,
@@ -192,9 +187,11 @@ impl fmt::Display for Refusal {
                     "the replica of {shard} on peer {peer} may still come back"
                 )
             }
-            Self::StillDesired(shard) => write!(f, "shard {shard} would be under-replicated"),
+            Self::WouldUnderReplicate(shard) => {
+                write!(f, "shard {shard} would be under-replicated")
+            }
             Self::BackingUp => f.write_str("a running backup may need the replica"),
-            Self::NotCompared(shard) => {
+            Self::ReplicasNotConfirmedEqual(shard) => {
                 write!(
                     f,
                     "the replicas of {shard} have not been verified as identical"
@@ -204,13 +201,13 @@ impl fmt::Display for Refusal {
                 f,
                 "no majority of independent replicas outvotes peer {peer}"
             ),
-            Self::NotSaved(peer) => {
+            Self::PointNotSavedInStore(peer) => {
                 write!(f, "the values on peer {peer} are not saved in the store")
             }
             Self::HoldsReplicas(peer, replicas) => {
                 write!(f, "peer {peer} still holds {replicas} replicas")
             }
-            Self::Unsettled(peer) => write!(
+            Self::PeerUnavailableOrLeaving(peer) => write!(
                 f,
                 "peer {peer} is unavailable or about to leave the cluster"
             ),
@@ -219,7 +216,7 @@ impl fmt::Display for Refusal {
                 write!(f, "the loss of {shard} has not been recorded yet")
             }
             Self::TooFewVoters => f.write_str("too few live Raft voters would remain"),
-            Self::WrongRole(peer) => write!(
+            Self::WrongRaftRole(peer) => write!(
                 f,
                 "the Raft role of peer {peer} (voter or learner) does not match the action"
             ),
@@ -241,14 +238,14 @@ impl fmt::Display for Refusal {
                 )
             }
             Self::TargetIneligible(peer) => write!(f, "peer {peer} is not an eligible target"),
-            Self::NoCapacity(peer) => {
+            Self::TargetLacksCapacity(peer) => {
                 write!(f, "not enough free disk space or memory on peer {peer}")
             }
-            Self::DoesNotFit(peer, shortage) => {
+            Self::RemainingPeersLackCapacity(peer, shortage) => {
                 write!(f, "the replicas of peer {peer} do not fit: {shortage}")
             }
-            Self::SizeUnknown(shard) => write!(f, "the size of shard {shard} is unknown"),
-            Self::NotComplete(shard) => {
+            Self::ShardSizeUnknown(shard) => write!(f, "the size of shard {shard} is unknown"),
+            Self::ShardNeedsRepairFirst(shard) => {
                 write!(f, "shard {shard} has missing or unhealthy replicas")
             }
             Self::WorsensZoneSpread(Some(zone)) => {
@@ -258,7 +255,7 @@ impl fmt::Display for Refusal {
                 f.write_str("the zone of the source or target peer is unknown")
             }
             Self::TransferHealthy => f.write_str("the transfer is healthy and making progress"),
-            Self::OrdersUnreadable(why) => write!(
+            Self::AdmissionAndDrainUnreadable(why) => write!(
                 f,
                 "the admission and drain state cannot be read from the cluster \
                 metadata: {why}"
@@ -271,36 +268,36 @@ impl fmt::Display for Refusal {
                 )
             }
             Self::OtherTaskDraining(task) => write!(f, "task {} is being drained", task.0),
-            Self::NoReason => f.write_str("there is no reason to drain the task"),
-            Self::Unprotected => {
+            Self::NoReasonToDrain => f.write_str("there is no reason to drain the task"),
+            Self::TargetsLackTaskProtection => {
                 f.write_str("no peer that could take the replica has ECS task protection")
             }
-            Self::NotAdmitted => f.write_str("that permission is not currently granted"),
-            Self::NotWaiting(task) => {
+            Self::NoAdmissionToWithdraw => f.write_str("that permission is not currently granted"),
+            Self::NotAwaitingAdmission(task) => {
                 write!(f, "task {} is not waiting for that permission", task.0)
             }
-            Self::StillListed(peer) => {
+            Self::UnreachablePeerStillInRaft(peer) => {
                 write!(
                     f,
                     "peer {peer} is unreachable and has not been removed from Raft yet"
                 )
             }
-            Self::Dataless { settled, listed } => write!(
+            Self::JoinWouldRiskQuorum { settled, listed } => write!(
                 f,
                 "only {settled} of {listed} peers hold data or are ready, so adding another would put the quorum at risk"
             ),
-            Self::StoppedFirst(task) => write!(
+            Self::EcsWouldStopTaskOnceReady(task) => write!(
                 f,
                 "ECS would stop task {} as soon as it became ready: the desired count is reached and no other task has been drained yet",
                 task.0
             ),
-            Self::EnoughReady { ready, desired } => {
+            Self::TooManyReadyTasks { ready, desired } => {
                 write!(
                     f,
                     "{ready} tasks are already ready and the desired count is {desired}"
                 )
             }
-            Self::FactorReached => {
+            Self::ReplicationFactorReached => {
                 f.write_str("the replication factor is already at least that high")
             }
         }

@@ -9,11 +9,11 @@ use crate::ids::PeerId;
 use crate::ids::TaskId;
 use crate::names::ShardRef;
 use crate::records::AdmissionKind;
-use crate::repair::cluster_counts::ClusterCounts;
+use crate::repair::cluster_counts::ReplicaDistribution;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::{
-    awaits_admission, blocks_deployment, is_permanently_lost, obsolete_drain, shards_on,
-    should_abort,
+    awaits_admission, blocks_deployment, ensure_shard_permanently_lost, reason_to_cancel_drain,
+    shards_on, should_abort_transfer,
 };
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
@@ -29,13 +29,13 @@ pub struct RemainingWork {
     /// Tasks that are surplus or block a deployment, and are not being drained yet.
     to_drain: u64,
     /// Tasks that are waiting for permission to join.
-    pub waiting_tasks: u64,
+    pub tasks_waiting_to_join: u64,
     /// Members that are waiting for permission to become ready.
-    pub unready: u64,
+    pub unready_members: u64,
     /// Permissions that are granted and not cleared yet.
     grants: u64,
     /// The total shortfall of the collections' replication factors against the configured one.
-    pub low_replication_factors: u64,
+    pub replication_factor_deficit: u64,
     /// Transfers that must be aborted.
     to_abort: u64,
     /// Snapshot transfers to an older Qdrant version.
@@ -45,18 +45,15 @@ pub struct RemainingWork {
     dead_replicas: u64,
     /// Replicas on peers that are no longer Raft members.
     pub replicas_outside_raft: u64,
-    /// Dead peers.
-    pub dead: u64,
+    pub dead_peers: u64,
     /// Replicas on peers that are shutting down.
     stopping_replicas: u64,
-    /// Peers that are shutting down.
-    pub on_stopping_tasks: u64,
+    pub stopping_peers: u64,
     /// Under-replicated shards with only one healthy replica.
     pub single_replica_shards: u64,
-    /// Missing replicas.
-    pub missing: u64,
+    pub missing_replicas: u64,
     /// Non-Active replicas on live peers.
-    pub recovering: u64,
+    pub recovering_replicas: u64,
     /// Extra replicas that exist because a replica came back after it had been replaced.
     pub extra_replicas: u64,
     /// Drained tasks that have received new replicas.
@@ -65,7 +62,7 @@ pub struct RemainingWork {
     unreleased: u64,
     /// Replicas on draining peers.
     leaving_replicas: u64,
-    pub draining: u64,
+    pub draining_peers: u64,
     /// The sum of squared replica counts, per shard and zone.
     crowding: u64,
     /// The sum of the peers' squared excess disk loads.
@@ -78,12 +75,12 @@ pub struct RemainingWork {
 
 /// Computes the measure of a cluster view.
 pub fn remaining_work(settings: &ControllerSettings, view: &ClusterView) -> RemainingWork {
-    let facts = &ClusterCounts::of(view);
+    let facts = &ReplicaDistribution::of(view);
     let mut sum = RemainingWork::default();
     for peer in view.peers.values() {
-        sum.dead += u64::from(peer.liveness.is_dead());
-        sum.on_stopping_tasks += u64::from(peer.is_stopping());
-        sum.draining += u64::from(peer.draining && peer.liveness == Liveness::Alive);
+        sum.dead_peers += u64::from(peer.liveness.is_dead());
+        sum.stopping_peers += u64::from(peer.is_stopping());
+        sum.draining_peers += u64::from(peer.draining && peer.liveness == Liveness::Alive);
     }
     sum.extra_replicas = count(
         view.service
@@ -94,17 +91,23 @@ pub fn remaining_work(settings: &ControllerSettings, view: &ClusterView) -> Rema
     );
     admissions(view, &mut sum);
     drains(settings, view, &mut sum);
-    let tasks = view.desired_tasks.unwrap_or(0).max(facts.eligible.len());
+    let tasks = view
+        .desired_tasks
+        .unwrap_or(0)
+        .max(facts.eligible_peer_loads.len());
     let tasks = u32::try_from(tasks).unwrap_or(u32::MAX);
-    let factor = settings.desired_factor.unwrap_or(0).min(tasks);
+    let factor = settings.min_replication_factor.unwrap_or(0).min(tasks);
     for (name, collection) in view.readable_collections() {
-        sum.low_replication_factors +=
+        sum.replication_factor_deficit +=
             u64::from(factor.saturating_sub(collection.replication_factor));
-        let desired = desired_replicas(collection.replication_factor, facts.eligible.len());
+        let desired = desired_replicas(
+            collection.replication_factor,
+            facts.eligible_peer_loads.len(),
+        );
         let transfers = collection.transfers.iter();
         sum.to_abort += count(
             transfers
-                .filter(|t| should_abort(settings, view, name, t))
+                .filter(|t| should_abort_transfer(settings, view, name, t))
                 .count(),
         );
         let transfers = collection.transfers.iter();
@@ -117,9 +120,9 @@ pub fn remaining_work(settings: &ControllerSettings, view: &ClusterView) -> Rema
             let health = ShardHealth::of(view, shard);
             sum.single_replica_shards +=
                 u64::from(health.has_single_replica(settings, view, desired));
-            sum.missing +=
-                count(desired.saturating_sub(health.not_needing_replacement(settings, view)));
-            sum.recovering += count(health.recovering.len());
+            sum.missing_replicas +=
+                count(desired.saturating_sub(health.count_not_needing_replacement(settings, view)));
+            sum.recovering_replicas += count(health.recovering.len());
             sum.crowding += squares(replicas_per_zone(view, shard, None).values());
             let dead = || shard.replicas.keys().filter(|peer| view.is_dead(**peer));
             sum.dead_replicas += count(dead().count());
@@ -138,9 +141,9 @@ pub fn remaining_work(settings: &ControllerSettings, view: &ClusterView) -> Rema
             };
             let unrecorded = health.healthy.is_empty()
                 && !view.lost_shards.contains(&name)
-                && dead()
-                    .chain(unlisted())
-                    .any(|peer| is_permanently_lost(settings, view, &name, *peer).is_ok());
+                && dead().chain(unlisted()).any(|peer| {
+                    ensure_shard_permanently_lost(settings, view, &name, *peer).is_ok()
+                });
             sum.unrecorded += u64::from(unrecorded);
         }
     }
@@ -150,56 +153,66 @@ pub fn remaining_work(settings: &ControllerSettings, view: &ClusterView) -> Rema
             .is_some_and(|p| p.draining && !view.is_dead(*peer))
     };
     let leaving = facts
-        .on_other_peers
+        .replicas_on_ineligible_peers
         .iter()
         .filter(|(peer, _)| leaving(peer));
     sum.leaving_replicas = leaving.map(|(_, shards)| count(shards.len())).sum();
     for spread in facts.replicas_per_collection.values() {
         let here: BTreeMap<_, _> = spread
             .iter()
-            .filter(|(peer, _)| facts.eligible.contains_key(peer))
+            .filter(|(peer, _)| facts.eligible_peer_loads.contains_key(peer))
             .collect();
         sum.uneven_collections += squares(here.into_values());
     }
-    sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.replicas));
-    sum.uneven_sizes = SizeBalance::of(view).map_or(0, |balance| balance.excess());
+    sum.uneven_counts = squares(
+        facts
+            .eligible_peer_loads
+            .values()
+            .map(|candidate| &candidate.replicas),
+    );
+    sum.uneven_sizes =
+        SizeBalance::of(view).map_or(0, |balance| balance.sum_of_squared_overloads());
     sum
 }
 
 fn admissions(view: &ClusterView, sum: &mut RemainingWork) {
     let service = &view.service;
-    let out = service.orders.admission.as_ref();
+    let out = service.admission_and_drain.admission.as_ref();
     sum.grants = u64::from(out.is_some());
     if !service.reached_initial_size {
         return;
     }
     let has = |kind, task: &TaskId| out.is_some_and(|out| out.kind == kind && out.task == *task);
-    let outside = service.waiting_tasks.iter();
+    let outside = service.non_member_tasks.iter();
     let outside = outside
         .filter(|(task, waiting)| awaits_admission(waiting) && !has(AdmissionKind::Join, task));
-    sum.waiting_tasks = count(outside.count());
+    sum.tasks_waiting_to_join = count(outside.count());
     let unready = view
         .peers
         .values()
-        .filter(|peer| peer.is_eligible() && !peer.details.ready);
+        .filter(|peer| peer.is_eligible_for_replicas() && !peer.details.is_admitted_to_serve);
     let unready = unready.filter(|peer| {
         let task = peer.task.as_ref();
         !task.is_some_and(|task| has(AdmissionKind::Serve, task))
     });
-    sum.unready = count(unready.count());
+    sum.unready_members = count(unready.count());
 }
 
 fn drains(settings: &ControllerSettings, view: &ClusterView, sum: &mut RemainingWork) {
-    if let Some(leaving) = &view.service.orders.drain {
-        sum.obsolete_drain = u64::from(obsolete_drain(settings, view, leaving).is_some());
-        sum.unreleased = u64::from(!leaving.released);
+    if let Some(leaving) = &view.service.admission_and_drain.drain {
+        sum.obsolete_drain = u64::from(reason_to_cancel_drain(settings, view, leaving).is_some());
+        sum.unreleased = u64::from(!leaving.is_drained);
         let holds = shards_on(view, leaving.peer).next().is_some();
-        sum.exposed = u64::from(leaving.released && holds);
+        sum.exposed = u64::from(leaving.is_drained && holds);
     }
-    let stay = || view.peers.values().filter(|peer| peer.is_eligible());
+    let stay = || {
+        view.peers
+            .values()
+            .filter(|peer| peer.is_eligible_for_replicas())
+    };
     let here = stay().count();
     let surplus = view
-        .enforced_task_count()
+        .reliable_desired_task_count()
         .map_or(0, |limit| here.saturating_sub(limit));
     let blocking = stay().filter(|peer| blocks_deployment(view, peer)).count();
     sum.to_drain = count(surplus.saturating_add(blocking));

@@ -17,7 +17,7 @@ pub(crate) struct ShardHealth {
     /// Non-Active replicas on live peers. Qdrant is recovering them.
     pub(crate) recovering: Vec<PeerId>,
     /// Replicas on hung or unreachable peers, which may come back.
-    pub(crate) absent: Vec<PeerId>,
+    pub(crate) unresponsive: Vec<PeerId>,
     /// Replicas on dead peers or former Raft members, and non-Active or incomplete replicas on draining peers. The
     /// controller does not wait for any of them.
     pub(crate) lost: Vec<PeerId>,
@@ -28,13 +28,15 @@ impl ShardHealth {
         let mut health = Self::default();
         for (peer, replica) in &shard.replicas {
             let member = view.peers.get(peer);
-            let spared = |leaving: bool| !leaving || !shard.has_better_replica(view, *peer);
+            let spared = |leaving: bool| !leaving || !shard.has_more_complete_replica(view, *peer);
             let kind = match member.map(|member| (&member.liveness, member.draining)) {
                 Some((Liveness::Alive, leaving)) if replica.is_active() && spared(leaving) => {
                     &mut health.healthy
                 }
                 Some((Liveness::Alive, false)) => &mut health.recovering,
-                Some((Liveness::Hung { .. } | Liveness::Unsure { .. }, _)) => &mut health.absent,
+                Some((Liveness::Hung { .. } | Liveness::SuspectedDead { .. }, _)) => {
+                    &mut health.unresponsive
+                }
                 Some((Liveness::Alive, true) | (Liveness::Dead { .. }, _)) | None => {
                     &mut health.lost
                 }
@@ -47,22 +49,22 @@ impl ShardHealth {
     /// The number of replicas that do not need replacing yet. A replica on a peer that has been unresponsive for
     /// `lost_copy_timeout` is replaced even if the peer is not dead, because an entrypoint can keep responding forever
     /// next to a hung Qdrant. The original replica is kept.
-    pub(crate) fn not_needing_replacement(
+    pub(crate) fn count_not_needing_replacement(
         &self,
         settings: &ControllerSettings,
         view: &ClusterView,
     ) -> usize {
         let waited_for =
             |peer: &&PeerId| unresponsive_for(view, **peer) < settings.lost_replica_timeout;
-        let absent = self.absent.iter().filter(waited_for).count();
+        let absent = self.unresponsive.iter().filter(waited_for).count();
         self.healthy.len() + self.recovering.len() + absent
     }
 
     /// Whether the shard has replicas and all of them are healthy.
-    pub(crate) fn is_complete(&self) -> bool {
+    pub(crate) fn all_replicas_healthy(&self) -> bool {
         !self.healthy.is_empty()
             && self.recovering.is_empty()
-            && self.absent.is_empty()
+            && self.unresponsive.is_empty()
             && self.lost.is_empty()
     }
 }
@@ -75,23 +77,24 @@ impl ShardHealth {
         view: &ClusterView,
         desired: usize,
     ) -> bool {
-        let soon = |peer: &&PeerId| unresponsive_for(view, **peer) < settings.grace_period;
+        let soon =
+            |peer: &&PeerId| unresponsive_for(view, **peer) < settings.unresponsive_grace_period;
         self.healthy.len() == 1
             && self.recovering.is_empty()
-            && 1 + self.absent.iter().filter(soon).count() < desired
+            && 1 + self.unresponsive.iter().filter(soon).count() < desired
     }
 }
 
 /// How long a hung or unreachable peer has been unresponsive; `Duration::MAX` for a live or dead peer.
 fn unresponsive_for(view: &ClusterView, peer: PeerId) -> Duration {
     match view.liveness(peer) {
-        Some(Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }) => *lasted,
+        Some(Liveness::Hung { lasted } | Liveness::SuspectedDead { lasted, .. }) => *lasted,
         _ => Duration::MAX,
     }
 }
 
 /// A replication factor that only the number of peers limits.
-pub(crate) const ON_EVERY_PEER: u32 = u32::MAX;
+pub(crate) const REPLICATE_TO_EVERY_PEER: u32 = u32::MAX;
 
 /// The desired replica count: the replication factor, capped at the number of peers.
 pub(crate) fn desired_replicas(factor: u32, staying: usize) -> usize {
@@ -104,14 +107,14 @@ pub(crate) fn min_remaining_replicas(factor: u32, view: &ClusterView) -> usize {
     let may_stay = |peer: &&Peer| !peer.draining && !peer.liveness.is_dead();
     let peers = view.peers.values().filter(may_stay).count();
     let peers = view
-        .enforced_task_count()
+        .reliable_desired_task_count()
         .map_or(peers, |limit| peers.min(limit));
     desired_replicas(factor, peers).max(1)
 }
 
 /// The replication factor by which a drain decides whether to move or drop the replica on `from`. Replicas beyond the
 /// collection's `factor` are the user's unless the controller created them, so a healthy one is moved if it can be.
-pub(crate) fn drain_factor(
+pub(crate) fn replication_factor_for_drain(
     view: &ClusterView,
     name: &ShardRef,
     shard: &Shard,
@@ -120,7 +123,7 @@ pub(crate) fn drain_factor(
 ) -> u32 {
     let is_healthy = ShardHealth::of(view, shard).healthy.contains(&from);
     match is_healthy && !view.service.extra_replicas.contains_key(name) {
-        true => ON_EVERY_PEER,
+        true => REPLICATE_TO_EVERY_PEER,
         false => factor,
     }
 }

@@ -7,11 +7,11 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::peer_capacity::{Resource, Shortfall, Size};
+use crate::repair::peer_capacity::{ReplicaFootprint, Resource, Shortfall};
 
 /// The work that waits for room.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-pub enum BlockedWork {
+pub enum WorkAwaitingCapacity {
     /// Creating a missing replica, or overwriting a failed one.
     #[display("repair")]
     Repair,
@@ -20,28 +20,26 @@ pub enum BlockedWork {
     Drain,
     /// Moving a replica to a zone that has too few.
     #[display("move")]
-    Spread,
+    SpreadOverZones,
 }
 
 /// The replicas that wait for more of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Shortage {
-    /// The work that waits.
-    pub blocked: BlockedWork,
-    /// The resource that is short.
+pub struct CapacityShortage {
+    pub blocked_work: WorkAwaitingCapacity,
     pub resource: Resource,
     /// The first shard that does not fit.
-    pub shard: ShardRef,
+    pub first_blocked_shard: ShardRef,
     /// The number of replicas that do not fit.
-    pub replicas: usize,
+    pub blocked_replica_count: usize,
     /// The bytes that the best targets lack in total, including their reserve.
-    pub missing: u64,
+    pub missing_bytes: u64,
 }
 
 /// A size in a message, rounded up.
-pub(crate) struct Bytes(pub u64);
+pub(crate) struct DisplayBytes(pub u64);
 
-impl fmt::Display for Bytes {
+impl fmt::Display for DisplayBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shift, unit) = match self.0 {
             bytes if bytes >= 10 << 30 => (30, "GiB"),
@@ -52,12 +50,13 @@ impl fmt::Display for Bytes {
     }
 }
 
-impl fmt::Display for Shortage {
+impl fmt::Display for CapacityShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (blocked, resource, shard) = (self.blocked, self.resource, &self.shard);
-        let missing = Bytes(self.missing);
+        let (blocked, resource, shard) =
+            (self.blocked_work, self.resource, &self.first_blocked_shard);
+        let missing = DisplayBytes(self.missing_bytes);
         write!(f, "{missing} of {resource} is missing to {blocked}")?;
-        match self.replicas {
+        match self.blocked_replica_count {
             0 | 1 => write!(f, " a replica of shard {shard}"),
             count => write!(f, " {count} replicas, including one of shard {shard}"),
         }
@@ -66,44 +65,47 @@ impl fmt::Display for Shortage {
 
 /// Adds up the shortfalls of single replicas.
 #[derive(Debug, Default)]
-pub(crate) struct Shortages {
-    totals: BTreeMap<(BlockedWork, Resource), (Shortage, BTreeSet<PeerId>)>,
-    counted: BTreeSet<(BlockedWork, ShardRef)>,
+pub(crate) struct CapacityShortages {
+    totals: BTreeMap<(WorkAwaitingCapacity, Resource), (CapacityShortage, BTreeSet<PeerId>)>,
+    counted: BTreeSet<(WorkAwaitingCapacity, ShardRef)>,
 }
 
-impl Shortages {
+impl CapacityShortages {
     /// Records what the best target lacks for a replica of `size`. Each shard counts once.
     pub(crate) fn add(
         &mut self,
-        blocked: BlockedWork,
+        blocked_work: WorkAwaitingCapacity,
         shard: &ShardRef,
-        size: Size,
+        size: ReplicaFootprint,
         at: Shortfall,
     ) {
-        if !self.counted.insert((blocked, shard.clone())) {
+        if !self.counted.insert((blocked_work, shard.clone())) {
             return;
         }
         let resource = at.resource;
-        let (total, peers) = self.totals.entry((blocked, resource)).or_insert_with(|| {
-            let shortage = Shortage {
-                blocked,
-                resource,
-                shard: shard.clone(),
-                replicas: 0,
-                missing: 0,
-            };
-            (shortage, BTreeSet::new())
-        });
+        let (total, peers) = self
+            .totals
+            .entry((blocked_work, resource))
+            .or_insert_with(|| {
+                let shortage = CapacityShortage {
+                    blocked_work,
+                    resource,
+                    first_blocked_shard: shard.clone(),
+                    blocked_replica_count: 0,
+                    missing_bytes: 0,
+                };
+                (shortage, BTreeSet::new())
+            });
         // The first replica uses up what the peer has to spare, so each further one is missing in full.
         let missing = match peers.insert(at.peer) {
-            true => at.missing,
+            true => at.missing_bytes,
             false => size.get(resource),
         };
-        total.replicas += 1;
-        total.missing = total.missing.saturating_add(missing);
+        total.blocked_replica_count += 1;
+        total.missing_bytes = total.missing_bytes.saturating_add(missing);
     }
 
-    pub(crate) fn totals(self) -> impl Iterator<Item = Shortage> {
+    pub(crate) fn totals(self) -> impl Iterator<Item = CapacityShortage> {
         self.totals.into_values().map(|(total, _)| total)
     }
 }

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::{ClusterView, Peer, Shard, Transfer};
-use crate::repair::peer_capacity::Size;
-use crate::repair::refusal::{Refusal, transfer_refusal};
+use crate::repair::peer_capacity::ReplicaFootprint;
+use crate::repair::refusal::{Refusal, transfer_in_progress_refusal};
 use crate::repair::settings::ControllerSettings;
 
 /// The maximum number of concurrent transfers of small shards per peer. A limit of 64 is no faster (`bench-many`): the
@@ -27,7 +27,7 @@ pub(crate) enum Priority {
     /// Data is at risk until the transfer ends.
     Urgent,
     /// A busy peer takes part in only one such transfer at a time.
-    Yielding,
+    YieldsToClients,
 }
 
 impl Priority {
@@ -37,14 +37,14 @@ impl Priority {
         let is_stopping = |peer: &Peer| peer.details.is_stopping && !peer.liveness.is_dead();
         match view.peers.get(&from).is_some_and(is_stopping) {
             true => Self::Urgent,
-            false => Self::Yielding,
+            false => Self::YieldsToClients,
         }
     }
 }
 
 /// The transfers in progress at each peer.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic(BTreeMap<PeerId, Vec<Running>>);
+pub(crate) struct RunningTransfers(BTreeMap<PeerId, Vec<Running>>);
 
 #[derive(Clone, Debug)]
 struct Running {
@@ -55,7 +55,7 @@ struct Running {
     priority: Priority,
 }
 
-impl Traffic {
+impl RunningTransfers {
     pub(crate) fn of(view: &ClusterView) -> Self {
         let mut traffic = Self::default();
         for (name, transfer) in view.transfers() {
@@ -94,7 +94,7 @@ impl Traffic {
     }
 
     /// Whether an urgent transfer would have the peer to itself.
-    pub(crate) fn is_idle(&self, peer: PeerId) -> bool {
+    pub(crate) fn is_peer_idle(&self, peer: PeerId) -> bool {
         self.competing(peer, Priority::Urgent).is_empty()
     }
 
@@ -105,7 +105,7 @@ impl Traffic {
         if priority == Priority::Urgent
             && let Some(index) = running
                 .iter()
-                .position(|it| it.priority == Priority::Yielding)
+                .position(|it| it.priority == Priority::YieldsToClients)
         {
             running.remove(index);
         }
@@ -113,7 +113,7 @@ impl Traffic {
     }
 
     /// Checks that this transfer may run alongside those in progress.
-    pub(crate) fn admits(
+    pub(crate) fn may_start_transfer(
         &self,
         settings: &ControllerSettings,
         view: &ClusterView,
@@ -123,18 +123,19 @@ impl Traffic {
         let collection = view.collection(&shard.collection);
         let transfers = collection.map_or(&[][..], |it| it.transfers.as_slice());
         if let Some(same) = transfers.iter().find(|it| it.shard == shard.shard) {
-            return Err(transfer_refusal(&shard.collection, same));
+            return Err(transfer_in_progress_refusal(&shard.collection, same));
         }
         for peer in [from, to] {
             let running = self.competing(peer, priority);
             let Some(&first) = running.first() else {
                 continue;
             };
-            let busy = |peer: &Peer| peer.details.resources.busy;
+            let busy = |peer: &Peer| peer.details.resources.is_overloaded;
             if running.len() >= SMALL_AT_ONCE
                 || !first.small
                 || !view.shard(shard).is_some_and(is_small)
-                || (priority == Priority::Yielding && view.peers.get(&peer).is_some_and(busy))
+                || (priority == Priority::YieldsToClients
+                    && view.peers.get(&peer).is_some_and(busy))
             {
                 let Running {
                     shard, from, to, ..
@@ -143,9 +144,9 @@ impl Traffic {
             }
         }
         let incoming = transfers.iter().filter(|it| it.to == to);
-        within(settings.incoming_transfers, &shard.collection, incoming)?;
+        within(settings.max_incoming_transfers, &shard.collection, incoming)?;
         let outgoing = transfers.iter().filter(|it| it.from == from);
-        within(settings.outgoing_transfers, &shard.collection, outgoing)
+        within(settings.max_outgoing_transfers, &shard.collection, outgoing)
     }
 }
 
@@ -157,9 +158,9 @@ fn within<'a>(
     mut running: impl Iterator<Item = &'a Transfer>,
 ) -> Result<(), Refusal> {
     let last = limit.and_then(|limit| running.nth(limit.saturating_sub(1)));
-    last.map_or(Ok(()), |last| Err(transfer_refusal(name, last)))
+    last.map_or(Ok(()), |last| Err(transfer_in_progress_refusal(name, last)))
 }
 
 fn is_small(shard: &Shard) -> bool {
-    Size::of(shard).is_some_and(|size| size.disk <= SMALL)
+    ReplicaFootprint::of(shard).is_some_and(|size| size.disk <= SMALL)
 }

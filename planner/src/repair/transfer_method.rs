@@ -4,22 +4,22 @@
 //! streamed points, so they are used unless the target is known to be at least as new as the source.
 
 use crate::ids::PeerId;
-use crate::release::is_older;
+use crate::release::is_older_version;
 use crate::repair::cluster_view::{ClusterView, Transfer};
 
 /// How a shard is transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMethod {
     /// The method configured in Qdrant, which is a snapshot transfer by default.
-    Configured,
+    ConfiguredInQdrant,
     /// Streams the points; the target builds its own indexes.
     StreamRecords,
 }
 
 /// The method to use for a transfer between these peers.
 pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> TransferMethod {
-    match is_older(runs(view, to), runs(view, from)) {
-        Some(false) => TransferMethod::Configured,
+    match is_older_version(runs(view, to), runs(view, from)) {
+        Some(false) => TransferMethod::ConfiguredInQdrant,
         Some(true) | None => TransferMethod::StreamRecords,
     }
 }
@@ -27,10 +27,10 @@ pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> Transfer
 /// Whether a transfer, started by Qdrant or by a user, sends a snapshot to a version known to be older than the source.
 pub(crate) fn is_snapshot_to_older_version(view: &ClusterView, transfer: &Transfer) -> bool {
     let (from, to) = (runs(view, transfer.from), runs(view, transfer.to));
-    transfer.is_snapshot && is_older(to, from) == Some(true)
+    transfer.is_snapshot && is_older_version(to, from) == Some(true)
 }
 
 /// The Qdrant version that the peer's task reports.
 fn runs(view: &ClusterView, peer: PeerId) -> Option<&str> {
-    view.peers.get(&peer)?.details.qdrant.as_deref()
+    view.peers.get(&peer)?.details.qdrant_version.as_deref()
 }

@@ -9,7 +9,7 @@ use crate::records::Admission;
 use crate::repair::action::RepairAction;
 use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
-use crate::repair::shortage::Shortage;
+use crate::repair::shortage::CapacityShortage;
 use crate::repair::under_replication::MissingReplicas;
 
 /// A reason why the controller is holding back an action.
@@ -23,8 +23,7 @@ pub enum WaitReason {
         /// The time since the request.
         age: Duration,
     },
-    /// An action's precondition does not hold.
-    Refused {
+    PreconditionFailed {
         /// The refused action.
         action: RepairAction,
         /// The precondition that failed.
@@ -40,7 +39,7 @@ pub enum WaitReason {
         left: Duration,
     },
     /// A transfer in progress blocks other transfers.
-    Transfer {
+    TransferInProgress {
         /// The shard being transferred.
         shard: ShardRef,
         /// The source peer.
@@ -49,7 +48,7 @@ pub enum WaitReason {
         to: PeerId,
     },
     /// A collection could not be read; `None` means the collection list.
-    Unreadable(Option<CollectionName>, String),
+    CollectionUnreadable(Option<CollectionName>, String),
     /// A collection is skipped because it is being restored or resharded.
     CollectionBusy(CollectionName),
     /// A peer is hung or unreachable.
@@ -64,14 +63,14 @@ pub enum WaitReason {
     /// A peer's zone is unknown, so zone balancing skips it.
     ZoneUnknown(PeerId),
     /// Qdrant still lists replicas on a peer that quorum recovery excluded from Raft.
-    Unlisted {
+    ReplicasOutsideRaft {
         /// The former member.
         peer: PeerId,
         /// The number of replicas that Qdrant lists on the former member.
         replicas: usize,
     },
     /// A dead peer stays in Raft because it holds the last replica of some shards.
-    LastReplicas {
+    DeadPeerHoldsLastReplicas {
         /// The dead peer.
         peer: PeerId,
         /// The shards that have no other healthy replica.
@@ -84,33 +83,33 @@ pub enum WaitReason {
     /// No peer can take another replica of the shard.
     NoTarget(ShardRef),
     /// Replicas fit on none of the peers that could take them.
-    NoCapacity(Shortage),
+    NoCapacity(CapacityShortage),
     /// Zone spreading and rebalancing wait until this shard is measured.
-    SizeUnknown(ShardRef),
+    ShardSizeUnknown(ShardRef),
     /// Zone spreading and rebalancing wait for up to the grace period until this peer responds or is removed.
-    Unsettled(PeerId),
+    MovesAwaitUnresponsivePeer(PeerId),
     /// Replication waits for the replacement task, to avoid creating a replica that would have to move again.
-    Replacement {
+    RepairAwaitsReplacementTask {
         /// The under-replicated shard.
         shard: ShardRef,
         /// The maximum remaining wait.
         left: Duration,
     },
     /// Rebalancing waits for a replacement task, which will take its share of the load.
-    BalanceLater {
+    RebalanceAwaitsReplacementTask {
         /// The maximum remaining wait.
         left: Duration,
     },
     /// Zone spreading, rebalancing and dropping extra replicas wait until the running backup ends.
-    Backup,
+    BackupRunning,
     /// Zone spreading and rebalancing wait until disaster recovery ends.
     DisasterRecovery,
     /// The controller cannot read its admission and drain orders from the cluster metadata, so it issues no new ones.
-    OrdersUnreadable(String),
+    AdmissionAndDrainUnreadable(String),
     /// The controller has already permitted a task to join, serve or quarantine its data, and permits one at a time.
     AdmissionOutstanding(Admission),
     /// New tasks may not become ready until the cluster is fully replicated.
-    ReadyWaits {
+    ReadinessAwaitsReplication {
         /// The under-replicated shard or unreadable collection.
         what: MissingReplicas,
         /// The maximum remaining wait if no repair makes progress.
@@ -119,24 +118,24 @@ pub enum WaitReason {
     /// Rebalancing waits until the given draining task has stopped or, if `None`, until there are no surplus tasks.
     SurplusTaskToStop(Option<TaskId>),
     /// Extra replicas are dropped only after the cluster has been stable and the replicas have been compared.
-    ExtraReplicas {
+    ExtraReplicasNotYetDroppable {
         /// The minimum remaining wait.
         left: Duration,
     },
     /// There are more tasks than desired, but this has not lasted long enough to drain one.
-    Surplus {
+    SurplusTaskDrainDelay {
         /// The remaining wait.
         left: Duration,
     },
     /// A task blocks a deployment, but another task is missing, still joining or not ready yet.
     ReplacementNotReady,
     /// Tasks report that they block a deployment, but this has not lasted long enough to drain one.
-    Blocked {
+    BlockedDeploymentDrainDelay {
         /// The remaining wait.
         left: Duration,
     },
     /// A replica on a live peer is not Active: a transfer is recovering it, or Qdrant will start one.
-    Recovering {
+    ReplicaRecovering {
         /// The affected shard.
         shard: ShardRef,
         /// The peer that holds the replica.
@@ -153,7 +152,7 @@ impl fmt::Display for WaitReason {
             Self::ActionNotVisibleYet { action, age } => {
                 write!(f, "requested {} s ago and not visible yet: {action}", age.as_secs())
             }
-            Self::Refused { action, why } => write!(f, "cannot {action}: {why}"),
+            Self::PreconditionFailed { action, why } => write!(f, "cannot {action}: {why}"),
             Self::BackingOff {
                 action,
                 failures,
@@ -163,14 +162,14 @@ impl fmt::Display for WaitReason {
                 "failed {failures} times, retrying in {} s: {action}",
                 left.as_secs()
             ),
-            Self::Transfer { shard, from, to } => write!(
+            Self::TransferInProgress { shard, from, to } => write!(
                 f,
                 "waiting for the transfer of {shard} from peer {from} to {to} to finish"
             ),
-            Self::Unreadable(Some(name), why) => {
+            Self::CollectionUnreadable(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
             }
-            Self::Unreadable(None, why) => write!(f, "the collections could not be listed: {why}"),
+            Self::CollectionUnreadable(None, why) => write!(f, "the collections could not be listed: {why}"),
             Self::CollectionBusy(name) => {
                 write!(
                     f,
@@ -195,11 +194,11 @@ impl fmt::Display for WaitReason {
                     "the zone of peer {peer} is unknown, so zone balancing skips it"
                 )
             }
-            Self::Unlisted { peer, replicas } => write!(
+            Self::ReplicasOutsideRaft { peer, replicas } => write!(
                 f,
                 "{replicas} replicas are still listed on peer {peer}, which is no longer a Raft member"
             ),
-            Self::LastReplicas { peer, shards, left } => {
+            Self::DeadPeerHoldsLastReplicas { peer, shards, left } => {
                 write!(f, "peer {peer} is dead and held the last replica of")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))?;
                 write!(f, "; the data will be declared lost in {} s", left.as_secs())
@@ -209,35 +208,35 @@ impl fmt::Display for WaitReason {
             }
             Self::NoTarget(shard) => write!(f, "no peer can take another replica of {shard}"),
             Self::NoCapacity(shortage) => shortage.fmt(f),
-            Self::Unsettled(peer) => {
+            Self::MovesAwaitUnresponsivePeer(peer) => {
                 write!(f, "rebalancing waits until peer {peer} responds or is removed")
             }
-            Self::SizeUnknown(shard) => {
+            Self::ShardSizeUnknown(shard) => {
                 write!(f, "rebalancing waits until the size of shard {shard} is known")
             }
-            Self::Replacement { shard, left } => write!(
+            Self::RepairAwaitsReplacementTask { shard, left } => write!(
                 f,
                 "replication of {shard} waits up to {} s for the replacement task",
                 left.as_secs()
             ),
-            Self::BalanceLater { left } => write!(
+            Self::RebalanceAwaitsReplacementTask { left } => write!(
                 f,
                 "rebalancing waits up to {} s for the replacement task",
                 left.as_secs()
             ),
-            Self::Backup => f.write_str("rebalancing waits until the running backup has ended"),
+            Self::BackupRunning => f.write_str("rebalancing waits until the running backup has ended"),
             Self::DisasterRecovery => f.write_str("rebalancing waits until disaster recovery has ended"),
-            Self::OrdersUnreadable(why) => write!(f, "new tasks are not admitted because the admission and drain state \
+            Self::AdmissionAndDrainUnreadable(why) => write!(f, "new tasks are not admitted because the admission and drain state \
                 cannot be read from the cluster metadata: {why}"),
             Self::AdmissionOutstanding(grant) => {
                 write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
             }
-            Self::ReadyWaits { what, left } => {
+            Self::ReadinessAwaitsReplication { what, left } => {
                 f.write_str("new tasks cannot become ready yet: ")?;
                 match what {
-                    MissingReplicas::Shard(shard) => write!(f, "shard {shard} is under-replicated")?,
-                    MissingReplicas::Unreadable(Some(name)) => write!(f, "collection {name} could not be read")?,
-                    MissingReplicas::Unreadable(None) => {
+                    MissingReplicas::UnderReplicatedShard(shard) => write!(f, "shard {shard} is under-replicated")?,
+                    MissingReplicas::CollectionUnreadable(Some(name)) => write!(f, "collection {name} could not be read")?,
+                    MissingReplicas::CollectionUnreadable(None) => {
                         f.write_str("the collections could not be listed")?
                     }
                 }
@@ -253,12 +252,12 @@ impl fmt::Display for WaitReason {
             Self::SurplusTaskToStop(None) => {
                 f.write_str("rebalancing waits until the service has scaled in to its desired count")
             }
-            Self::ExtraReplicas { left } => write!(
+            Self::ExtraReplicasNotYetDroppable { left } => write!(
                 f,
                 "extra replicas will be dropped once the cluster has been stable for another {} s and two comparisons in a row find the replicas identical",
                 left.as_secs()
             ),
-            Self::Surplus { left } => write!(
+            Self::SurplusTaskDrainDelay { left } => write!(
                 f,
                 "the service has more tasks than desired; one will be drained if that lasts another {} s",
                 left.as_secs()
@@ -266,19 +265,19 @@ impl fmt::Display for WaitReason {
             Self::ReplacementNotReady => f.write_str(
                 "a protected task blocks the deployment; it will be drained once all desired tasks have joined and are ready",
             ),
-            Self::Blocked { left } => write!(
+            Self::BlockedDeploymentDrainDelay { left } => write!(
                 f,
                 "protected tasks block the deployment; one will be drained if that lasts another {} s",
                 left.as_secs()
             ),
-            Self::Recovering {
+            Self::ReplicaRecovering {
                 shard,
                 peer,
                 inactive_for,
             } if *inactive_for == Duration::MAX => {
                 write!(f, "the replica of {shard} on peer {peer} is not loaded")
             }
-            Self::Recovering {
+            Self::ReplicaRecovering {
                 shard,
                 peer,
                 inactive_for,

@@ -2,35 +2,35 @@
 
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::peer_capacity::{PeerCapacities, Size};
-use crate::repair::transfer_limits::Traffic;
+use crate::repair::peer_capacity::{PeerCapacities, ReplicaFootprint};
+use crate::repair::transfer_limits::RunningTransfers;
 
 /// What limits further transfers.
 #[derive(Debug)]
-pub(crate) struct Workload {
+pub(crate) struct TransferLoad {
     pub(crate) capacities: PeerCapacities,
-    pub(crate) traffic: Traffic,
+    pub(crate) running_transfers: RunningTransfers,
     /// A collection could not be read, so it may have transfers that `traffic` does not list.
-    pub(crate) unreadable: bool,
+    pub(crate) has_unreadable_collection: bool,
 }
 
-impl Workload {
+impl TransferLoad {
     pub(crate) fn of(view: &ClusterView) -> Self {
         Self {
             capacities: PeerCapacities::of(view),
-            traffic: Traffic::of(view),
-            unreadable: view.first_read_error().is_some(),
+            running_transfers: RunningTransfers::of(view),
+            has_unreadable_collection: view.first_read_error().is_some(),
         }
     }
 
     /// Adds the transfer of a planned action, if it has one.
-    pub(crate) fn add(&mut self, view: &ClusterView, action: &RepairAction) {
-        let Some((shard, from, to)) = action.transfer() else {
+    pub(crate) fn add_planned_transfer(&mut self, view: &ClusterView, action: &RepairAction) {
+        let Some((shard, from, to)) = action.transfer_to_start() else {
             return;
         };
-        let size = view.shard(shard).and_then(Size::of);
+        let size = view.shard(shard).and_then(ReplicaFootprint::of);
         self.capacities.add_incoming(to, size.unwrap_or_default());
         let is_move = matches!(action, RepairAction::MoveReplica { .. });
-        self.traffic.add(view, (shard, from, to), is_move);
+        self.running_transfers.add(view, (shard, from, to), is_move);
     }
 }

@@ -15,17 +15,15 @@ use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::Stage;
-use crate::records::backup::missing::Missing;
+use crate::records::backup::missing::MissingShardOrCollection;
 use crate::repair::cluster_view::{ClusterView, Collection};
-use crate::shutdown::hand_over::{Collections, HandOverFailure, can_save_alone};
+use crate::shutdown::hand_over::{Collections, HandOverFailure, can_back_up_alone};
 
 /// The inputs to the final backup decision, once the stopping task's replicas cannot be handed over to other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct FinalBackupInput<'a> {
-    /// Whether backups are enabled.
-    pub backups: bool,
-    /// Whether an operator has paused the controller.
-    pub paused: bool,
+    pub backups_enabled: bool,
+    pub is_controller_paused: bool,
     /// Why the hand-over was abandoned.
     pub hand_over_failure: &'a HandOverFailure,
     /// The last observation.
@@ -42,7 +40,7 @@ pub enum FinalBackupMode {
     /// This task makes the backup alone, with Qdrant isolated. No other peer holds any data.
     Alone,
     /// All stopping tasks make one backup together.
-    Together,
+    WithAllStoppingTasks,
     /// This task makes the backup alone, while the only other peer keeps running. Collections that moved to that peer
     /// are recorded as missing.
     AloneBesideRunningPeer,
@@ -58,22 +56,19 @@ pub enum NoFinalBackup {
     #[display(
         "Qdrant is not running, so writes since the latest backup will be lost with this disk"
     )]
-    NotRunning,
-    /// Backups are disabled.
+    QdrantNotRunning,
     #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
-    Off,
-    /// An operator has paused the controller.
+    BackupsDisabled,
     #[display("the controller is paused")]
-    Paused,
+    ControllerPaused,
     /// The restore into this generation is not known to have finished.
     #[display("a restore is unfinished, so its source backup is still the latest")]
     Restoring,
     /// The collections could not be read from Qdrant. Holds the error message.
     #[display("cannot read the collections from Qdrant: {_0}")]
-    Unreadable(String),
-    /// The cluster has no collections.
+    CollectionsUnreadable(String),
     #[display("there are no collections to back up")]
-    Empty,
+    NoCollections,
     /// Another peer holds a replica, or was about to receive one.
     #[display(
         "peer {_1} also has a replica of {_0}, and may have accepted writes that this task does not have"
@@ -86,10 +81,13 @@ pub enum NoFinalBackup {
 
 impl NoFinalBackup {
     /// Whether data that a final backup would have saved may be lost, so that the operator must be told.
-    pub fn is_a_loss(&self) -> bool {
+    pub fn may_lose_data(&self) -> bool {
         matches!(
             self,
-            Self::NotRunning | Self::Paused | Self::Unreadable(_) | Self::NoTime
+            Self::QdrantNotRunning
+                | Self::ControllerPaused
+                | Self::CollectionsUnreadable(_)
+                | Self::NoTime
         )
     }
 }
@@ -97,7 +95,11 @@ impl NoFinalBackup {
 /// Whether a retry of the final backup could include the `missing` shard or collection. A shard without any Active
 /// replica, such as one left by an aborted `replicate_points`, can never be included. It must not block the backup, or
 /// the latest writes of all other collections would be lost.
-pub fn could_retry_include(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
+pub fn could_retry_include_missing(
+    view: &ClusterView,
+    name: &CollectionName,
+    missing: &MissingShardOrCollection,
+) -> bool {
     let shard = missing
         .shard
         .and_then(|id| view.collection(name)?.shards.get(&id));
@@ -111,23 +113,28 @@ pub fn could_retry_include(view: &ClusterView, name: &CollectionName, missing: &
 pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupMode, NoFinalBackup> {
     let seen = input.observation;
     let us = seen.peer_id();
-    let only_here = us.is_some_and(|us| can_save_alone(seen, input.collections, us));
+    let only_here = us.is_some_and(|us| can_back_up_alone(seen, input.collections, us));
     let ends = match input.hand_over_failure {
-        HandOverFailure::NoPeer => false,
+        HandOverFailure::NotARunningMember => false,
         // No other peer holds these shards, even if the cluster continues.
-        HandOverFailure::OnlyReplicas(_) | HandOverFailure::TooSlow => true,
+        HandOverFailure::SoleReplicasNotMoving(_) | HandOverFailure::CollectionsNotMovedInTime => {
+            true
+        }
         HandOverFailure::NoConsensus | HandOverFailure::ControllerPaused => only_here,
         other => other.is_whole_cluster_stopping(),
     };
     let label = seen.disk.label.as_ref();
-    let label = label.filter(|label| label.stage == Stage::Member);
+    let label = label.filter(|label| label.membership_stage == Stage::Member);
     // In a single-node cluster that has served clients and has no final backup yet, this disk holds the only copy of
     // the data.
     let holds_all = seen.disk.voters.len() == 1
-        && seen.disk.collections
-        && label.is_some_and(|label| label.final_backup.is_none() && !label.restore);
-    if holds_all && input.backups && !matches!(seen.qdrant_process, QdrantProcess::Running(_)) {
-        return Err(NoFinalBackup::NotRunning);
+        && seen.disk.has_collections
+        && label.is_some_and(|label| label.final_backup.is_none() && !label.has_unfinished_restore);
+    if holds_all
+        && input.backups_enabled
+        && !matches!(seen.qdrant_process, QdrantProcess::Running(_))
+    {
+        return Err(NoFinalBackup::QdrantNotRunning);
     }
     let Some(label) = label.filter(|_| ends) else {
         return Err(NoFinalBackup::ClusterContinues);
@@ -135,28 +142,30 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupMod
     if !matches!(seen.qdrant_process, QdrantProcess::Running(_)) {
         return Err(NoFinalBackup::ClusterContinues);
     }
-    if !input.backups {
-        return Err(NoFinalBackup::Off);
+    if !input.backups_enabled {
+        return Err(NoFinalBackup::BackupsDisabled);
     }
-    if input.paused {
-        return Err(NoFinalBackup::Paused);
+    if input.is_controller_paused {
+        return Err(NoFinalBackup::ControllerPaused);
     }
-    if label.restore {
+    if label.has_unfinished_restore {
         return Err(NoFinalBackup::Restoring);
     }
-    let us = us.ok_or_else(|| NoFinalBackup::Unreadable("its peer id is unknown".to_owned()))?;
+    let us = us
+        .ok_or_else(|| NoFinalBackup::CollectionsUnreadable("its peer id is unknown".to_owned()))?;
     let way = match (
         ensure_all_replicas_local(input.collections, us),
         input.hand_over_failure,
     ) {
-        (Err(NoFinalBackup::Empty), _) => return Err(NoFinalBackup::Empty),
+        (Err(NoFinalBackup::NoCollections), _) => return Err(NoFinalBackup::NoCollections),
         // Peers without replicas still vote, and the local view that all replicas are here may be outdated.
-        (_, HandOverFailure::AllStopping) => FinalBackupMode::Together,
+        (_, HandOverFailure::AllStopping) => FinalBackupMode::WithAllStoppingTasks,
         (Err(_), _) | (_, HandOverFailure::NoConsensus) if only_here => {
             FinalBackupMode::AloneBesideRunningPeer
         }
         // The collections are read again once Qdrant is isolated, and isolating the only peer affects no other node.
-        (Ok(()), _) | (Err(NoFinalBackup::Unreadable(_)), HandOverFailure::Alone) => {
+        (Ok(()), _)
+        | (Err(NoFinalBackup::CollectionsUnreadable(_)), HandOverFailure::NoOtherPeer) => {
             FinalBackupMode::Alone
         }
         (Err(why), _) => return Err(why),
@@ -171,19 +180,21 @@ pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupMod
 ///
 /// # Errors
 /// Fails if there are none, or if any could not be read.
-pub fn all_known(
+pub fn require_all_collections(
     collections: &Collections,
 ) -> Result<Vec<(&CollectionName, &Collection)>, NoFinalBackup> {
     let all = match collections {
         Observed::Known(all) => all,
-        Observed::Unknown(why) => return Err(NoFinalBackup::Unreadable(why.clone())),
+        Observed::Unknown(why) => return Err(NoFinalBackup::CollectionsUnreadable(why.clone())),
     };
     if all.is_empty() {
-        return Err(NoFinalBackup::Empty);
+        return Err(NoFinalBackup::NoCollections);
     }
     let known = all.iter().map(|(name, there)| match there {
         Observed::Known(there) => Ok((name, there)),
-        Observed::Unknown(why) => Err(NoFinalBackup::Unreadable(format!("{name}: {why}"))),
+        Observed::Unknown(why) => Err(NoFinalBackup::CollectionsUnreadable(format!(
+            "{name}: {why}"
+        ))),
     });
     known.collect()
 }
@@ -191,12 +202,12 @@ pub fn all_known(
 /// Checks that every replica, in any state, is on this peer.
 ///
 /// # Errors
-/// Fails if another peer holds or is receiving a replica, or as [`all_known`] does.
+/// Fails if another peer holds or is receiving a replica, or as [`require_all_collections`] does.
 pub fn ensure_all_replicas_local(
     collections: &Collections,
     us: PeerId,
 ) -> Result<(), NoFinalBackup> {
-    for (name, there) in all_known(collections)? {
+    for (name, there) in require_all_collections(collections)? {
         if let Some((shard, peer)) = other(there, us) {
             let collection = name.clone();
             return Err(NoFinalBackup::ReplicasElsewhere(

@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::ids::PeerId;
-use crate::membership::own_removal::listing_reports;
+use crate::membership::own_removal::raft_membership_reports;
 use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{NodeReport, NodeState, Stage};
 use crate::repair::cluster_view::{Collection, Shard};
-use crate::settings::{ELECTION_TIME, Settings};
+use crate::settings::{LEADER_WAIT_BEFORE_JOIN, Settings};
 
 /// All collections according to the local Qdrant.
 pub type Collections = Observed<BTreeMap<CollectionName, Observed<Collection>>>;
@@ -34,11 +34,10 @@ pub struct HandOverInput<'a> {
     /// Whether the controller is paused or in plan-only mode.
     pub is_controller_paused: bool,
     /// Whether this task is still serving clients. The hand-over does not start until it has stopped serving.
-    pub is_lingering: bool,
+    pub is_still_serving_clients: bool,
     /// Whether backups are enabled and a final backup would need all the remaining time.
-    pub backup_is_due: bool,
-    /// The time since the previous iteration.
-    pub elapsed: Duration,
+    pub final_backup_is_due: bool,
+    pub since_last_iteration: Duration,
 }
 
 /// Whether a stopping task keeps waiting for the hand-over.
@@ -60,9 +59,8 @@ pub enum HandOverDecision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandOverFailure {
     /// This task's Qdrant is not a member of the cluster, or is not running.
-    NoPeer,
-    /// This is the only peer.
-    Alone,
+    NotARunningMember,
+    NoOtherPeer,
     /// No other member is reachable.
     NoPeerReachable,
     /// All other reachable members are stopping too.
@@ -72,24 +70,24 @@ pub enum HandOverFailure {
     /// The controller is paused or in plan-only mode.
     ControllerPaused,
     /// These shards have their only replica on this peer, and no transfer has started.
-    OnlyReplicas(BTreeSet<ShardRef>),
+    SoleReplicasNotMoving(BTreeSet<ShardRef>),
     /// Collections that exist only on this peer were not moved in time.
-    TooSlow,
+    CollectionsNotMovedInTime,
 }
 
 impl fmt::Display for HandOverFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPeer => f.write_str("this task is not a member of the cluster"),
-            Self::Alone => f.write_str("this is the only peer"),
+            Self::NotARunningMember => f.write_str("this task is not a member of the cluster"),
+            Self::NoOtherPeer => f.write_str("this is the only peer"),
             Self::NoPeerReachable => f.write_str("no other member is reachable"),
             Self::AllStopping => f.write_str("every other member is being stopped too"),
             Self::NoConsensus => f.write_str("the cluster has no leader or cannot commit"),
             Self::ControllerPaused => f.write_str("the controller is paused or in dry-run mode"),
-            Self::TooSlow => {
+            Self::CollectionsNotMovedInTime => {
                 f.write_str("shards whose only replica is on this task were not moved within half of the stop timeout")
             }
-            Self::OnlyReplicas(shards) => {
+            Self::SoleReplicasNotMoving(shards) => {
                 write!(f, "these shards have their only replica on this task and are not being moved:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
@@ -99,11 +97,11 @@ impl fmt::Display for HandOverFailure {
 
 /// Tracks the current obstacle to the hand-over and its duration, because it may be transient.
 #[derive(Clone, Debug, Default)]
-pub struct HandOver {
+pub struct HandOverTracker {
     hindered: Option<(HandOverFailure, Duration)>,
 }
 
-impl HandOver {
+impl HandOverTracker {
     /// Decides whether to keep waiting for the hand-over, tolerating transient obstacles for a grace period.
     pub fn decide(&mut self, settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
         let why = match decide_hand_over(settings, input) {
@@ -115,19 +113,20 @@ impl HandOver {
         };
         // An election takes seconds, and a single probe can fail.
         let grace_period = match why {
-            HandOverFailure::NoConsensus => ELECTION_TIME,
-            HandOverFailure::NoPeerReachable => settings.heartbeat,
+            HandOverFailure::NoConsensus => LEADER_WAIT_BEFORE_JOIN,
+            HandOverFailure::NoPeerReachable => settings.heartbeat_interval,
             // A member that is only briefly unreachable may not be stopping.
             HandOverFailure::AllStopping if !all_listed_end(settings, input.observation) => {
-                short_wait(settings)
+                capped_heartbeat_interval(settings)
             }
-            HandOverFailure::OnlyReplicas(_) => ONLY_REPLICAS,
+            HandOverFailure::SoleReplicasNotMoving(_) => ONLY_REPLICAS,
             _ => Duration::ZERO,
         };
-        let counts = !(input.is_lingering && matches!(why, HandOverFailure::OnlyReplicas(_)));
+        let counts = !(input.is_still_serving_clients
+            && matches!(why, HandOverFailure::SoleReplicasNotMoving(_)));
         let lasted = match &self.hindered {
             Some((before, lasted)) if *before == why && counts => {
-                lasted.saturating_add(input.elapsed)
+                lasted.saturating_add(input.since_last_iteration)
             }
             _ => Duration::ZERO,
         };
@@ -146,23 +145,23 @@ const ONLY_REPLICAS: Duration = Duration::from_secs(12);
 
 /// One heartbeat interval, capped so that a long interval does not use up the stop timeout. Node reports are refreshed
 /// more often than heartbeats.
-pub(crate) fn short_wait(settings: &Settings) -> Duration {
-    settings.heartbeat.min(Duration::from_secs(2))
+pub(crate) fn capped_heartbeat_interval(settings: &Settings) -> Duration {
+    settings.heartbeat_interval.min(Duration::from_secs(2))
 }
 
 fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
     let seen = input.observation;
-    let stage = seen.disk.label.as_ref().map(|label| label.stage);
+    let stage = seen.disk.label.as_ref().map(|label| label.membership_stage);
     let (Some(Stage::Member), QdrantProcess::Running(qdrant)) = (stage, &seen.qdrant_process)
     else {
-        return HandOverDecision::Abandon(HandOverFailure::NoPeer);
+        return HandOverDecision::Abandon(HandOverFailure::NotARunningMember);
     };
     let us = match qdrant {
         Observed::Known(qdrant) => Some(qdrant.peer_id),
         Observed::Unknown(_) => seen.disk.peer_id,
     };
     let Some(us) = us else {
-        return HandOverDecision::Abandon(HandOverFailure::NoPeer);
+        return HandOverDecision::Abandon(HandOverFailure::NotARunningMember);
     };
     if is_out_of_cluster(settings, seen, us) {
         let quiet = matches!(qdrant, Observed::Known(qdrant) if qdrant.consensus_stopped);
@@ -171,14 +170,14 @@ fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDe
     let mut others = other_members(settings, seen).peekable();
     if others.peek().is_none() {
         let why = match qdrant {
-            Observed::Known(qdrant) if qdrant.peers.len() < 2 => HandOverFailure::Alone,
+            Observed::Known(qdrant) if qdrant.peers.len() < 2 => HandOverFailure::NoOtherPeer,
             _ => HandOverFailure::NoPeerReachable,
         };
         return HandOverDecision::Abandon(why);
     }
     if others.all(|report| report.details.is_stopping) {
         return HandOverDecision::Abandon(match is_last_peer(qdrant, us) {
-            true => HandOverFailure::Alone,
+            true => HandOverFailure::NoOtherPeer,
             false => HandOverFailure::AllStopping,
         });
     }
@@ -191,26 +190,26 @@ fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDe
         return HandOverDecision::Abandon(HandOverFailure::ControllerPaused);
     }
     let saves =
-        can_save_alone(seen, input.collections, us) && !is_half_moved(input.collections, us);
-    if input.backup_is_due && !input.is_lingering && saves {
-        return HandOverDecision::Abandon(HandOverFailure::TooSlow);
+        can_back_up_alone(seen, input.collections, us) && !is_half_moved(input.collections, us);
+    if input.final_backup_is_due && !input.is_still_serving_clients && saves {
+        return HandOverDecision::Abandon(HandOverFailure::CollectionsNotMovedInTime);
     }
     let alone: Vec<UnderReplicatedShard> =
         under_replicated_shards(settings, seen, input.collections)
             .into_iter()
-            .filter(|short| short.elsewhere == 0)
+            .filter(|short| short.active_replicas_elsewhere == 0)
             .collect();
     // Keep waiting if a replication factor above 1 may still produce another replica, or if a transfer is running.
     let moves = is_source(input.collections, us);
-    if !alone.is_empty() && alone.iter().all(|short| short.desired <= 1) && !moves {
+    if !alone.is_empty() && alone.iter().all(|short| short.replication_factor <= 1) && !moves {
         let shards = alone.into_iter().map(|short| short.shard).collect();
-        return HandOverDecision::Abandon(HandOverFailure::OnlyReplicas(shards));
+        return HandOverDecision::Abandon(HandOverFailure::SoleReplicasNotMoving(shards));
     }
     HandOverDecision::Wait
 }
 
 /// Whether the only Active replica of every shard of the collection is on this peer.
-pub fn is_only_on(collection: &Collection, peer: PeerId) -> bool {
+pub fn is_collection_only_on_peer(collection: &Collection, peer: PeerId) -> bool {
     let mut shards = collection.shards.values();
     !collection.shards.is_empty() && shards.all(|shard| is_only_holder(shard, peer))
 }
@@ -225,13 +224,13 @@ fn is_only_holder(shard: &Shard, peer: PeerId) -> bool {
 
 /// Whether a backup of this peer alone would save at least one collection. That requires at most two voters: a majority
 /// without this peer would keep creating collections and backups, which this backup would contradict.
-pub(crate) fn can_save_alone(
+pub(crate) fn can_back_up_alone(
     observation: &Observation,
     collections: &Collections,
     us: PeerId,
 ) -> bool {
     observation.disk.voters.len() <= 2
-        && known(collections).any(|collection| is_only_on(collection, us))
+        && known(collections).any(|collection| is_collection_only_on_peer(collection, us))
 }
 
 /// Whether a collection has some shards only on this peer and others elsewhere. A backup of this peer alone cannot save
@@ -239,7 +238,7 @@ pub(crate) fn can_save_alone(
 fn is_half_moved(collections: &Collections, us: PeerId) -> bool {
     known(collections).any(|collection| {
         let mut shards = collection.shards.values();
-        shards.any(|shard| is_only_holder(shard, us)) && !is_only_on(collection, us)
+        shards.any(|shard| is_only_holder(shard, us)) && !is_collection_only_on_peer(collection, us)
     })
 }
 
@@ -276,7 +275,7 @@ impl HandOverFailure {
     pub fn is_whole_cluster_stopping(&self) -> bool {
         matches!(
             self,
-            Self::NoPeer | Self::Alone | Self::NoPeerReachable | Self::AllStopping
+            Self::NotARunningMember | Self::NoOtherPeer | Self::NoPeerReachable | Self::AllStopping
         )
     }
 }
@@ -286,11 +285,13 @@ impl HandOverFailure {
 /// `None` if the hand-over had no result.
 pub fn may_still_be_in_raft(verdict: Option<&HandOverDecision>, observation: &Observation) -> bool {
     match verdict {
-        Some(HandOverDecision::Done { .. } | HandOverDecision::Abandon(HandOverFailure::Alone)) => {
-            false
-        }
+        Some(
+            HandOverDecision::Done { .. } | HandOverDecision::Abandon(HandOverFailure::NoOtherPeer),
+        ) => false,
         // Qdrant may merely be in its restart backoff, in which case other nodes still list this peer.
-        Some(HandOverDecision::Abandon(HandOverFailure::NoPeer)) => observation.disk.joined,
+        Some(HandOverDecision::Abandon(HandOverFailure::NotARunningMember)) => {
+            observation.disk.has_joined_raft
+        }
         _ => true,
     }
 }
@@ -303,7 +304,8 @@ pub(crate) fn is_out_of_cluster(
     observation: &Observation,
     us: PeerId,
 ) -> bool {
-    let unlisted = |report: &NodeReport| !report.peers.is_empty() && !report.peers.contains(&us);
+    let unlisted =
+        |report: &NodeReport| !report.raft_peers.is_empty() && !report.raft_peers.contains(&us);
     let others = || other_members(settings, observation);
     // A Qdrant that applies its own removal forgets all other peers.
     let forgot = match &observation.qdrant_process {
@@ -321,7 +323,7 @@ pub(crate) fn is_out_of_cluster(
         unanswered
             && !others().any(|report| report.is_leader)
             && label.any(|label| {
-                listing_reports(settings, observation, label, us).majority_excludes_us()
+                raft_membership_reports(settings, observation, label, us).majority_excludes_us()
             })
     };
     (forgot && others().next().is_some())
@@ -349,10 +351,10 @@ pub(crate) fn other_members<'a>(
         .as_ref()
         .map(|label| &label.generation);
     observation
-        .peers
+        .probes
         .values()
         .filter_map(move |probe| match probe {
-            Probe::Task { report, .. }
+            Probe::Reported { report, .. }
                 if report.service == settings.service
                     && report.state == NodeState::Member
                     && report.generation.as_ref() == generation =>
@@ -365,14 +367,12 @@ pub(crate) fn other_members<'a>(
 
 /// A shard with a replica on this task and too few replicas on the remaining nodes.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-#[display("{shard} has {elsewhere} of {desired} replicas elsewhere")]
+#[display("{shard} has {active_replicas_elsewhere} of {replication_factor} replicas elsewhere")]
 pub struct UnderReplicatedShard {
-    /// The under-replicated shard.
     pub shard: ShardRef,
     /// The number of Active replicas on reachable members that are not stopping.
-    pub elsewhere: usize,
-    /// The collection's replication factor.
-    pub desired: u32,
+    pub active_replicas_elsewhere: usize,
+    pub replication_factor: u32,
 }
 
 /// The shards that will be under-replicated once this task has stopped, according to the local Qdrant.
@@ -396,16 +396,18 @@ pub fn under_replicated_shards(
                 .replicas
                 .iter()
                 .filter(|(_, replica)| replica.is_active());
-            let elsewhere = active.filter(|(peer, _)| stay.contains(peer)).count();
-            if elsewhere < usize::try_from(collection.replication_factor).unwrap_or(usize::MAX) {
+            let active_replicas_elsewhere = active.filter(|(peer, _)| stay.contains(peer)).count();
+            if active_replicas_elsewhere
+                < usize::try_from(collection.replication_factor).unwrap_or(usize::MAX)
+            {
                 let shard = ShardRef {
                     collection: name.clone(),
                     shard: *id,
                 };
                 all.push(UnderReplicatedShard {
                     shard,
-                    elsewhere,
-                    desired: collection.replication_factor,
+                    active_replicas_elsewhere,
+                    replication_factor: collection.replication_factor,
                 });
             }
         }

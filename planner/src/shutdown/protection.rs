@@ -5,7 +5,7 @@ use core::fmt;
 use crate::ids::TaskId;
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{DesiredService, Stage};
+use crate::records::{DesiredServiceState, Stage};
 
 /// The protection state that this task should request from ECS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,7 +20,7 @@ pub enum DesiredProtection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProtectionReason {
     /// The disk belongs to a current or former peer of the cluster.
-    Peer,
+    HoldsPeerData,
     /// The disk holds quarantined data from an earlier generation.
     QuarantinedData,
 }
@@ -28,8 +28,7 @@ pub enum ProtectionReason {
 /// Why a task may be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoProtectionReason {
-    /// The disk holds no data.
-    Empty,
+    EmptyDisk,
     /// The controller has moved all replicas off the task.
     Drained,
     /// The desired count is zero, and protection would only delay the shutdown.
@@ -39,9 +38,9 @@ pub enum NoProtectionReason {
 impl fmt::Display for DesiredProtection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Protect(ProtectionReason::Peer) => "this task holds cluster data",
+            Self::Protect(ProtectionReason::HoldsPeerData) => "this task holds cluster data",
             Self::Protect(ProtectionReason::QuarantinedData) => "this task holds quarantined data",
-            Self::Unprotect(NoProtectionReason::Empty) => "this task holds no data",
+            Self::Unprotect(NoProtectionReason::EmptyDisk) => "this task holds no data",
             Self::Unprotect(NoProtectionReason::Drained) => "the controller has drained this task",
             Self::Unprotect(NoProtectionReason::DesiredCountIsZero) => {
                 "the service's desired count is zero"
@@ -55,18 +54,22 @@ pub fn desired_protection(
     task: &TaskId,
     service: &str,
     observation: &Observation,
-    own_view: Option<&DesiredService>,
+    own_view: Option<&DesiredServiceState>,
 ) -> DesiredProtection {
     let disk = &observation.disk;
     let in_a_cluster = disk
         .label
         .as_ref()
         // A peer that is rejoining after a quorum recovery holds data, but has no Raft term until it is admitted.
-        .is_some_and(|label| label.stage == Stage::Member || label.rejoin.is_some() || disk.joined);
-    let holding = match (in_a_cluster, disk.quarantined) {
-        (true, _) => ProtectionReason::Peer,
+        .is_some_and(|label| {
+            label.membership_stage == Stage::Member
+                || label.pending_rejoin.is_some()
+                || disk.has_joined_raft
+        });
+    let holding = match (in_a_cluster, disk.has_quarantined_data) {
+        (true, _) => ProtectionReason::HoldsPeerData,
         (false, true) => ProtectionReason::QuarantinedData,
-        (false, false) => return DesiredProtection::Unprotect(NoProtectionReason::Empty),
+        (false, false) => return DesiredProtection::Unprotect(NoProtectionReason::EmptyDisk),
     };
     if none_desired(service, observation, own_view) {
         return DesiredProtection::Unprotect(NoProtectionReason::DesiredCountIsZero);
@@ -81,10 +84,10 @@ pub fn desired_protection(
 fn none_desired(
     service: &str,
     observation: &Observation,
-    own_view: Option<&DesiredService>,
+    own_view: Option<&DesiredServiceState>,
 ) -> bool {
-    let others = observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, .. } if report.service == service => {
+    let others = observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported { report, .. } if report.service == service => {
             report.details.desired_service.as_ref()
         }
         _ => None,
@@ -92,7 +95,7 @@ fn none_desired(
     let mut counts = own_view
         .into_iter()
         .chain(others)
-        .map(|desired| desired.tasks);
+        .map(|desired| desired.task_count);
     counts.next() == Some(0) && counts.all(|tasks| tasks == 0)
 }
 
@@ -100,11 +103,13 @@ fn none_desired(
 /// leader while the local Qdrant is not responding.
 fn is_drained(task: &TaskId, observation: &Observation) -> bool {
     let own = match &observation.qdrant_process {
-        QdrantProcess::Running(Observed::Known(qdrant)) => qdrant.orders.known(),
+        QdrantProcess::Running(Observed::Known(qdrant)) => qdrant.admission_and_drain.known(),
         _ => None,
     };
-    let others = observation.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, orders, .. } if report.is_leader && report.verified => {
+    let others = observation.probes.values().filter_map(|probe| match probe {
+        Probe::Reported { report, orders, .. }
+            if report.is_leader && report.is_membership_verified =>
+        {
             orders.as_ref()
         }
         _ => None,
@@ -117,6 +122,6 @@ fn is_drained(task: &TaskId, observation: &Observation) -> bool {
     leaving.any(|leaving| {
         // The disk no longer has a peer id if its remaining files were quarantined after the drain.
         let ours = observation.disk.peer_id.is_none_or(|us| us == leaving.peer);
-        leaving.released && leaving.task == *task && ours
+        leaving.is_drained && leaving.task == *task && ours
     })
 }

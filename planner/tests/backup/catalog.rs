@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
-use planner::backup::restore::decision::{RestoreChoice, RestoreDecision};
+use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::backup::restore::deleted_collections::{
-    accepted_as_deleted, deletions_to_record, lost_if_only_restoring,
+    counted_as_deleted_if_missing, deletions_to_record, lost_if_only_restoring,
 };
 use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
-use planner::records::backup::ids::CollectionIndex;
+use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::{
-    CheckedFile, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
+    FileVerificationResult, RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel, VerificationRecord,
 };
 
 use crate::sample::{
@@ -24,24 +24,26 @@ fn verification(
     qdrant: &str,
     checked: &[(u32, u32, Option<&str>)],
 ) -> VerificationRecord {
-    let checked = checked.iter().map(|(index, shard, wrong)| CheckedFile {
-        index: CollectionIndex(*index),
-        shard: ShardId(*shard),
-        corruption: wrong.map(str::to_owned),
-    });
+    let checked = checked
+        .iter()
+        .map(|(index, shard, wrong)| FileVerificationResult {
+            collection_index: CollectionDirectoryIndex(*index),
+            shard: ShardId(*shard),
+            corruption: wrong.map(str::to_owned),
+        });
     VerificationRecord {
         format: 1,
         backup: backup_id(SLOT),
         level,
-        at: at("2026-03-01T00:00:00Z"),
+        finished_at: at("2026-03-01T00:00:00Z"),
         task: "task-1".into(),
-        qdrant: qdrant.to_owned(),
-        checked: checked.collect(),
+        qdrant_version: qdrant.to_owned(),
+        checked_files: checked.collect(),
     }
 }
 
 fn of(verifications: &[VerificationRecord]) -> BackupContents {
-    BackupContents::of(&manifest(), verifications, "1.19.0")
+    BackupContents::from_manifest(&manifest(), verifications, "1.19.0")
 }
 
 const ARTICLES: [(u32, u32, Option<&str>); 2] = [(0, 0, None), (0, 1, None)];
@@ -55,17 +57,17 @@ fn collection_is_verified_when_all_its_files_are() {
         "1.19.0",
         &ARTICLES[..1],
     )]);
-    assert_eq!(some.collections[&name("articles")].verified, None);
+    assert_eq!(some.collections[&name("articles")].verified_level, None);
     let rotating = [
         verification(VerificationLevel::L2, "1.19.0", &ARTICLES[..1]),
         verification(VerificationLevel::L0, "1.19.0", &ARTICLES[1..]),
     ];
     let summary = of(&rotating);
     assert_eq!(
-        summary.collections[&name("articles")].verified,
+        summary.collections[&name("articles")].verified_level,
         Some(VerificationLevel::L0)
     );
-    assert_eq!(summary.collections[&name("notes")].verified, None);
+    assert_eq!(summary.collections[&name("notes")].verified_level, None);
     assert_eq!(summary.verified_level(), None, "notes is not verified");
     let all = of(&[
         verification(VerificationLevel::L2, "1.18.3", &ARTICLES),
@@ -84,7 +86,7 @@ fn archive_that_failed_verification_stays_failed() {
     let good = verification(VerificationLevel::L2, "1.19.0", &ARTICLES);
     let summary = of(&[bad, good]);
     let articles = summary.collections[&name("articles")];
-    assert!(articles.complete && articles.failed_verification && !articles.is_restorable());
+    assert!(articles.has_all_shards && articles.failed_verification && !articles.is_restorable());
     assert!(summary.collections[&name("notes")].is_restorable());
     assert!(!summary.is_complete() && summary.has_complete_collection());
     assert_eq!(summary.verified_level(), None);
@@ -99,13 +101,16 @@ fn in_the_repository_a_later_read_overrules_only_missing_data() {
         let records = records.iter().map(|(level, second, good)| {
             let wrong = (!good).then_some("wrong");
             let mut record = verification(*level, "1.19.0", &[(0, 1, wrong)]);
-            record.at = record.at.plus(std::time::Duration::from_secs(*second));
+            record.finished_at = record
+                .finished_at
+                .plus(std::time::Duration::from_secs(*second));
             record
         });
-        BackupContents::of(&manifest, &records.collect::<Vec<_>>(), "1.19.0").is_complete()
+        BackupContents::from_manifest(&manifest, &records.collect::<Vec<_>>(), "1.19.0")
+            .is_complete()
     };
     let repaired = [(L1, 2, true), (L0, 1, false)];
-    assert!(complete(REPOSITORY_FORMAT, &repaired));
+    assert!(complete(RESTIC_BACKUP_RECORD_FORMAT, &repaired));
     assert!(!complete(1, &repaired));
     for records in [
         [(L1, 1, true), (L0, 2, false)],
@@ -115,7 +120,10 @@ fn in_the_repository_a_later_read_overrules_only_missing_data() {
         [(L1, 2, true), (L1, 1, false)],
         [(L1, 2, true), (L2, 1, false)],
     ] {
-        assert!(!complete(REPOSITORY_FORMAT, &records), "{records:?}");
+        assert!(
+            !complete(RESTIC_BACKUP_RECORD_FORMAT, &records),
+            "{records:?}"
+        );
     }
 }
 
@@ -129,8 +137,8 @@ fn failed_test_restore_by_another_version_does_not_count() {
     let summary = of(&[other]);
     assert!(summary.is_complete());
     // The failure is still recorded for `backup list`.
-    assert!(summary.collections[&name("articles")].test_restore_failed);
-    assert!(!summary.collections[&name("notes")].test_restore_failed);
+    assert!(summary.collections[&name("articles")].failed_any_test_restore);
+    assert!(!summary.collections[&name("notes")].failed_any_test_restore);
     let ours = verification(
         VerificationLevel::L2,
         "1.19.0",
@@ -178,22 +186,22 @@ fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
         (name("c"), CollectionProgress::Failed("of no use".into())),
     ]);
     // Nothing is served until the restore has finished.
-    assert!(accepted_as_deleted(&ours, Some(&record), None).is_empty());
+    assert!(counted_as_deleted_if_missing(&ours, Some(&record), None).is_empty());
     record.finished = true;
     assert_eq!(
-        accepted_as_deleted(&ours, Some(&record), None),
+        counted_as_deleted_if_missing(&ours, Some(&record), None),
         names(&["a", "b"])
     );
     // The restore progress of one generation does not apply to another.
-    assert!(accepted_as_deleted(&generation(3), Some(&record), None).is_empty());
+    assert!(counted_as_deleted_if_missing(&generation(3), Some(&record), None).is_empty());
 
-    let decision = |choice, generation_| RestoreDecision {
+    let decision = |choice, generation_| OperatorRestoreDecision {
         format: 1,
         generation: generation(generation_),
-        by: "ops".into(),
-        at: backup_id("20260228T100000Z").time(),
+        decided_by: "ops".into(),
+        decided_at: backup_id("20260228T100000Z").time(),
         choice,
-        lost_collections: names(&["c"]),
+        collections_accepted_as_lost: names(&["c"]),
     };
     let (ab, abc) = (names(&["a", "b"]), names(&["a", "b", "c"]));
     for (choice, of, expected) in [
@@ -211,11 +219,12 @@ fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
         ),
         (RestoreChoice::AcceptLoss, 1, &ab),
     ] {
-        let found = accepted_as_deleted(&ours, Some(&record), Some(&decision(choice, of)));
+        let found =
+            counted_as_deleted_if_missing(&ours, Some(&record), Some(&decision(choice, of)));
         assert_eq!(found, *expected, "{choice:?} of {of}");
     }
     assert_eq!(
-        accepted_as_deleted(&ours, None, Some(&decision(RestoreChoice::AcceptLoss, 2))),
+        counted_as_deleted_if_missing(&ours, None, Some(&decision(RestoreChoice::AcceptLoss, 2))),
         names(&["c"])
     );
 }
@@ -288,7 +297,7 @@ fn deletion_stays_recorded_until_the_collection_is_recreated_or_in_no_backup() {
 #[test]
 fn tombstoned_backup_is_ignored() {
     let mut gone = seen("20260228T093000Z", &["a"]);
-    standing(&mut gone, "a").verified = Some(VerificationLevel::L2);
+    standing(&mut gone, "a").verified_level = Some(VerificationLevel::L2);
     assert!(gone.contents().is_some());
     gone.tombstoned = true;
     assert!(gone.contents().is_none());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::restore::choose::{
     ChosenBackup, DesiredCollections, SkipReason, choose_after_total_loss,
-    choose_backup_to_restore, unexplained_losses,
+    choose_backup_to_restore, unexpectedly_missing_collections,
 };
 use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::records::backup::ids::BackupId;
@@ -46,7 +46,7 @@ fn the_newest_usable_backup_is_chosen() {
     let backups = three(&["a", "b"]);
     let choice = all(&backups);
     assert_eq!(choice.backup, Some(backup_id(NEW)));
-    assert!(choice.skipped.is_empty() && !choice.verify_first);
+    assert!(choice.skipped_newer_backups.is_empty() && !choice.verify_before_restore);
     let mut turned = backups.clone();
     turned.reverse();
     assert_eq!(all(&turned), choice);
@@ -60,12 +60,12 @@ fn skipped_backups_are_reported_with_their_reasons() {
         change(&mut backups[2]);
         let choice = all(&backups);
         assert_eq!(chosen(&choice).as_deref(), Some(MIDDLE));
-        let [(id, why)] = &choice.skipped[..] else {
+        let [(id, why)] = &choice.skipped_newer_backups[..] else {
             panic!("{choice:?}");
         };
         assert_eq!(*id, backup_id(NEW));
         assert!(!why.to_string().is_empty());
-        (why.clone(), choice.verify_first)
+        (why.clone(), choice.verify_before_restore)
     };
     assert_eq!(
         skip(&|backup| backup.tombstoned = true).0,
@@ -73,8 +73,8 @@ fn skipped_backups_are_reported_with_their_reasons() {
     );
     let foreign = || "of another cluster".to_owned();
     assert_eq!(
-        skip(&|backup| backup.state = BackupState::Foreign(foreign())).0,
-        SkipReason::Foreign(foreign())
+        skip(&|backup| backup.state = BackupState::ForeignOrInvalid(foreign())).0,
+        SkipReason::ForeignOrInvalid(foreign())
     );
     assert_eq!(
         skip(&|backup| backup.state = BackupState::Unreadable("late".to_owned())).0,
@@ -92,20 +92,20 @@ fn skipped_backups_are_reported_with_their_reasons() {
         SkipReason::SingleCollectionOnly
     );
     assert_eq!(
-        skip(&|backup| standing(backup, "b").complete = false),
-        (SkipReason::NotComplete(names(&["b"])), false)
+        skip(&|backup| standing(backup, "b").has_all_shards = false),
+        (SkipReason::IncompleteCollections(names(&["b"])), false)
     );
     // After a failed verification, the next backup is checked before use.
     assert_eq!(
         skip(&|backup| standing(backup, "b").failed_verification = true),
-        (SkipReason::Failed(names(&["b"])), true)
+        (SkipReason::CorruptCollections(names(&["b"])), true)
     );
     assert_eq!(
         skip(&|backup| contents(backup)
             .collections
             .retain(|there, _| *there != name("b")))
         .0,
-        SkipReason::CollectionsVanished(names(&["b"]))
+        SkipReason::MissingWithoutDeletionRecord(names(&["b"]))
     );
 }
 
@@ -118,8 +118,11 @@ fn a_backup_from_which_a_restore_failed_twice_is_skipped() {
         &BTreeSet::from([backup_id(NEW)]),
     );
     assert_eq!(chosen(&choice).as_deref(), Some(MIDDLE));
-    assert!(choice.verify_first);
-    assert_eq!(choice.skipped, [(backup_id(NEW), SkipReason::Abandoned)]);
+    assert!(choice.verify_before_restore);
+    assert_eq!(
+        choice.skipped_newer_backups,
+        [(backup_id(NEW), SkipReason::RestoreFailedRepeatedly)]
+    );
 }
 
 #[test]
@@ -132,15 +135,15 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
     );
     let choice = all(&backups);
     assert_eq!(chosen(&choice).as_deref(), Some(OLD));
-    assert_eq!(choice.skipped.len(), 2);
-    assert_eq!(unexplained_losses(&backups), names(&["b"]));
+    assert_eq!(choice.skipped_newer_backups.len(), 2);
+    assert_eq!(unexpectedly_missing_collections(&backups), names(&["b"]));
     // Once the newest backup records that `b` was deleted, that backup is chosen.
     let last = backups.last_mut().unwrap();
     contents(last)
         .deleted_collections
         .insert(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
-    assert!(unexplained_losses(&backups).is_empty());
+    assert!(unexpectedly_missing_collections(&backups).is_empty());
     // A manual backup of one collection does not show whether the other collections still exist.
     let mut one = seen(OLD, &["c"]);
     contents(&mut one).covers_all_collections = false;
@@ -151,15 +154,18 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
 #[test]
 fn one_collection_is_taken_from_the_newest_backup_that_has_it_complete() {
     let mut backups = three(&["a", "b"]);
-    standing(&mut backups[2], "b").complete = false;
+    standing(&mut backups[2], "b").has_all_shards = false;
     contents(&mut backups[1]).collections.remove(&name("b"));
     assert_eq!(chosen(&these(&backups, &["a"])).as_deref(), Some(NEW));
     let choice = these(&backups, &["b"]);
     assert_eq!(chosen(&choice).as_deref(), Some(OLD));
     assert_eq!(
-        choice.skipped,
+        choice.skipped_newer_backups,
         [
-            (backup_id(NEW), SkipReason::NotComplete(names(&["b"]))),
+            (
+                backup_id(NEW),
+                SkipReason::IncompleteCollections(names(&["b"]))
+            ),
             (
                 backup_id(MIDDLE),
                 SkipReason::MissingCollection(names(&["b"]))
@@ -179,13 +185,13 @@ fn a_backup_of_an_earlier_generation_is_usable() {
 #[test]
 fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
     let mut backups = three(&["a", "b"]);
-    standing(&mut backups[2], "a").complete = false;
+    standing(&mut backups[2], "a").has_all_shards = false;
     for (given_up, from) in [(None, MIDDLE), (Some(backup_id(MIDDLE)), OLD)] {
         let mut record = initial_progress(generation(2));
-        record.abandoned.extend(given_up);
+        record.abandoned_backups.extend(given_up);
         let (choice, older) = choose_after_total_loss(&backups, &record);
         assert_eq!(
-            (choice.backup, choice.skipped),
+            (choice.backup, choice.skipped_newer_backups),
             (Some(backup_id(NEW)), vec![])
         );
         assert_eq!(older, [(name("a"), backup_id(from))].into());
@@ -196,7 +202,10 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
         backups[1] = doubt;
         let (choice, older) = choose_after_total_loss(&backups, &initial_progress(generation(2)));
         assert!(
-            older.is_empty() && !choice.skipped[0].1.is_settled(),
+            older.is_empty()
+                && !choice.skipped_newer_backups[0]
+                    .1
+                    .allows_automatic_fallback(),
             "{choice:?}"
         );
     }
@@ -212,7 +221,7 @@ fn a_corrupt_collection_does_not_roll_back_the_others() {
         .insert((backup_id(MIDDLE), name("b")));
     let (choice, older) = choose_after_total_loss(&backups, &record);
     assert_eq!(
-        (choice.backup, choice.verify_first),
+        (choice.backup, choice.verify_before_restore),
         (Some(backup_id(NEW)), false)
     );
     assert_eq!(older, [(name("b"), backup_id(OLD))].into());
@@ -220,13 +229,18 @@ fn a_corrupt_collection_does_not_roll_back_the_others() {
     backups[0] = seen(OLD, &["a"]);
     let (choice, older) = choose_after_total_loss(&backups, &record);
     assert_eq!(
-        (choice.backup, choice.skipped, older),
+        (choice.backup, choice.skipped_newer_backups, older),
         (Some(backup_id(NEW)), vec![], [].into())
     );
     // An unreadable backup might still hold an intact copy of the collection.
     backups[0].state = BackupState::Unreadable("it hangs".to_owned());
     let (choice, _) = choose_after_total_loss(&backups, &record);
-    assert!(!choice.skipped[0].1.is_settled(), "{choice:?}");
+    assert!(
+        !choice.skipped_newer_backups[0]
+            .1
+            .allows_automatic_fallback(),
+        "{choice:?}"
+    );
 }
 
 #[test]
@@ -234,5 +248,5 @@ fn a_left_out_collection_raises_an_alarm_and_blocks_no_later_restore() {
     let mut backups = [seen(OLD, &["a", "b"]), seen(NEW, &["a"])];
     standing(&mut backups[0], "b").failed_verification = true;
     assert_eq!(all(&backups).backup, Some(backup_id(NEW)));
-    assert_eq!(unexplained_losses(&backups), names(&["b"]));
+    assert_eq!(unexpectedly_missing_collections(&backups), names(&["b"]));
 }

@@ -3,37 +3,38 @@
 use std::collections::BTreeMap;
 
 use planner::backup::verify::samples::{
-    Comparison, Deviation, FoundPoint, Point, SampleId, SampledPoints, Samples, Score, Search,
-    compare, evaluate_test_restore, unchanged,
+    SampleMismatch, SampledPointId, SampledPointState, SampledPoints, SampledSearch, SearchHit,
+    SimilarityScore, TestRestoreVerdict, VerificationSamples, compare_with_samples,
+    evaluate_test_restore, unchanged_samples,
 };
-use planner::backup::verify::scratch::{NotScratch, ObservedFolder, may_remove};
+use planner::backup::verify::scratch::{ObservedFolder, ScratchRemovalRefusal, may_remove};
 use planner::records::backup::ids::Sha256;
-use planner::records::backup::{FileEntry, PointCount};
+use planner::records::backup::{ManifestSnapshotEntry, PointCount};
 use proptest::prelude::*;
 
 use crate::sample::manifest;
 
-fn id(number: u64) -> SampleId {
-    SampleId::Number(number)
+fn id(number: u64) -> SampledPointId {
+    SampledPointId::Number(number)
 }
 
-fn point(content: u8, version: u64) -> Point {
-    Point {
-        payload: Sha256([content; 32]),
-        vectors: Sha256([content; 32]),
+fn point(content: u8, version: u64) -> SampledPointState {
+    SampledPointState {
+        payload_hash: Sha256([content; 32]),
+        vectors_hash: Sha256([content; 32]),
         version: Some(version),
     }
 }
 
-fn search(by: u64, found: &[(u64, f64)]) -> Search {
-    Search {
-        vector: String::new(),
-        by: id(by),
-        found: found
+fn search(by: u64, found: &[(u64, f64)]) -> SampledSearch {
+    SampledSearch {
+        vector_name: String::new(),
+        query_point: id(by),
+        hits: found
             .iter()
-            .map(|(of, score)| FoundPoint {
+            .map(|(of, score)| SearchHit {
                 id: id(*of),
-                score: Score(*score),
+                score: SimilarityScore(*score),
             })
             .collect(),
     }
@@ -47,23 +48,23 @@ fn sampled_points() -> SampledPoints {
     }
 }
 
-fn samples(before: &SampledPoints, after: &SampledPoints) -> Samples {
-    let (points, searches) = unchanged(before, after);
-    Samples {
+fn samples(before: &SampledPoints, after: &SampledPoints) -> VerificationSamples {
+    let (points, searches) = unchanged_samples(before, after);
+    VerificationSamples {
         points,
         searches,
         checksum: Sha256([0; 32]),
     }
 }
 
-fn file(before: u64, after: u64) -> FileEntry {
+fn file(before: u64, after: u64) -> ManifestSnapshotEntry {
     let count = |points| PointCount {
         points,
         exact: true,
     };
-    FileEntry {
-        points_before: count(before),
-        points_after: count(after),
+    ManifestSnapshotEntry {
+        points_before_snapshot: count(before),
+        points_after_snapshot: count(after),
         ..manifest().collections[0].files[0].clone()
     }
 }
@@ -72,10 +73,10 @@ fn file(before: u64, after: u64) -> FileEntry {
 fn unchanged_points_are_sampled_and_match() {
     let recorded = samples(&sampled_points(), &sampled_points());
     assert_eq!((recorded.points.len(), recorded.searches.len()), (3, 1));
-    assert_eq!(compare(&recorded, &sampled_points()), []);
+    assert_eq!(compare_with_samples(&recorded, &sampled_points()), []);
     assert_eq!(
         evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &sampled_points())), true),
-        Comparison::Matches
+        TestRestoreVerdict::Matches
     );
 }
 
@@ -94,7 +95,7 @@ fn changed_points_are_not_sampled() {
         let recorded = samples(&sampled_points(), &after);
         assert_eq!(recorded.points.len(), 2);
         let found: Vec<_> = recorded.searches[0]
-            .found
+            .hits
             .iter()
             .map(|f| f.id.clone())
             .collect();
@@ -106,7 +107,7 @@ fn changed_points_are_not_sampled() {
                 None => drop(restored.points.remove(&id(2))),
                 Some(content) => drop(restored.points.insert(id(2), point(content, 1))),
             }
-            assert_eq!(compare(&recorded, &restored), []);
+            assert_eq!(compare_with_samples(&recorded, &restored), []);
         }
     }
     let mut unversioned = sampled_points();
@@ -114,7 +115,7 @@ fn changed_points_are_not_sampled() {
         .points
         .values_mut()
         .for_each(|point| point.version = None);
-    assert!(unchanged(&unversioned, &unversioned).0.is_empty());
+    assert!(unchanged_samples(&unversioned, &unversioned).0.is_empty());
 }
 
 #[test]
@@ -123,24 +124,27 @@ fn every_deviation_is_found() {
     let deviation = |change: fn(&mut SampledPoints)| {
         let mut restored = sampled_points();
         change(&mut restored);
-        let deviations = compare(&recorded, &restored);
+        let deviations = compare_with_samples(&recorded, &restored);
         let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &restored)), true);
-        assert!(matches!(judged, Comparison::Differs(_)), "{judged:?}");
+        assert!(
+            matches!(judged, TestRestoreVerdict::Differs(_)),
+            "{judged:?}"
+        );
         deviations
     };
     assert_eq!(
         deviation(|restored| restored.points.retain(|point_id, _| *point_id != id(1))),
-        [Deviation::Absent(id(1))]
+        [SampleMismatch::PointMissing(id(1))]
     );
     assert_eq!(
-        deviation(|r| r.points.get_mut(&id(1)).unwrap().payload = Sha256([9; 32])),
-        [Deviation::Payload(id(1))]
+        deviation(|r| r.points.get_mut(&id(1)).unwrap().payload_hash = Sha256([9; 32])),
+        [SampleMismatch::PayloadDiffers(id(1))]
     );
     assert_eq!(
-        deviation(|r| r.points.get_mut(&id(1)).unwrap().vectors = Sha256([9; 32])),
-        [Deviation::Vectors(id(1))]
+        deviation(|r| r.points.get_mut(&id(1)).unwrap().vectors_hash = Sha256([9; 32])),
+        [SampleMismatch::VectorsDiffer(id(1))]
     );
-    let other = |to: u64| Deviation::Search {
+    let other = |to: u64| SampleMismatch::SearchResultDiffers {
         id: id(to),
         by: id(1),
     };
@@ -155,22 +159,28 @@ fn scores_may_differ_by_rounding() {
     let recorded = samples(&sampled_points(), &sampled_points());
     let mut restored = sampled_points();
     restored.searches = vec![search(1, &[(1, 0.9999), (2, 0.5003), (3, 0.2501)])];
-    assert_eq!(compare(&recorded, &restored), []);
+    assert_eq!(compare_with_samples(&recorded, &restored), []);
     // A sampled search that could not be repeated on the restored shard does not count as a mismatch.
     restored.searches.clear();
-    assert_eq!(compare(&recorded, &restored), []);
+    assert_eq!(compare_with_samples(&recorded, &restored), []);
 }
 
 #[test]
 fn another_version_may_serialise_differently_but_not_lose_a_point() {
     let recorded = samples(&sampled_points(), &sampled_points());
     let mut printed = sampled_points();
-    printed.points.get_mut(&id(1)).unwrap().payload = Sha256([9; 32]);
+    printed.points.get_mut(&id(1)).unwrap().payload_hash = Sha256([9; 32]);
     let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(matches!(judged, Comparison::Inconclusive(_)), "{judged:?}");
+    assert!(
+        matches!(judged, TestRestoreVerdict::Inconclusive(_)),
+        "{judged:?}"
+    );
     printed.points.remove(&id(2));
     let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(matches!(judged, Comparison::Differs(_)), "{judged:?}");
+    assert!(
+        matches!(judged, TestRestoreVerdict::Differs(_)),
+        "{judged:?}"
+    );
 }
 
 #[test]
@@ -180,15 +190,15 @@ fn count_alone_never_fails_a_file() {
     // A client added and deleted points during the backup.
     assert_eq!(
         evaluate_test_restore(&file(10, 10), 7, compared, true),
-        Comparison::Matches
+        TestRestoreVerdict::Matches
     );
     let alone = |points| evaluate_test_restore(&file(10, 12), points, None, true);
-    assert_eq!(alone(11), Comparison::Matches);
-    assert!(matches!(alone(9), Comparison::Inconclusive(_)));
-    assert!(matches!(alone(0), Comparison::Inconclusive(_)));
+    assert_eq!(alone(11), TestRestoreVerdict::Matches);
+    assert!(matches!(alone(9), TestRestoreVerdict::Inconclusive(_)));
+    assert!(matches!(alone(0), TestRestoreVerdict::Inconclusive(_)));
     assert_eq!(
         evaluate_test_restore(&file(0, 0), 0, None, true),
-        Comparison::Matches
+        TestRestoreVerdict::Matches
     );
 }
 
@@ -199,7 +209,11 @@ enum Write {
     Delete(u64),
 }
 
-fn apply(points: &mut BTreeMap<SampleId, Point>, version: &mut u64, write: Write) {
+fn apply(
+    points: &mut BTreeMap<SampledPointId, SampledPointState>,
+    version: &mut u64,
+    write: Write,
+) {
     *version += 1;
     match write {
         Write::Put(of, content) => drop(points.insert(id(of), point(content, *version))),
@@ -226,7 +240,7 @@ proptest! {
         for (of, content) in first {
             apply(&mut points, &mut version, Write::Put(of, content));
         }
-        let seen = |points: &BTreeMap<SampleId, Point>| SampledPoints {
+        let seen = |points: &BTreeMap<SampledPointId, SampledPointState>| SampledPoints {
             points: points.clone(),
             searches: Vec::new(),
         };
@@ -239,16 +253,16 @@ proptest! {
             }
         }
         let recorded = samples(&before, &seen(&points));
-        prop_assert_eq!(compare(&recorded, &made), vec![]);
+        prop_assert_eq!(compare_with_samples(&recorded, &made), vec![]);
     }
 }
 
 const OURS: ObservedFolder = ObservedFolder {
     is_folder: true,
     parent_is_folder: true,
-    same_device: true,
-    overlaps_storage: false,
-    has_marker: true,
+    is_on_parent_file_system: true,
+    overlaps_qdrant_storage: false,
+    has_valid_marker_file: true,
     empty: false,
 };
 
@@ -256,18 +270,33 @@ const OURS: ObservedFolder = ObservedFolder {
 fn only_our_own_folder_is_removed() {
     assert_eq!(may_remove(OURS), Ok(()));
     let made = ObservedFolder {
-        has_marker: false,
+        has_valid_marker_file: false,
         empty: true,
         ..OURS
     };
     assert_eq!(may_remove(made), Ok(()));
     type Change = fn(&mut ObservedFolder);
-    let cases: [(Change, NotScratch); 5] = [
-        (|seen| seen.is_folder = false, NotScratch::Folder),
-        (|seen| seen.parent_is_folder = false, NotScratch::Folder),
-        (|seen| seen.same_device = false, NotScratch::Mounted),
-        (|seen| seen.overlaps_storage = true, NotScratch::Storage),
-        (|seen| seen.has_marker = false, NotScratch::Unmarked),
+    let cases: [(Change, ScratchRemovalRefusal); 5] = [
+        (
+            |seen| seen.is_folder = false,
+            ScratchRemovalRefusal::NotADirectory,
+        ),
+        (
+            |seen| seen.parent_is_folder = false,
+            ScratchRemovalRefusal::NotADirectory,
+        ),
+        (
+            |seen| seen.is_on_parent_file_system = false,
+            ScratchRemovalRefusal::MountPoint,
+        ),
+        (
+            |seen| seen.overlaps_qdrant_storage = true,
+            ScratchRemovalRefusal::OverlapsQdrantStorage,
+        ),
+        (
+            |seen| seen.has_valid_marker_file = false,
+            ScratchRemovalRefusal::NoValidMarkerFile,
+        ),
     ];
     for (change, why) in cases {
         let mut seen = OURS;
@@ -275,6 +304,9 @@ fn only_our_own_folder_is_removed() {
         assert_eq!(may_remove(seen), Err(why));
         // The same checks protect an empty directory, except that it can be removed without a marker file.
         seen.empty = true;
-        assert_eq!(may_remove(seen).is_ok(), why == NotScratch::Unmarked);
+        assert_eq!(
+            may_remove(seen).is_ok(),
+            why == ScratchRemovalRefusal::NoValidMarkerFile
+        );
     }
 }

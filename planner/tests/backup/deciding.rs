@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::restore::decision::{
-    DecisionEffect, RestoreChoice, RestoreDecision, effect_of, has_chosen_or_restored,
+    DecisionEffect, OperatorRestoreDecision, RestoreChoice, effect_of_decision, has_restore_begun,
     may_start_empty, with_loss_accepted, without_chosen_backup,
 };
 use planner::backup::restore::disaster_recovery::{
-    RestoreStep, collection_failed, initial_progress, marked_finished, next_restore_step,
-    with_backup, with_backup_corrupt, with_collection_restored, without_collections,
+    RestoreStep, initial_progress, marked_finished, next_restore_step, with_backup_corrupt,
+    with_chosen_backup, with_collection_corrupt, with_collection_restored, without_collections,
 };
 use planner::records::{CollectionProgress, FORMAT, RestoreProgress};
 
@@ -18,17 +18,17 @@ use crate::sample::{SLOT, at, backup_id, generation, manifest, name, seen, stand
 const OLDER: &str = "20260228T090000Z";
 
 fn record() -> RestoreProgress {
-    with_backup(&initial_progress(generation(2)), &manifest())
+    with_chosen_backup(&initial_progress(generation(2)), &manifest())
 }
 
-fn wish(choice: RestoreChoice) -> RestoreDecision {
-    RestoreDecision {
+fn wish(choice: RestoreChoice) -> OperatorRestoreDecision {
+    OperatorRestoreDecision {
         format: FORMAT,
         generation: generation(2),
-        by: "ops".to_owned(),
-        at: at("2026-02-28T10:00:00Z"),
+        decided_by: "ops".to_owned(),
+        decided_at: at("2026-02-28T10:00:00Z"),
         choice,
-        lost_collections: BTreeSet::new(),
+        collections_accepted_as_lost: BTreeSet::new(),
     }
 }
 
@@ -40,21 +40,24 @@ fn another_backup_replaces_the_chosen_one_once() {
         with_collection_restored(&record(), &name("notes"), "n"),
     ] {
         assert_eq!(
-            effect_of(&record, &use_older),
+            effect_of_decision(&record, &use_older),
             DecisionEffect::UseBackup(backup_id(OLDER))
         );
         let mut older = manifest();
         older.backup = backup_id(OLDER);
-        let after = with_backup(&without_chosen_backup(&record), &older);
-        assert_eq!(effect_of(&after, &use_older), DecisionEffect::Nothing);
+        let after = with_chosen_backup(&without_chosen_backup(&record), &older);
+        assert_eq!(
+            effect_of_decision(&after, &use_older),
+            DecisionEffect::NoChange
+        );
         assert_eq!(
             next_restore_step(&after),
             RestoreStep::RestoreCollection(backup_id(OLDER), name("articles"))
         );
     }
     assert_eq!(
-        effect_of(&record(), &wish(RestoreChoice::UseBackup(backup_id(SLOT)))),
-        DecisionEffect::Nothing
+        effect_of_decision(&record(), &wish(RestoreChoice::UseBackup(backup_id(SLOT)))),
+        DecisionEffect::NoChange
     );
 }
 
@@ -63,29 +66,35 @@ fn a_corrupt_backup_is_not_retried_for_the_same_decision() {
     let (once, _) = with_backup_corrupt(&record(), backup_id(SLOT));
     let (twice, given_up) = with_backup_corrupt(&once, backup_id(SLOT));
     assert!(given_up);
-    let refused = effect_of(&twice, &wish(RestoreChoice::UseBackup(backup_id(SLOT))));
-    assert!(matches!(refused, DecisionEffect::Refused(_)));
+    let refused = effect_of_decision(&twice, &wish(RestoreChoice::UseBackup(backup_id(SLOT))));
+    assert!(matches!(refused, DecisionEffect::CannotApply(_)));
 }
 
 #[test]
 fn a_loss_is_accepted_once_and_partial_collections_are_deleted() {
     let half = with_collection_restored(&record(), &name("articles"), "a");
     let accepts = wish(RestoreChoice::AcceptLoss);
-    assert_eq!(effect_of(&half, &accepts), DecisionEffect::Accept);
+    assert_eq!(
+        effect_of_decision(&half, &accepts),
+        DecisionEffect::AcceptLoss
+    );
     let after = with_loss_accepted(&half, "ops");
-    assert_eq!(effect_of(&after, &accepts), DecisionEffect::Nothing);
+    assert_eq!(
+        effect_of_decision(&after, &accepts),
+        DecisionEffect::NoChange
+    );
     let stays = CollectionProgress::Done {
         uuid: "a".to_owned(),
     };
     assert_eq!(after.collections[&name("articles")], stays);
     assert_eq!(
         next_restore_step(&after),
-        RestoreStep::DeleteLeftovers(vec![name("notes")])
+        RestoreStep::DeleteLeftoverCollections(vec![name("notes")])
     );
     let after = without_collections(&after, &[name("notes")]);
     assert_eq!(
         next_restore_step(&after),
-        RestoreStep::Finish(Some(backup_id(SLOT)))
+        RestoreStep::RestoreAliasesAndFinish(Some(backup_id(SLOT)))
     );
     assert_eq!(
         marked_finished(&after).loss_accepted_by.as_deref(),
@@ -96,18 +105,21 @@ fn a_loss_is_accepted_once_and_partial_collections_are_deleted() {
 #[test]
 fn a_loss_can_be_accepted_before_a_backup_is_chosen_and_after_one_is_abandoned() {
     let nothing = with_loss_accepted(&initial_progress(generation(2)), "ops");
-    assert_eq!(next_restore_step(&nothing), RestoreStep::Finish(None));
+    assert_eq!(
+        next_restore_step(&nothing),
+        RestoreStep::RestoreAliasesAndFinish(None)
+    );
     let (once, _) = with_backup_corrupt(&record(), backup_id(SLOT));
     let (given_up, _) = with_backup_corrupt(&once, backup_id(SLOT));
     let after = with_loss_accepted(&given_up, "ops");
     let both = vec![name("articles"), name("notes")];
     assert_eq!(
         next_restore_step(&after),
-        RestoreStep::DeleteLeftovers(both.clone())
+        RestoreStep::DeleteLeftoverCollections(both.clone())
     );
     assert_eq!(
         next_restore_step(&without_collections(&after, &both)),
-        RestoreStep::Finish(None)
+        RestoreStep::RestoreAliasesAndFinish(None)
     );
 }
 
@@ -119,10 +131,13 @@ fn a_decision_for_another_or_a_finished_restore_has_no_effect() {
     ] {
         let mut other = wish(what);
         other.generation = generation(1);
-        assert_eq!(effect_of(&record(), &other), DecisionEffect::Nothing);
         assert_eq!(
-            effect_of(&marked_finished(&record()), &wish(what)),
-            DecisionEffect::Nothing
+            effect_of_decision(&record(), &other),
+            DecisionEffect::NoChange
+        );
+        assert_eq!(
+            effect_of_decision(&marked_finished(&record()), &wish(what)),
+            DecisionEffect::NoChange
         );
     }
 }
@@ -130,19 +145,22 @@ fn a_decision_for_another_or_a_finished_restore_has_no_effect() {
 #[test]
 fn a_backup_is_restored_without_its_corrupt_collection_only_if_the_loss_was_reported() {
     let (backup, notes) = (backup_id(SLOT), name("notes"));
-    let (once, _) = collection_failed(&record(), backup, &notes);
-    let (record, given_up) = collection_failed(&once, backup, &notes);
-    assert!(given_up && record.abandoned.is_empty());
+    let (once, _) = with_collection_corrupt(&record(), backup, &notes);
+    let (record, given_up) = with_collection_corrupt(&once, backup, &notes);
+    assert!(given_up && record.abandoned_backups.is_empty());
     let mut wish = wish(RestoreChoice::UseBackup(backup));
     assert!(matches!(
-        effect_of(&record, &wish),
-        DecisionEffect::Refused(_)
+        effect_of_decision(&record, &wish),
+        DecisionEffect::CannotApply(_)
     ));
-    wish.lost_collections.insert(notes.clone());
-    assert_eq!(effect_of(&record, &wish), DecisionEffect::UseBackup(backup));
+    wish.collections_accepted_as_lost.insert(notes.clone());
     assert_eq!(
-        next_restore_step(&with_backup(&record, &manifest())),
-        RestoreStep::DeleteLeftovers(vec![notes])
+        effect_of_decision(&record, &wish),
+        DecisionEffect::UseBackup(backup)
+    );
+    assert_eq!(
+        next_restore_step(&with_chosen_backup(&record, &manifest())),
+        RestoreStep::DeleteLeftoverCollections(vec![notes])
     );
 }
 
@@ -163,7 +181,7 @@ fn an_empty_start_is_refused_with_the_command_that_restores_the_newest_intact_ba
     let waiting = initial_progress(generation(2));
     let command = format!("`entrypoint restore --backup {OLDER}`");
     for state in [
-        BackupState::Foreign("invalid manifest".to_owned()),
+        BackupState::ForeignOrInvalid("invalid manifest".to_owned()),
         BackupState::Unreadable("timeout".to_owned()),
     ] {
         let backups = [
@@ -189,7 +207,10 @@ fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
     };
     let waiting = initial_progress(generation(2));
     assert!(allowed(&waiting, &[]));
-    let invalid = in_state(SLOT, BackupState::Foreign("invalid manifest".to_owned()));
+    let invalid = in_state(
+        SLOT,
+        BackupState::ForeignOrInvalid("invalid manifest".to_owned()),
+    );
     let mut corrupt = seen(OLDER, &["notes"]);
     standing(&mut corrupt, "notes").failed_verification = true;
     assert!(allowed(&waiting, &[corrupt, invalid]));
@@ -206,8 +227,8 @@ fn an_empty_start_is_allowed_if_no_backup_has_an_intact_collection() {
 
 #[test]
 fn without_a_chosen_backup_only_a_finished_collection_allows_the_loss() {
-    assert!(!has_chosen_or_restored(&initial_progress(generation(2))));
-    assert!(has_chosen_or_restored(&record()));
+    assert!(!has_restore_begun(&initial_progress(generation(2))));
+    assert!(has_restore_begun(&record()));
     let backups = [seen(OLDER, &["notes"])];
     assert!(may_start_empty(&without_chosen_backup(&record()), &backups).is_err());
     let restored = without_chosen_backup(&with_collection_restored(&record(), &name("notes"), "n"));

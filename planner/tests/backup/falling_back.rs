@@ -3,9 +3,11 @@
 use planner::backup::restore::disaster_recovery::{
     initial_progress, with_backup_and_fallbacks, with_collection_restored,
 };
-use planner::backup::restore::fallback::{aliases, fallback_warnings, lost_writes};
+use planner::backup::restore::fallback::{
+    aliases_to_restore, fallback_warnings, lost_writes_warning,
+};
 use planner::records::RestoreProgress;
-use planner::records::backup::{BackupManifest, BackupOrigin};
+use planner::records::backup::{BackupManifest, BackupTrigger};
 
 use crate::sample::{SLOT, backup_id, generation, manifest, name, seen};
 
@@ -47,7 +49,7 @@ fn an_alias_does_not_point_to_a_collection_restored_from_before_the_switch() {
     ] {
         let manifests = [with_alias_on(SLOT, now), with_alias_on(OLDER, then)];
         assert_eq!(
-            aliases(&record(), &manifests),
+            aliases_to_restore(&record(), &manifests),
             [("live".to_owned(), name(target))].into(),
             "{then} {now}"
         );
@@ -100,14 +102,14 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
     let mut chosen = manifest();
     let earliest = crate::sample::at("2026-02-28T09:00:07Z");
     chosen.collections[0].files.last_mut().unwrap().started = earliest;
-    let own = chosen.source.generation.clone();
+    let own = chosen.provenance.generation.clone();
     let missing = Some(format!("writes since {earliest} are missing"));
-    assert_eq!(lost_writes(&chosen, Some(&own)), missing);
-    chosen.origin = BackupOrigin::Final;
-    assert_eq!(lost_writes(&chosen, Some(&own)), None);
+    assert_eq!(lost_writes_warning(&chosen, Some(&own)), missing);
+    chosen.trigger = BackupTrigger::Final;
+    assert_eq!(lost_writes_warning(&chosen, Some(&own)), None);
     assert_eq!(
-        lost_writes(&chosen, Some(&generation(own.number + 1))),
+        lost_writes_warning(&chosen, Some(&generation(own.number + 1))),
         missing
     );
-    assert_eq!(lost_writes(&chosen, None), missing);
+    assert_eq!(lost_writes_warning(&chosen, None), missing);
 }

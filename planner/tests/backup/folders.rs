@@ -7,7 +7,7 @@ use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::backup::prune::reasons::DeleteReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::observed::Observed;
-use planner::records::backup::refusal::{RecordFault, RecordRefusal};
+use planner::records::backup::refusal::{RecordFault, RejectedRecord};
 use planner::records::backup::{BackupManifest, Tombstone};
 
 use crate::sample::{SLOT, at, backup_id, manifest, planned};
@@ -21,8 +21,8 @@ fn folder() -> BackupFolder {
         pinned: false,
         verifications: Observed::Known(Vec::new()),
         empty: Observed::Known(false),
-        restoring: false,
-        age: Duration::from_secs(7),
+        is_being_restored: false,
+        state_unchanged_for: Duration::from_secs(7),
     }
 }
 
@@ -30,7 +30,7 @@ fn tombstone() -> Tombstone {
     Tombstone {
         format: 1,
         backup: backup_id(SLOT),
-        cluster: "store".into(),
+        store_id: "store".into(),
         at: at("2026-03-01T00:00:07Z"),
         task: "task-2".into(),
         why: "expired, superseded by newer backups".to_owned(),
@@ -44,7 +44,7 @@ fn of(change: impl FnOnce(&mut BackupFolder)) -> CatalogedBackup {
 }
 
 fn refused<R>() -> RecordRead<R> {
-    RecordRead::Invalid(RecordRefusal {
+    RecordRead::Invalid(RejectedRecord {
         folder: SLOT.to_owned(),
         path: "manifest.json".to_owned(),
         fault: RecordFault::NewerFormat(2),
@@ -91,7 +91,10 @@ fn empty_folder_is_bare() {
     };
     assert_eq!(without(Observed::Known(true)), BackupState::EmptyDirectory);
     let foreign = without(Observed::Known(false));
-    assert!(matches!(foreign, BackupState::Foreign(_)), "{foreign:?}");
+    assert!(
+        matches!(foreign, BackupState::ForeignOrInvalid(_)),
+        "{foreign:?}"
+    );
     let unknown = without(Observed::Unknown("no answer".to_owned()));
     assert_eq!(unknown, BackupState::Unreadable("no answer".to_owned()));
     // A directory with a record never counts as empty (`Bare`), whatever the listing shows.
@@ -119,24 +122,24 @@ fn invalid_or_unreadable_backup_is_neither_used_nor_deleted() {
         },
         &|folder| {
             let mut other: BackupManifest = manifest();
-            other.source.cluster = "another".into();
+            other.provenance.store_id = "another".into();
             folder.manifest = RecordRead::Valid(other);
         },
         &|folder| {
             let mut other = planned();
-            other.source.cluster = "another".into();
+            other.provenance.store_id = "another".into();
             folder.plan = RecordRead::Valid(other);
         },
         &|folder| {
             let mut other = tombstone();
-            other.cluster = "another".into();
+            other.store_id = "another".into();
             folder.tombstone = RecordRead::Valid(other);
         },
     ];
     for (at, change) in foreign.into_iter().enumerate() {
         let seen = of(change);
         assert!(
-            matches!(seen.state, BackupState::Foreign(_)),
+            matches!(seen.state, BackupState::ForeignOrInvalid(_)),
             "{at}: {seen:?}"
         );
         assert!(seen.contents().is_none());

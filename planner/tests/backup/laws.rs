@@ -8,7 +8,7 @@ use planner::backup::prune::reasons::KeepReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::backup::schedule::Interval;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, VerificationLevel};
+use planner::records::backup::{BackupTrigger, VerificationLevel};
 use planner::time::Utc;
 use proptest::prelude::*;
 
@@ -72,9 +72,9 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
     let mut backups = Vec::new();
     for (at, draft) in drafts.iter().enumerate() {
         time = time.plus(Duration::from_secs(draft.gap));
-        let id = BackupId::at(time);
+        let id = BackupId::from_time(time);
         let mut collections = BTreeMap::new();
-        for ((of, (complete, failed_verification, verified)), end) in
+        for ((of, (has_all_shards, failed_verification, verified)), end) in
             NAMES.iter().zip(draft.standings).zip(ends)
         {
             if end.is_some_and(|end| at >= end) {
@@ -82,23 +82,23 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
                 continue;
             }
             let standing = BackedUpCollection {
-                complete,
+                has_all_shards,
                 failed_verification,
-                test_restore_failed: false,
-                verified: verified.filter(|_| complete),
+                failed_any_test_restore: false,
+                verified_level: verified.filter(|_| has_all_shards),
                 passed_test_restore: false,
             };
             collections.insert(name(of), standing);
         }
-        let made = |origin, covers_all_collections| {
+        let made = |trigger, covers_all_collections| {
             BackupState::Finished(BackupContents {
-                origin,
+                trigger,
                 covers_all_collections,
                 generation: generation(1),
                 newer_qdrant_version: None,
                 collections: collections.clone(),
                 deleted_collections: deleted.clone(),
-                is_in_repository: false,
+                is_in_restic_repository: false,
                 bytes: 0,
                 duration_seconds: 0,
             })
@@ -110,19 +110,19 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
             1 => BackupState::Unfinished {
                 age: Duration::ZERO,
             },
-            2 => BackupState::Foreign("of another cluster".to_owned()),
+            2 => BackupState::ForeignOrInvalid("of another cluster".to_owned()),
             3 => BackupState::Unreadable("late".to_owned()),
-            4 => made(BackupOrigin::Manual, true),
-            5 => made(BackupOrigin::Manual, false),
-            6 => made(BackupOrigin::Final, true),
-            _ => made(BackupOrigin::Scheduled, true),
+            4 => made(BackupTrigger::Manual, true),
+            5 => made(BackupTrigger::Manual, false),
+            6 => made(BackupTrigger::Final, true),
+            _ => made(BackupTrigger::Scheduled, true),
         };
         backups.push(CatalogedBackup {
             id,
             state,
             pinned: draft.pinned,
             tombstoned: draft.tombstoned,
-            restoring: draft.restoring,
+            is_being_restored: draft.restoring,
         });
     }
     backups
@@ -156,7 +156,7 @@ fn settings() -> impl Strategy<Value = RetentionSettings> {
                 max_deletions_per_pass,
             )| {
                 RetentionSettings {
-                    interval: Interval::new(Duration::from_secs(interval)).unwrap(),
+                    backup_interval: Interval::new(Duration::from_secs(interval)).unwrap(),
                     keep_all_for: Duration::from_secs(3600 * hours_of_all),
                     hourly,
                     daily,
@@ -201,7 +201,7 @@ fn round(
 fn of<'a>(backup: &'a CatalogedBackup, name_: &str) -> Option<&'a BackedUpCollection> {
     let contents = backup
         .contents()
-        .filter(|entry| entry.origin != BackupOrigin::Manual)?;
+        .filter(|entry| entry.trigger != BackupTrigger::Manual)?;
     contents
         .collections
         .get(&name(name_))
@@ -283,14 +283,14 @@ proptest! {
     fn protected_backups_are_always_kept(settings in settings(), backups in stores(), failing in any::<bool>()) {
         let wanted = kept(&settings, &backups, failing);
         for backup in &backups {
-            let held = backup.pinned || backup.restoring
-                || matches!(backup.state, BackupState::Foreign(_) | BackupState::Unreadable(_));
-            let manual = backup.contents().is_some_and(|entry| entry.origin == BackupOrigin::Manual);
+            let held = backup.pinned || backup.is_being_restored
+                || matches!(backup.state, BackupState::ForeignOrInvalid(_) | BackupState::Unreadable(_));
+            let manual = backup.contents().is_some_and(|entry| entry.trigger == BackupTrigger::Manual);
             prop_assert!(!(held || manual) || wanted.contains(&backup.id));
         }
         for level in VerificationLevel::ALL {
             let verified = backups.iter().filter(|backup| {
-                let contents = backup.contents().filter(|entry| entry.origin != BackupOrigin::Manual);
+                let contents = backup.contents().filter(|entry| entry.trigger != BackupTrigger::Manual);
                 contents.is_some_and(|entry| entry.verified_level() >= Some(level))
             });
             if let Some(newest) = verified.map(|backup| backup.id).max() {
@@ -318,12 +318,12 @@ proptest! {
         let last = backups.iter().map(|backup| backup.id.time()).max();
         let last = last.unwrap_or_else(|| Utc::from_unix(1_800_000_000).unwrap());
         let mut future = backups.clone();
-        future.push(crate::sample::seen_at(BackupId::at(last.plus(Duration::from_secs(ahead))), &NAMES));
+        future.push(crate::sample::seen_at(BackupId::from_time(last.plus(Duration::from_secs(ahead))), &NAMES));
         let before = decide_retention(&settings, &backups, false);
         let after = kept(&settings, &future, false);
         // Count only backups that a retention tier keeps: the newest complete and verified ones are expected to change.
         let tiers = |decision: &RetentionDecision| match decision {
-            RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::RetentionTier(..))),
+            RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::NewestInTierPeriod(..))),
             RetentionDecision::Delete { .. } => false,
         };
         let lost = before.iter().filter(|(id, decision)| tiers(decision) && !after.contains(id)).count();
@@ -337,10 +337,10 @@ proptest! {
         let cycle = Duration::from_secs(146_097 * 86_400);
         let mut moved = backups.clone();
         for backup in &mut moved {
-            backup.id = BackupId::at(backup.id.time().plus(cycle));
+            backup.id = BackupId::from_time(backup.id.time().plus(cycle));
             if let BackupState::Finished(contents) = &mut backup.state {
                 for ended in contents.deleted_collections.values_mut() {
-                    *ended = BackupId::at(ended.time().plus(cycle));
+                    *ended = BackupId::from_time(ended.time().plus(cycle));
                 }
             }
         }

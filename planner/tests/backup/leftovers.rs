@@ -18,7 +18,7 @@ fn seen(state: BackupState) -> CatalogedBackup {
         state,
         pinned: false,
         tombstoned: false,
-        restoring: false,
+        is_being_restored: false,
     }
 }
 
@@ -49,13 +49,13 @@ fn active_or_foreign_backup_is_not_cleaned_up() {
     assert!(!may(&bare, HOUR, None), "it may be the next backup");
     assert!(!may(&bare, HOUR, Some(OLD)), "it is the newest");
     for state in [
-        BackupState::Foreign("of another cluster".to_owned()),
+        BackupState::ForeignOrInvalid("of another cluster".to_owned()),
         BackupState::Unreadable("late".to_owned()),
     ] {
         assert!(!may(&seen(state.clone()), HOUR, Some(NEW)), "{state:?}");
     }
     let restoring = CatalogedBackup {
-        restoring: true,
+        is_being_restored: true,
         ..seen(BackupState::EmptyDirectory)
     };
     assert!(!may(&restoring, HOUR, Some(NEW)));

@@ -1,15 +1,19 @@
 //! Tests how a manifest is created from a plan and its parts.
 
 use planner::backup::create::manifest::{
-    ClusterAtEnd, NoManifest, create_manifest, shards_without_result,
+    ClusterAtBackupEnd, NoManifestReason, create_manifest, shards_without_upload_result,
 };
 use planner::backup::create::plan::CollectionDescriptions;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
-use planner::records::backup::missing::{CheckedWhen, Missing, MissingReason};
+use planner::records::backup::missing::{
+    MissingReason, MissingShardOrCollection, ReplicaStateCheckTime,
+};
 use planner::records::backup::read::{Record, read};
-use planner::records::backup::{BackupManifest, BackupPlan, PartOutcome, PartRecord, StoredFile};
+use planner::records::backup::{
+    BackupManifest, BackupPlan, ShardUploadOutcome, StoredShardSnapshot, UploadResultRecord,
+};
 use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{ClusterView, ReplicaState};
 use serde_json::json;
@@ -21,7 +25,7 @@ use crate::sample::{
 
 struct Scene {
     plan: BackupPlan,
-    parts: Vec<PartRecord>,
+    parts: Vec<UploadResultRecord>,
     view: ClusterView,
     described: CollectionDescriptions,
 }
@@ -37,11 +41,11 @@ impl Scene {
         }
     }
 
-    fn assemble(&self) -> Result<BackupManifest, NoManifest> {
-        let end = ClusterAtEnd {
+    fn assemble(&self) -> Result<BackupManifest, NoManifestReason> {
+        let end = ClusterAtBackupEnd {
             view: &self.view,
             descriptions: &self.described,
-            source: &source(),
+            provenance: &source(),
             now: at("2026-02-28T09:15:20Z"),
         };
         let manifest = create_manifest(&self.plan, &self.parts, end)?;
@@ -53,30 +57,30 @@ impl Scene {
     }
 
     /// Returns the reasons why `articles` is incomplete in the manifest, and asserts that `notes` is complete.
-    fn lack(&self) -> Vec<Missing> {
+    fn lack(&self) -> Vec<MissingShardOrCollection> {
         let manifest = self.assemble().unwrap();
         let [articles, notes] = &manifest.collections[..] else {
             panic!("two collections");
         };
-        assert!(notes.complete && !articles.complete);
-        articles.missing.clone()
+        assert!(notes.has_all_shards && !articles.has_all_shards);
+        articles.missing_data.clone()
     }
 
-    fn taken(&mut self) -> &mut StoredFile {
+    fn taken(&mut self) -> &mut StoredShardSnapshot {
         match &mut self.parts[0].outcome {
-            PartOutcome::Stored(taken) => taken,
-            PartOutcome::Failed(why) => panic!("{why}"),
+            ShardUploadOutcome::Stored(taken) => taken,
+            ShardUploadOutcome::Failed(why) => panic!("{why}"),
         }
     }
 }
 
-fn of_shard(why: MissingReason) -> Vec<Missing> {
+fn of_shard(why: MissingReason) -> Vec<MissingShardOrCollection> {
     let shard = Some(ShardId(0));
-    vec![Missing { shard, why }]
+    vec![MissingShardOrCollection { shard, why }]
 }
 
-fn of_all(why: MissingReason) -> Vec<Missing> {
-    vec![Missing { shard: None, why }]
+fn of_all(why: MissingReason) -> Vec<MissingShardOrCollection> {
+    vec![MissingShardOrCollection { shard: None, why }]
 }
 
 const PEER: PeerId = PeerId(2);
@@ -84,7 +88,12 @@ const PEER: PeerId = PeerId(2);
 #[test]
 fn all_parts_make_every_collection_complete() {
     let manifest = manifest();
-    assert!(manifest.collections.iter().all(|entry| entry.complete));
+    assert!(
+        manifest
+            .collections
+            .iter()
+            .all(|entry| entry.has_all_shards)
+    );
     assert_eq!(manifest.check(), Ok(()));
     let files: Vec<_> = manifest
         .collections
@@ -102,14 +111,14 @@ fn all_parts_make_every_collection_complete() {
 #[test]
 fn undelivered_shard_is_missing() {
     let mut scene = Scene::new();
-    assert!(shards_without_result(&scene.plan, &scene.parts).is_empty());
+    assert!(shards_without_upload_result(&scene.plan, &scene.parts).is_empty());
     scene.parts.remove(0);
-    let open = shards_without_result(&scene.plan, &scene.parts);
+    let open = shards_without_upload_result(&scene.plan, &scene.parts);
     assert_eq!(open.len(), 1);
     assert_eq!(open[0].2.peer, PEER);
     assert_eq!(
         scene.lack(),
-        of_shard(MissingReason::NotDelivered { peer: PEER })
+        of_shard(MissingReason::NoUploadResult { peer: PEER })
     );
 }
 
@@ -117,10 +126,10 @@ fn undelivered_shard_is_missing() {
 fn failed_shard_affects_only_its_collection() {
     let mut scene = Scene::new();
     let why = "the archive ends in the middle".to_owned();
-    scene.parts[0].outcome = PartOutcome::Failed(why.clone());
+    scene.parts[0].outcome = ShardUploadOutcome::Failed(why.clone());
     assert_eq!(
         scene.lack(),
-        of_shard(MissingReason::Failed { peer: PEER, why })
+        of_shard(MissingReason::SnapshotFailed { peer: PEER, why })
     );
     let manifest = scene.assemble().unwrap();
     assert_eq!(
@@ -133,22 +142,25 @@ fn failed_shard_affects_only_its_collection() {
 #[test]
 fn replica_must_be_active_throughout() {
     let not_active = |when, state: Option<&str>| {
-        of_shard(MissingReason::NotActive {
+        of_shard(MissingReason::SourceReplicaNotActive {
             peer: PEER,
             when,
             state: state.map(str::to_owned),
         })
     };
     let mut scene = Scene::new();
-    scene.taken().state_before = "Partial".to_owned();
+    scene.taken().replica_state_before = "Partial".to_owned();
     assert_eq!(
         scene.lack(),
-        not_active(CheckedWhen::Before, Some("Partial"))
+        not_active(ReplicaStateCheckTime::BeforeSnapshot, Some("Partial"))
     );
 
     let mut scene = Scene::new();
-    scene.taken().state_after = "Dead".to_owned();
-    assert_eq!(scene.lack(), not_active(CheckedWhen::After, Some("Dead")));
+    scene.taken().replica_state_after = "Dead".to_owned();
+    assert_eq!(
+        scene.lack(),
+        not_active(ReplicaStateCheckTime::AfterSnapshot, Some("Dead"))
+    );
 
     let mut scene = Scene::new();
     let shards = &mut collection(&mut scene.view, "articles").shards;
@@ -156,23 +168,26 @@ fn replica_must_be_active_throughout() {
     copies.get_mut(&PEER).unwrap().state = ReplicaState::Other("Dead".to_owned());
     assert_eq!(
         scene.lack(),
-        not_active(CheckedWhen::AtTheEnd, Some("Dead"))
+        not_active(ReplicaStateCheckTime::AtBackupEnd, Some("Dead"))
     );
 
     let mut scene = Scene::new();
     let shards = &mut collection(&mut scene.view, "articles").shards;
     shards.get_mut(&ShardId(0)).unwrap().replicas.remove(&PEER);
-    assert_eq!(scene.lack(), not_active(CheckedWhen::AtTheEnd, None));
+    assert_eq!(
+        scene.lack(),
+        not_active(ReplicaStateCheckTime::AtBackupEnd, None)
+    );
 
     // The source task may stop once it has uploaded its shard.
     let mut scene = Scene::new();
     scene.view.peers.get_mut(&PEER).unwrap().details.is_stopping = true;
-    assert!(scene.assemble().unwrap().collections[0].complete);
+    assert!(scene.assemble().unwrap().collections[0].has_all_shards);
 }
 
 #[test]
 fn parts_that_do_not_match_the_plan_are_rejected() {
-    let stray = |change: &dyn Fn(&mut PartRecord)| {
+    let stray = |change: &dyn Fn(&mut UploadResultRecord)| {
         let mut scene = Scene::new();
         change(&mut scene.parts[0]);
         let lack = scene.lack();
@@ -186,10 +201,10 @@ fn parts_that_do_not_match_the_plan_are_rejected() {
     stray(&|part| part.collection = name("notes"));
     // A part record is ignored if it has the planned peer id but comes from a different task.
     let mut scene = Scene::new();
-    scene.parts[0].holder.task = "task-9".into();
+    scene.parts[0].source_node.task = "task-9".into();
     assert_eq!(
         scene.lack(),
-        of_shard(MissingReason::NotDelivered { peer: PEER })
+        of_shard(MissingReason::NoUploadResult { peer: PEER })
     );
 }
 
@@ -204,11 +219,14 @@ fn a_collection_that_changed_is_not_complete() {
         scene
     };
     let changed = change(&|entry| entry.config["params"]["vectors"]["size"] = json!(8));
-    assert_eq!(changed.lack(), of_all(MissingReason::Changed));
+    assert_eq!(
+        changed.lack(),
+        of_all(MissingReason::ConfigChangedDuringBackup)
+    );
     assert!(changed.assemble().unwrap().collections[0].files.is_empty());
     assert_eq!(
-        change(&|entry| entry.shards = 3).lack(),
-        of_all(MissingReason::Changed)
+        change(&|entry| entry.shard_count = 3).lack(),
+        of_all(MissingReason::ConfigChangedDuringBackup)
     );
     let harmless = change(&|entry| {
         entry.aliases.clear();
@@ -217,11 +235,15 @@ fn a_collection_that_changed_is_not_complete() {
     assert_eq!(harmless.assemble().unwrap(), manifest());
 
     let mut scene = Scene::new();
-    collection(&mut scene.view, "articles").busy_with = Some(CollectionOperation::Resharding);
+    collection(&mut scene.view, "articles").running_operation =
+        Some(CollectionOperation::Resharding);
     assert_eq!(scene.lack(), of_all(MissingReason::Resharding));
     let mut scene = Scene::new();
     scene.described.remove(&name("articles"));
-    assert!(matches!(scene.lack()[0].why, MissingReason::Unreadable(_)));
+    assert!(matches!(
+        scene.lack()[0].why,
+        MissingReason::CollectionUnreadable(_)
+    ));
 }
 
 #[test]
@@ -239,11 +261,14 @@ fn collection_deleted_during_the_backup_is_recorded_as_deleted() {
     );
 
     scene.view.collections = Observed::Known(std::collections::BTreeMap::new());
-    assert_eq!(scene.assemble(), Err(NoManifest::Empty));
+    assert_eq!(
+        scene.assemble(),
+        Err(NoManifestReason::AllCollectionsDeleted)
+    );
     scene.view.collections = Observed::Unknown("late".to_owned());
     assert_eq!(
         scene.assemble(),
-        Err(NoManifest::Unreadable("late".to_owned()))
+        Err(NoManifestReason::CollectionsUnreadable("late".to_owned()))
     );
 }
 
@@ -252,15 +277,18 @@ fn backup_without_a_complete_collection_gets_no_manifest() {
     let mut scene = Scene::new();
     scene.parts.clear();
     let refused = scene.assemble().expect_err("nothing");
-    assert!(matches!(&refused, NoManifest::NothingComplete(all) if all.len() == 2));
+    assert!(matches!(&refused, NoManifestReason::NoCompleteCollection(all) if all.len() == 2));
     let text = refused.to_string();
     assert!(
         text.contains("articles: shard 0: peer 2 did not deliver the snapshot"),
         "{text}"
     );
     let mut scene = Scene::new();
-    scene.plan.source.generation = generation(2);
-    assert_eq!(scene.assemble(), Err(NoManifest::OtherGeneration));
+    scene.plan.provenance.generation = generation(2);
+    assert_eq!(
+        scene.assemble(),
+        Err(NoManifestReason::PlannedInOtherGeneration)
+    );
 }
 
 /// The manifest of a backup during which `alias` was switched to `target` and `articles` was then deleted.
@@ -279,15 +307,21 @@ fn switched_to(alias: &str, target: &str) -> BackupManifest {
 #[test]
 fn an_alias_that_is_switched_during_a_backup_follows_to_its_new_collection() {
     let manifest = switched_to("main", "notes");
-    assert_eq!(manifest.named("main").unwrap().name, name("notes"));
+    assert_eq!(
+        manifest.collection_by_name_or_alias("main").unwrap().name,
+        name("notes")
+    );
     assert!(manifest.deleted_collections.contains_key(&name("articles")));
 }
 
 #[test]
 fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
     let manifest = switched_to("main", "created-after-the-plan");
-    let kept = manifest.named("main").unwrap();
-    assert_eq!((&kept.name, kept.complete), (&name("articles"), false));
+    let kept = manifest.collection_by_name_or_alias("main").unwrap();
+    assert_eq!(
+        (&kept.name, kept.has_all_shards),
+        (&name("articles"), false)
+    );
     assert!(manifest.deleted_collections.is_empty());
 }
 
@@ -295,7 +329,7 @@ fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
 fn name_that_becomes_an_alias_during_a_backup_still_resolves() {
     let leads_to = |target| {
         switched_to("articles", target)
-            .named("articles")
+            .collection_by_name_or_alias("articles")
             .unwrap()
             .name
             .clone()

@@ -5,9 +5,9 @@ use jiff::tz::TimeZone;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::VerificationLevel;
-use planner::records::backup::ids::{BackupId, CollectionIndex, Sha256};
-use planner::records::backup::layout::BackupEntry;
-use planner::time::{Civil, Utc};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
+use planner::records::backup::layout::BackupFolderEntry;
+use planner::time::{CalendarDateTime, Utc};
 use proptest::prelude::*;
 
 use crate::sample::{at, backup_id};
@@ -72,32 +72,32 @@ fn hashes_have_one_spelling() {
 
 #[test]
 fn every_path_of_a_backup_is_read_back() {
-    let (index, shard, peer) = (CollectionIndex(7), ShardId(3), PeerId(81_723));
+    let (index, shard, peer) = (CollectionDirectoryIndex(7), ShardId(3), PeerId(81_723));
     let all = [
-        (BackupEntry::Plan, "plan.json"),
-        (BackupEntry::Manifest, "manifest.json"),
-        (BackupEntry::Tombstone, "tombstone.json"),
-        (BackupEntry::Pin, "pin.json"),
+        (BackupFolderEntry::Plan, "plan.json"),
+        (BackupFolderEntry::Manifest, "manifest.json"),
+        (BackupFolderEntry::Tombstone, "tombstone.json"),
+        (BackupFolderEntry::Pin, "pin.json"),
         (
-            BackupEntry::ShardFile(index, shard, peer),
+            BackupFolderEntry::ShardFile(index, shard, peer),
             "c007/s3-81723.shard",
         ),
         (
-            BackupEntry::UploadResult(index, shard, peer),
+            BackupFolderEntry::UploadResult(index, shard, peer),
             "parts/c007-s3-81723.json",
         ),
         (
-            BackupEntry::Verification(VerificationLevel::L2, at("2026-02-28T09:15:00Z")),
+            BackupFolderEntry::Verification(VerificationLevel::L2, at("2026-02-28T09:15:00Z")),
             "proofs/l2-20260228T091500Z.json",
         ),
         (
-            BackupEntry::ShardFile(CollectionIndex(1000), shard, peer),
+            BackupFolderEntry::ShardFile(CollectionDirectoryIndex(1000), shard, peer),
             "c1000/s3-81723.shard",
         ),
     ];
     for (entry, path) in all {
         assert_eq!(entry.path(), path);
-        assert_eq!(BackupEntry::of(path), Some(entry));
+        assert_eq!(BackupFolderEntry::from_path(path), Some(entry));
     }
     for path in [
         "",
@@ -121,19 +121,19 @@ fn every_path_of_a_backup_is_read_back() {
         "manifest.json\0",
         "Manifest.json",
     ] {
-        assert_eq!(BackupEntry::of(path), None, "{path:?}");
+        assert_eq!(BackupFolderEntry::from_path(path), None, "{path:?}");
     }
 }
 
 proptest! {
     #[test]
-    fn date_arithmetic_agrees_with_jiff(seconds in 0..=Utc::LAST.unix()) {
+    fn date_arithmetic_agrees_with_jiff(seconds in 0..=Utc::MAX.unix_seconds()) {
         let ours = Utc::from_unix(seconds).unwrap();
         let theirs = jiff::Timestamp::from_second(i64::try_from(seconds).unwrap()).unwrap();
         let theirs: DateTime = TimeZone::UTC.to_datetime(theirs);
-        let civil = ours.civil();
+        let civil = ours.to_calendar();
         let wide = |part: i8| u64::try_from(part).unwrap();
-        prop_assert_eq!(civil, Civil {
+        prop_assert_eq!(civil, CalendarDateTime {
             year: u64::try_from(theirs.year()).unwrap(),
             month: wide(theirs.month()),
             day: wide(theirs.day()),
@@ -141,21 +141,21 @@ proptest! {
             minute: wide(theirs.minute()),
             second: wide(theirs.second()),
         });
-        prop_assert_eq!(Utc::from_civil(civil), Some(ours));
-        prop_assert_eq!(BackupId::at(ours).to_string().parse::<BackupId>().unwrap(), BackupId::at(ours));
+        prop_assert_eq!(Utc::from_calendar(civil), Some(ours));
+        prop_assert_eq!(BackupId::from_time(ours).to_string().parse::<BackupId>().unwrap(), BackupId::from_time(ours));
         let json = serde_json::to_string(&ours).unwrap();
         prop_assert_eq!(serde_json::from_str::<Utc>(&json).unwrap(), ours);
     }
 
     #[test]
-    fn names_sort_by_time(a in 0..=Utc::LAST.unix(), b in 0..=Utc::LAST.unix()) {
-        let [x, y] = [a, b].map(|s| BackupId::at(Utc::from_unix(s).unwrap()));
+    fn names_sort_by_time(a in 0..=Utc::MAX.unix_seconds(), b in 0..=Utc::MAX.unix_seconds()) {
+        let [x, y] = [a, b].map(|s| BackupId::from_time(Utc::from_unix(s).unwrap()));
         prop_assert_eq!(x.cmp(&y), x.to_string().cmp(&y.to_string()));
     }
 
     #[test]
     fn parsed_paths_round_trip(path in "[c./s0-9-]{1,14}(\\.shard|\\.json)?") {
-        if let Some(entry) = BackupEntry::of(&path) {
+        if let Some(entry) = BackupFolderEntry::from_path(&path) {
             prop_assert_eq!(entry.path(), path);
         }
     }
@@ -164,10 +164,10 @@ proptest! {
 #[test]
 fn every_day_of_three_centuries_follows_the_day_before() {
     let mut day = at("1970-01-01T00:00:00Z");
-    let mut before = day.civil();
+    let mut before = day.to_calendar();
     for _ in 0..110_000 {
         day = day.plus(std::time::Duration::from_secs(24 * 60 * 60));
-        let now = day.civil();
+        let now = day.to_calendar();
         let next = (now.year, now.month, now.day) > (before.year, before.month, before.day);
         let tomorrow = now.day == before.day + 1 || now.day == 1;
         assert!(next && tomorrow, "{before:?} {now:?}");

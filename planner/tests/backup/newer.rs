@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
 use planner::backup::restore::choose::{
-    ChosenBackup, DesiredCollections, SkipReason, choose_backup_to_restore, may_open,
+    ChosenBackup, DesiredCollections, SkipReason, check_qdrant_can_restore,
+    choose_backup_to_restore,
 };
-use planner::backup::verify::before_restore::test_due;
+use planner::backup::verify::before_restore::next_required_test_restore;
 use planner::backup::verify::plan::{VerifiableBackup, Verification, choose_verifier};
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::{CheckedFile, VerificationLevel, VerificationRecord};
-use planner::release::{UNKNOWN, is_older, oldest};
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::{FileVerificationResult, VerificationLevel, VerificationRecord};
+use planner::release::{UNKNOWN_VERSION, is_older_version, oldest_qdrant_version};
 use planner::repair::cluster_view::ClusterView;
 
 use crate::sample::{
@@ -29,11 +30,11 @@ fn test(running: &str, index: u32, shard: u32, wrong: Option<&str>) -> Verificat
         format: 1,
         backup: backup_id(SLOT),
         level: VerificationLevel::L2,
-        at: at("2026-03-01T00:00:00Z"),
+        finished_at: at("2026-03-01T00:00:00Z"),
         task: "task-1".into(),
-        qdrant: running.to_owned(),
-        checked: vec![CheckedFile {
-            index: CollectionIndex(index),
+        qdrant_version: running.to_owned(),
+        checked_files: vec![FileVerificationResult {
+            collection_index: CollectionDirectoryIndex(index),
             shard: ShardId(shard),
             corruption: wrong.map(str::to_owned),
         }],
@@ -49,11 +50,11 @@ fn all_tests(running: &str) -> Vec<VerificationRecord> {
 }
 
 fn of(verifications: &[VerificationRecord], running: &str) -> BackupContents {
-    BackupContents::of(&manifest(), verifications, running)
+    BackupContents::from_manifest(&manifest(), verifications, running)
 }
 
 fn opens(contents: &BackupContents) -> Result<(), SkipReason> {
-    may_open(contents, &names(&["articles", "notes"]))
+    check_qdrant_can_restore(contents, &names(&["articles", "notes"]))
 }
 
 #[test]
@@ -81,20 +82,23 @@ fn backup_of_a_newer_qdrant_is_usable_once_every_file_passed_a_test_restore() {
 
 #[test]
 fn unknown_version_makes_no_backup_usable() {
-    assert!(opens(&of(&[], UNKNOWN)).is_err());
-    assert!(opens(&of(&all_tests(OLDER), UNKNOWN)).is_err());
-    assert_eq!(is_older(Some(OLDER), Some("1.19.0")), Some(true));
-    assert_eq!(is_older(Some("1.19.0"), Some("1.19.0")), Some(false));
-    for unknown in [None, Some(UNKNOWN), Some(""), Some("1.19")] {
-        assert_eq!(is_older(Some("1.19.0"), unknown), None);
-        assert_eq!(is_older(unknown, Some("1.19.0")), None);
+    assert!(opens(&of(&[], UNKNOWN_VERSION)).is_err());
+    assert!(opens(&of(&all_tests(OLDER), UNKNOWN_VERSION)).is_err());
+    assert_eq!(is_older_version(Some(OLDER), Some("1.19.0")), Some(true));
+    assert_eq!(
+        is_older_version(Some("1.19.0"), Some("1.19.0")),
+        Some(false)
+    );
+    for unknown in [None, Some(UNKNOWN_VERSION), Some(""), Some("1.19")] {
+        assert_eq!(is_older_version(Some("1.19.0"), unknown), None);
+        assert_eq!(is_older_version(unknown, Some("1.19.0")), None);
     }
 }
 
 #[test]
 fn oldest_version_is_known_only_if_every_task_reports_its_own() {
     let tasks: Vec<TaskId> = (1..=3).map(task).collect();
-    let of = |runs: [Option<&'static str>; 3]| oldest(tasks.iter().zip(runs));
+    let of = |runs: [Option<&'static str>; 3]| oldest_qdrant_version(tasks.iter().zip(runs));
     assert_eq!(
         of([Some("1.19.0"), Some("1.9.3"), Some("1.10.0")]),
         Ok("1.9.3".to_owned())
@@ -107,7 +111,7 @@ fn oldest_version_is_known_only_if_every_task_reports_its_own() {
             assert!(why.to_string().contains(&tasks[at].0), "{why}");
         }
     }
-    assert!(oldest([]).is_err());
+    assert!(oldest_qdrant_version([]).is_err());
 }
 
 fn chosen(backups: &[CatalogedBackup]) -> ChosenBackup {
@@ -126,12 +130,12 @@ fn untested_newer_backup_is_skipped_but_not_ruled_out() {
     let backups = two();
     let choice = chosen(&backups);
     assert_eq!(choice.backup, Some(backup_id(BEFORE)));
-    let [(skipped, why)] = &choice.skipped[..] else {
+    let [(skipped, why)] = &choice.skipped_newer_backups[..] else {
         panic!("{choice:?}");
     };
     assert_eq!(*skipped, backup_id(SLOT));
     // Disaster recovery waits, because restoring the older backup would lose recent writes.
-    assert!(!why.is_settled());
+    assert!(!why.allows_automatic_fallback());
     let message = why.to_string();
     assert!(
         message.contains("1.19.0") && message.contains("--newer-qdrant"),
@@ -148,7 +152,12 @@ fn test_restore_result_decides_which_backup_is_used() {
     standing(&mut backups[1], "a").failed_verification = true;
     let choice = chosen(&backups);
     assert_eq!(choice.backup, Some(backup_id(BEFORE)));
-    assert!(choice.skipped.iter().all(|(_, why)| why.is_settled()));
+    assert!(
+        choice
+            .skipped_newer_backups
+            .iter()
+            .all(|(_, why)| why.allows_automatic_fallback())
+    );
 }
 
 fn due(
@@ -156,11 +165,11 @@ fn due(
     room: u64,
     tried: &[Verification],
 ) -> Option<(u32, u32)> {
-    let backups = [VerifiableBackup::of(&manifest(), verifications)];
+    let backups = [VerifiableBackup::from_manifest(&manifest(), verifications)];
     let tried = tried.iter().cloned().collect();
-    match test_due(&backups, backup_id(SLOT), OLDER, room, &tried)? {
-        Verification::Restore { index, shard, .. } => Some((index.0, shard.0)),
-        Verification::Read { .. } => panic!("nothing has to be read"),
+    match next_required_test_restore(&backups, backup_id(SLOT), OLDER, room, &tried)? {
+        Verification::TestRestore { index, shard, .. } => Some((index.0, shard.0)),
+        Verification::ReadAllFiles { .. } => panic!("nothing has to be read"),
     }
 }
 
@@ -179,9 +188,9 @@ fn every_file_is_tested_once() {
     let failed = test(OLDER, 0, 0, Some("unknown segment"));
     assert_eq!(due(vec![failed], u64::MAX, &[]), Some((0, 1)));
     assert_eq!(due(Vec::new(), 999, &[]), None, "it fits nowhere");
-    let first = Verification::Restore {
+    let first = Verification::TestRestore {
         backup: backup_id(SLOT),
-        index: CollectionIndex(0),
+        index: CollectionDirectoryIndex(0),
         shard: ShardId(0),
     };
     assert_eq!(due(Vec::new(), u64::MAX, &[first]), Some((0, 1)));
@@ -193,8 +202,8 @@ fn test_restore_is_assigned_to_a_task_with_the_required_version() {
         let mut view = cluster();
         for (peer, runs) in [(2, two), (3, three)] {
             let details = &mut view.peers.get_mut(&PeerId(peer)).unwrap().details;
-            details.qdrant = runs.map(str::to_owned);
-            details.verification.test_restore_capacity = u64::MAX;
+            details.qdrant_version = runs.map(str::to_owned);
+            details.verification.max_test_restore_bytes = u64::MAX;
         }
         view
     };

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::job::{cancelled, in_state};
+use planner::backup::restore::job::{with_job_cancelled, with_job_state};
 use planner::backup::restore::other_store::{
-    ensure_supported, own_backup_in_use, restorable_manifest, source_store, store_to_read,
-    store_to_serve,
+    ensure_supported_by_all_tasks, own_backup_in_use, restorable_manifest, source_store_in_use,
+    store_to_serve_files_from, validate_source_store,
 };
 use planner::backup::restore::request::{
-    ExistingCollections, Refusal, RestoreRequest, job_collections,
+    ExistingCollections, Refusal, RestoreRequest, plan_job_collections,
 };
 use planner::ids::Token;
-use planner::records::backup::{CollectionEntry, Tombstone};
-use planner::records::{FORMAT, NameChange, RestoreJob, RestoreJobState, SourceStore};
+use planner::records::backup::{ManifestCollection, Tombstone};
+use planner::records::{FORMAT, NameTakeover, RestoreJob, RestoreJobState, SourceStore};
 use serde_json::json;
 
 use crate::sample::{self, SLOT, at, backup_id, name};
@@ -24,7 +24,7 @@ const URL: &str = "s3://production/qdrant";
 fn source() -> SourceStore {
     SourceStore {
         url: URL.to_owned(),
-        cluster: sample::manifest().source.cluster,
+        store_id: sample::manifest().provenance.store_id,
     }
 }
 
@@ -32,26 +32,26 @@ fn job() -> RestoreJob {
     RestoreJob {
         format: FORMAT,
         token: Token("ours".to_owned()),
-        by: "on call".to_owned(),
-        at: at("2026-02-28T10:00:00Z"),
+        requested_by: "on call".to_owned(),
+        requested_at: at("2026-02-28T10:00:00Z"),
         backup: backup_id(SLOT),
-        source: Some(source()),
+        source_store: Some(source()),
         collections: BTreeMap::new(),
-        attempts: 0,
+        times_found_corrupt: 0,
         state: RestoreJobState::Running,
     }
 }
 
 fn own_job() -> RestoreJob {
     RestoreJob {
-        source: None,
+        source_store: None,
         ..job()
     }
 }
 
 fn request(collection: Option<&str>) -> RestoreRequest {
     RestoreRequest {
-        from: Some(URL.to_owned()),
+        source_store_url: Some(URL.to_owned()),
         collection: collection.map(name),
         ..RestoreRequest::default()
     }
@@ -62,17 +62,17 @@ fn request(collection: Option<&str>) -> RestoreRequest {
 #[test]
 fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
-    let named = Some(json!({"url": URL, "cluster": source().cluster}));
-    let naming = in_state(&job(), RestoreJobState::AssigningAliases);
-    let undoing = cancelled(&job(), "operator").unwrap();
+    let named = Some(json!({"url": URL, "cluster": source().store_id}));
+    let naming = with_job_state(&job(), RestoreJobState::AssigningAliases);
+    let undoing = with_job_cancelled(&job(), "operator").unwrap();
     for unfinished in [&job(), &naming, &undoing] {
         assert_eq!(from(unfinished), named);
     }
     for readable in [
         own_job(),
-        in_state(&naming, RestoreJobState::Finished),
-        in_state(&undoing, RestoreJobState::Failed("why".to_owned())),
-        cancelled(&naming, "operator").unwrap(),
+        with_job_state(&naming, RestoreJobState::Finished),
+        with_job_state(&undoing, RestoreJobState::Failed("why".to_owned())),
+        with_job_cancelled(&naming, "operator").unwrap(),
     ] {
         assert_eq!(from(&readable), None);
     }
@@ -84,14 +84,17 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
 fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
     assert_eq!(request(Some("books")).validate(), Ok(()));
     assert!(matches!(request(None).validate(), Err(Refusal::Invalid(_))));
-    assert_eq!(ensure_supported(None), Ok(()));
-    let outdated = ensure_supported(Some(&"7977f9".into())).unwrap_err();
-    assert!(outdated.why().contains("task 7977f9"), "{outdated:?}");
-    let cluster = || Some(source().cluster);
-    assert_eq!(source_store(URL, cluster(), "file:///efs"), Ok(source()));
-    let own = source_store(URL, cluster(), URL);
+    assert_eq!(ensure_supported_by_all_tasks(None), Ok(()));
+    let outdated = ensure_supported_by_all_tasks(Some(&"7977f9".into())).unwrap_err();
+    assert!(outdated.message().contains("task 7977f9"), "{outdated:?}");
+    let cluster = || Some(source().store_id);
+    assert_eq!(
+        validate_source_store(URL, cluster(), "file:///efs"),
+        Ok(source())
+    );
+    let own = validate_source_store(URL, cluster(), URL);
     assert!(matches!(own, Err(Refusal::Invalid(_))));
-    let none = source_store(URL, None, "file:///efs");
+    let none = validate_source_store(URL, None, "file:///efs");
     assert!(matches!(none, Err(Refusal::NotFound(_))));
 }
 
@@ -104,8 +107,8 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
     let tombstone = Valid(Tombstone {
         format: FORMAT,
         backup,
-        cluster: source().cluster,
-        at: job().at,
+        store_id: source().store_id,
+        at: job().requested_at,
         task: sample::task(1),
         why: "expired".to_owned(),
     });
@@ -118,10 +121,10 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
         decide(Unreadable(timeout()), Absent),
         decide(good(), Unreadable(timeout())),
     ] {
-        assert_eq!(unread, Err(Refusal::Unreadable(timeout())));
+        assert_eq!(unread, Err(Refusal::StateUnreadable(timeout())));
     }
     let mut foreign = manifest.clone();
-    foreign.source.cluster = "a third cluster".into();
+    foreign.provenance.store_id = "a third cluster".into();
     let foreign = decide(Valid(foreign), Absent);
     assert!(matches!(foreign, Err(Refusal::Conflict(_))), "{foreign:?}");
 }
@@ -130,18 +133,24 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
 fn files_are_served_only_for_the_running_job_and_its_backup() {
     let (job, backup) = (job(), backup_id(SLOT));
     let token = &job.token;
-    assert_eq!(store_to_serve(&job, token, backup), Some(&source()));
-    assert_eq!(store_to_serve(&job, &"another".into(), backup), None);
+    assert_eq!(
+        store_to_serve_files_from(&job, token, backup),
+        Some(&source())
+    );
+    assert_eq!(
+        store_to_serve_files_from(&job, &"another".into(), backup),
+        None
+    );
     let other_backup = backup_id("20200101T000000Z");
-    assert_eq!(store_to_serve(&job, token, other_backup), None);
+    assert_eq!(store_to_serve_files_from(&job, token, other_backup), None);
     for not_reading in [
         own_job(),
-        in_state(&job, RestoreJobState::AssigningAliases),
-        cancelled(&job, "operator").unwrap(),
-        in_state(&job, RestoreJobState::Finished),
+        with_job_state(&job, RestoreJobState::AssigningAliases),
+        with_job_cancelled(&job, "operator").unwrap(),
+        with_job_state(&job, RestoreJobState::Finished),
     ] {
-        assert_eq!(store_to_read(&not_reading), None);
-        assert_eq!(store_to_serve(&not_reading, token, backup), None);
+        assert_eq!(source_store_in_use(&not_reading), None);
+        assert_eq!(store_to_serve_files_from(&not_reading, token, backup), None);
     }
 }
 
@@ -149,7 +158,7 @@ fn files_are_served_only_for_the_running_job_and_its_backup() {
 fn retention_does_not_keep_our_backup_of_the_same_id() {
     assert_eq!(own_backup_in_use(&job()), None);
     assert_eq!(own_backup_in_use(&own_job()), Some(backup_id(SLOT)));
-    let finished = in_state(&job(), RestoreJobState::Finished);
+    let finished = with_job_state(&job(), RestoreJobState::Finished);
     assert_eq!(own_backup_in_use(&finished), None);
 }
 
@@ -157,9 +166,9 @@ fn retention_does_not_keep_our_backup_of_the_same_id() {
 fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
     let mut manifest = sample::manifest();
     let entry = manifest.collections.pop().unwrap();
-    let named = |text, aliases: &[&str]| CollectionEntry {
+    let named = |text, aliases: &[&str]| ManifestCollection {
         name: name(text),
-        complete: true,
+        has_all_shards: true,
         description: Some(sample::description(1, aliases)),
         ..entry.clone()
     };
@@ -169,14 +178,17 @@ fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
         aliases: [(name("live"), name("v1"))].into(),
     };
     let replace = RestoreRequest {
-        replace: true,
+        replace_existing: true,
         ..request(Some("live"))
     };
-    let pieces = job_collections(&replace, &manifest, &existing).unwrap();
+    let pieces = plan_job_collections(&replace, &manifest, &existing).unwrap();
     let piece = pieces.values().next().unwrap();
     assert_eq!(
-        (&piece.from, piece.existing_name()),
+        (&piece.name_in_backup, piece.existing_name()),
         (&name("v2"), &name("v1"))
     );
-    assert!(matches!(piece.name_change, NameChange::Replace { .. }));
+    assert!(matches!(
+        piece.name_takeover,
+        NameTakeover::ReplaceExisting { .. }
+    ));
 }

@@ -2,18 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::create::plan::{BackupPlanInput, NoPlan, add_sizes, plan_backup, sources_of};
+use planner::backup::create::plan::{
+    BackupPlanInput, NoPlanReason, copy_replica_sizes, plan_backup, shard_uploaders,
+};
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
-use planner::records::backup::missing::{Missing, MissingReason};
-use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, ShardKey, Sharding};
+use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
+use planner::records::backup::{BackupPlan, BackupScope, BackupTrigger, ShardKey, Sharding};
 use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{ReplicaState, Shard, Transfer};
 use planner::repair::liveness::{DeathEvidence, Liveness};
 use planner::repair::missing_writes::MissingData;
-use planner::shutdown::final_backup::could_retry_include;
-use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
+use planner::shutdown::final_backup::could_retry_include_missing;
+use planner::shutdown::final_backup::of_several::{
+    NodeClosedToClients, closed_to_clients_durations,
+};
 use std::time::Duration;
 
 use crate::sample::{
@@ -24,7 +28,7 @@ use crate::sample::{
 fn sources(plan: &BackupPlan) -> BTreeMap<String, u64> {
     let mut sources = BTreeMap::new();
     for entry in &plan.collections {
-        for (shard, holder) in &entry.shards {
+        for (shard, holder) in &entry.shard_sources {
             assert_eq!(holder.task, task(holder.peer.0));
             sources.insert(format!("{}/{shard}", entry.name), holder.peer.0);
         }
@@ -50,7 +54,7 @@ fn work_is_balanced_and_the_leader_is_chosen_last() {
 #[test]
 fn replica_that_missed_writes_is_avoided() {
     assert_eq!(sources(&planned())["articles/0"], 2);
-    for lack in [MissingData::Writes, MissingData::Unclear] {
+    for lack in [MissingData::MissedWrites, MissingData::OutvotedOnSomePoints] {
         let mut view = cluster();
         let shards = &mut collection(&mut view, "articles").shards;
         let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
@@ -63,17 +67,29 @@ fn replica_that_missed_writes_is_avoided() {
 #[test]
 fn final_backup_does_not_wait_for_a_shard_without_an_active_replica() {
     let mut view = cluster();
-    let missing = Missing {
+    let missing = MissingShardOrCollection {
         shard: Some(ShardId(0)),
-        why: MissingReason::NoSource,
+        why: MissingReason::NoEligibleSourceReplica,
     };
-    assert!(could_retry_include(&view, &name("articles"), &missing));
+    assert!(could_retry_include_missing(
+        &view,
+        &name("articles"),
+        &missing
+    ));
     let shards = &mut collection(&mut view, "articles").shards;
     for copy in shards.get_mut(&ShardId(0)).unwrap().replicas.values_mut() {
         copy.state = ReplicaState::parse("Dead");
     }
-    assert!(!could_retry_include(&view, &name("articles"), &missing));
-    assert!(could_retry_include(&view, &name("unread"), &missing));
+    assert!(!could_retry_include_missing(
+        &view,
+        &name("articles"),
+        &missing
+    ));
+    assert!(could_retry_include_missing(
+        &view,
+        &name("unread"),
+        &missing
+    ));
 }
 
 #[test]
@@ -140,17 +156,18 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
         shard: ShardId(0),
     };
     let mut failed = order();
-    failed.failed_replicas = BTreeSet::from([(of.clone(), PeerId(2))]);
+    failed.previously_failed_replicas = BTreeSet::from([(of.clone(), PeerId(2))]);
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
     // In a shutdown, the source is the last node to stop serving clients, because it has all acknowledged writes.
     let mut shut = order();
     let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
-    shut.closed_for = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
+    shut.closed_to_clients_for =
+        BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
     let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
-    shut.failed_replicas = BTreeSet::from([(of.clone(), PeerId(3))]);
+    shut.previously_failed_replicas = BTreeSet::from([(of.clone(), PeerId(3))]);
     let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 2);
 
@@ -191,7 +208,7 @@ fn previous_source_is_kept_while_it_is_copied_but_not_while_it_is_moved() {
         shard: ShardId(0),
     };
     let mut order = order();
-    order.previous_sources = BTreeMap::from([(of, (PeerId(2), 100))]);
+    order.previous_uploaders = BTreeMap::from([(of, (PeerId(2), 100))]);
     for (keeps_source, source) in [(true, 2), (false, 3)] {
         let mut view = cluster();
         collection(&mut view, "articles").transfers.push(Transfer {
@@ -213,13 +230,13 @@ fn one_shard_without_a_source_does_not_stop_the_others() {
     let shards = &mut collection(&mut view, "articles").shards;
     shards.get_mut(&ShardId(1)).unwrap().replicas.clear();
     let plan = plan_backup(&order(), &view, &described()).unwrap();
-    let lack = Missing {
+    let lack = MissingShardOrCollection {
         shard: Some(ShardId(1)),
-        why: MissingReason::NoSource,
+        why: MissingReason::NoEligibleSourceReplica,
     };
-    assert_eq!(plan.collections[0].missing, [lack]);
-    assert_eq!(plan.collections[0].shards.len(), 1);
-    assert!(plan.collections[1].missing.is_empty());
+    assert_eq!(plan.collections[0].missing_data, [lack]);
+    assert_eq!(plan.collections[0].shard_sources.len(), 1);
+    assert!(plan.collections[1].missing_data.is_empty());
 }
 
 #[test]
@@ -231,16 +248,16 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
         let (mut view, mut described) = (cluster(), described());
         change(&mut view, &mut described);
         let plan = plan_backup(&order(), &view, &described).unwrap();
-        assert!(plan.collections[0].shards.is_empty());
-        assert!(plan.collections[1].missing.is_empty());
-        let [missing] = &plan.collections[0].missing[..] else {
-            panic!("{:?}", plan.collections[0].missing);
+        assert!(plan.collections[0].shard_sources.is_empty());
+        assert!(plan.collections[1].missing_data.is_empty());
+        let [missing] = &plan.collections[0].missing_data[..] else {
+            panic!("{:?}", plan.collections[0].missing_data);
         };
         assert_eq!(missing.shard, None);
         missing.why.clone()
     };
     assert_eq!(
-        lack(&|view, _| collection(view, "articles").busy_with =
+        lack(&|view, _| collection(view, "articles").running_operation =
             Some(CollectionOperation::Resharding)),
         MissingReason::Resharding
     );
@@ -249,11 +266,11 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
         lack(&|_, described| drop(
             described.insert(name("articles"), Observed::Unknown("late".to_owned()))
         )),
-        MissingReason::Unreadable("late".to_owned())
+        MissingReason::CollectionUnreadable("late".to_owned())
     );
     assert!(matches!(
         lack(&|_, described| drop(described.remove(&name("articles")))),
-        MissingReason::Unreadable(_)
+        MissingReason::CollectionUnreadable(_)
     ));
     assert_eq!(
         lack(&|view, _| {
@@ -262,7 +279,7 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
             };
             all.insert(name("articles"), unread("no answer"));
         }),
-        MissingReason::Unreadable("no answer".to_owned())
+        MissingReason::CollectionUnreadable("no answer".to_owned())
     );
     assert_eq!(
         lack(&|view, _| drop(collection(view, "articles").shards.remove(&ShardId(0)))),
@@ -299,42 +316,42 @@ fn no_plan_is_made_if_nothing_can_be_backed_up() {
     };
     assert_eq!(
         refused(&|view| view.collections = Observed::Known(BTreeMap::new())),
-        NoPlan::Empty
+        NoPlanReason::NoCollections
     );
     assert_eq!(
         refused(&|view| view.collections = Observed::Unknown("late".to_owned())),
-        NoPlan::Unreadable("late".to_owned())
+        NoPlanReason::CollectionsUnreadable("late".to_owned())
     );
     let all_stopping = refused(&|view| {
         view.peers
             .values_mut()
             .for_each(|peer| peer.details.is_stopping = true)
     });
-    assert!(matches!(all_stopping, NoPlan::NothingComplete(all) if all.len() == 2));
+    assert!(matches!(all_stopping, NoPlanReason::NoCompleteCollection(all) if all.len() == 2));
 }
 
 #[test]
 fn manual_backup_of_one_collection() {
     let mut manual = order();
     manual.backup = backup_id("20260228T091733Z");
-    manual.origin = BackupOrigin::Manual;
-    manual.scope = BackupScope::One(name("notes"));
+    manual.trigger = BackupTrigger::Manual;
+    manual.scope = BackupScope::OneCollection(name("notes"));
     let plan_ = plan_backup(&manual, &cluster(), &described()).unwrap();
     assert_eq!(plan_.collections.len(), 1);
     assert_eq!(plan_.collections[0].name, name("notes"));
-    manual.scope = BackupScope::One(name("gone"));
+    manual.scope = BackupScope::OneCollection(name("gone"));
     let refused = plan_backup(&manual, &cluster(), &described());
-    assert_eq!(refused, Err(NoPlan::NoSuchCollection(name("gone"))));
+    assert_eq!(refused, Err(NoPlanReason::NoSuchCollection(name("gone"))));
 }
 
 fn as_last_time() -> BackupPlanInput {
-    let previous_sources = crate::sample::manifest()
+    let previous_uploaders = crate::sample::manifest()
         .collections
         .iter()
-        .flat_map(sources_of)
+        .flat_map(shard_uploaders)
         .collect();
     BackupPlanInput {
-        previous_sources,
+        previous_uploaders,
         ..order()
     }
 }
@@ -366,18 +383,19 @@ fn a_shard_keeps_its_source_when_a_collection_is_added_or_another_node_leads() {
 #[test]
 fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence() {
     let final_sources = |unfenced: u64| {
-        let node = |peer: u64| ClosedNode {
+        let node = |peer: u64| NodeClosedToClients {
             task: task(peer),
             uri: String::new(),
-            since: Duration::from_millis(peer),
-            repository: true,
-            write_fence: peer != unfenced,
+            closed_for: Duration::from_millis(peer),
+            supports_restic_repository: true,
+            acks_after_all_replicas: peer != unfenced,
         };
-        let shut = closed_for(&(1..=3).map(|peer| (PeerId(peer), node(peer))).collect());
+        let shut =
+            closed_to_clients_durations(&(1..=3).map(|peer| (PeerId(peer), node(peer))).collect());
         sources(
             &plan_backup(
                 &BackupPlanInput {
-                    closed_for: shut,
+                    closed_to_clients_for: shut,
                     ..as_last_time()
                 },
                 &cluster(),
@@ -394,13 +412,13 @@ fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence(
 fn sources_leave_an_overloaded_task_one_at_a_time_and_then_stay() {
     let mut order = as_last_time();
     order
-        .previous_sources
+        .previous_uploaders
         .values_mut()
         .for_each(|(peer, _)| *peer = PeerId(1));
     let mut on_the_first = Vec::new();
     for _ in 0..4 {
         let sources = sources(&plan_backup(&order, &cluster(), &described()).unwrap());
-        for (of, (peer, _)) in &mut order.previous_sources {
+        for (of, (peer, _)) in &mut order.previous_uploaders {
             *peer = PeerId(sources[&format!("{}/{}", of.collection, of.shard)]);
         }
         on_the_first.push(sources.values().filter(|peer| **peer == 1).count());
@@ -418,20 +436,20 @@ fn uploads(shards: &[(u64, u64)], backups: usize) -> Vec<[u64; 3]> {
     // Only the previous backup knows the sizes.
     let replicas = articles.shards.values_mut();
     for replica in replicas.flat_map(|shard| shard.replicas.values_mut()) {
-        replica.bytes = None;
+        replica.disk_bytes = None;
     }
     let count = u32::try_from(shards.len()).unwrap();
     described.insert(name("articles"), Observed::Known(description(count, &[])));
-    order.scope = BackupScope::One(name("articles"));
+    order.scope = BackupScope::OneCollection(name("articles"));
     for (shard, (peer, bytes)) in ids() {
         let collection = name("articles");
         let of = ShardRef { collection, shard };
-        order.previous_sources.insert(of, (PeerId(*peer), *bytes));
+        order.previous_uploaders.insert(of, (PeerId(*peer), *bytes));
     }
     let backup = |_| {
         let sources = sources(&plan_backup(&order, &view, &described).unwrap());
         let mut uploads = [0; 3];
-        for (of, (peer, bytes)) in &mut order.previous_sources {
+        for (of, (peer, bytes)) in &mut order.previous_uploaders {
             *peer = PeerId(sources[&format!("articles/{}", of.shard)]);
             uploads[usize::try_from(peer.0).unwrap() - 1] += *bytes;
         }
@@ -465,18 +483,18 @@ fn the_first_backup_is_shared_out_by_the_sizes_that_the_controller_measured() {
     for name in ["articles", "notes"] {
         let shards = collection(&mut view, name).shards.values_mut();
         for replica in shards.flat_map(|shard| shard.replicas.values_mut()) {
-            replica.bytes = None;
+            replica.disk_bytes = None;
         }
     }
     let mut measured = cluster();
     let notes = collection(&mut measured, "notes").shards.values_mut();
     for replica in notes.flat_map(|shard| shard.replicas.values_mut()) {
-        replica.bytes = Some(9_000);
+        replica.disk_bytes = Some(9_000);
     }
     // Only two tasks can upload.
     view.peers.remove(&PeerId(1));
     let plan = |view: &_| shown(&plan_backup(&order(), view, &described()).unwrap());
     assert_eq!(plan(&view), "articles/0=2 articles/1=3 notes/0=2");
-    add_sizes(&mut view, &measured);
+    copy_replica_sizes(&mut view, &measured);
     assert_eq!(plan(&view), "articles/0=3 articles/1=3 notes/0=2");
 }

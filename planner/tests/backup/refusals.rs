@@ -1,20 +1,20 @@
 //! Tests that every invalid record is rejected with a reason, and never causes a panic.
 
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::missing::{Missing, MissingReason};
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::read::{Record, read};
-use planner::records::backup::refusal::{CollectionFault, RecordFault, RecordRefusal};
+use planner::records::backup::refusal::{CollectionFault, RecordFault, RejectedRecord};
 use planner::records::backup::{
-    BackupManifest, BackupPlan, BackupScope, CheckedFile, PartOutcome, PartRecord, Pin, Sharding,
-    Tombstone, VerificationLevel, VerificationRecord,
+    BackupManifest, BackupPlan, BackupScope, FileVerificationResult, Pin, ShardUploadOutcome,
+    Sharding, Tombstone, UploadResultRecord, VerificationLevel, VerificationRecord,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::sample::{SLOT, at, backup_id, manifest, name, parts, planned};
 
-fn read_manifest(bytes: &[u8]) -> Result<BackupManifest, RecordRefusal> {
+fn read_manifest(bytes: &[u8]) -> Result<BackupManifest, RejectedRecord> {
     read(SLOT, "manifest.json", bytes)
 }
 
@@ -35,7 +35,7 @@ fn rewritten(change: impl FnOnce(&mut Value)) -> RecordFault {
 }
 
 fn of_articles(fault: CollectionFault) -> RecordFault {
-    RecordFault::Collection(name("articles"), fault)
+    RecordFault::InvalidCollection(name("articles"), fault)
 }
 
 #[test]
@@ -48,17 +48,17 @@ fn good_records_are_read_back_as_they_were_written() {
     same(&manifest());
     let plan: BackupPlan = planned();
     same(&plan);
-    let part: PartRecord = parts(&plan).remove(0);
+    let part: UploadResultRecord = parts(&plan).remove(0);
     same(&part);
     same(&VerificationRecord {
         format: 1,
         backup: backup_id(SLOT),
         level: VerificationLevel::L1,
-        at: at("2026-03-01T00:00:07Z"),
+        finished_at: at("2026-03-01T00:00:07Z"),
         task: "task-2".into(),
-        qdrant: "1.19.0".to_owned(),
-        checked: vec![CheckedFile {
-            index: CollectionIndex(0),
+        qdrant_version: "1.19.0".to_owned(),
+        checked_files: vec![FileVerificationResult {
+            collection_index: CollectionDirectoryIndex(0),
             shard: ShardId(1),
             corruption: Some("its hash is another one".to_owned()),
         }],
@@ -66,7 +66,7 @@ fn good_records_are_read_back_as_they_were_written() {
     same(&Tombstone {
         format: 1,
         backup: backup_id(SLOT),
-        cluster: "store".into(),
+        store_id: "store".into(),
         at: at("2026-03-01T00:00:07Z"),
         task: "task-2".into(),
         why: "expired, superseded by newer backups".to_owned(),
@@ -75,7 +75,7 @@ fn good_records_are_read_back_as_they_were_written() {
         format: 1,
         backup: backup_id(SLOT),
         at: at("2026-03-01T00:00:07Z"),
-        by: "ada".to_owned(),
+        pinned_by: "ada".to_owned(),
         why: "before the migration".to_owned(),
     });
 }
@@ -105,7 +105,10 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
         RecordFault::NewerFormat(u64::MAX)
     );
     for none in [json!("1"), json!(null), json!(-1), json!(1.5)] {
-        assert_eq!(rewritten(|all| all["format"] = none), RecordFault::NoFormat);
+        assert_eq!(
+            rewritten(|all| all["format"] = none),
+            RecordFault::MissingFormatField
+        );
     }
     assert!(matches!(
         rewritten(|all| all["format"] = json!(0)),
@@ -113,7 +116,7 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
     ));
     for foreign in ["null", "[]", "{}", "7", "\"a\""] {
         let refused = read_manifest(foreign.as_bytes()).expect_err("foreign");
-        assert_eq!(refused.fault, RecordFault::NoFormat, "{foreign}");
+        assert_eq!(refused.fault, RecordFault::MissingFormatField, "{foreign}");
     }
     assert!(matches!(
         read_manifest(b"\xff\xfe").expect_err("binary").fault,
@@ -166,11 +169,11 @@ fn record_must_be_stored_at_its_own_path() {
     let other = read::<BackupManifest>("20260228T093000Z", "manifest.json", &bytes);
     assert_eq!(
         other.expect_err("other backup").fault,
-        RecordFault::OtherBackup(backup_id(SLOT))
+        RecordFault::BackupIdMismatch(backup_id(SLOT))
     );
     for folder in ["", "..", "20260228T091500", "20260228T091500Z.partial"] {
         let refused = read::<BackupManifest>(folder, "manifest.json", &bytes).expect_err("folder");
-        assert_eq!(refused.fault, RecordFault::Folder);
+        assert_eq!(refused.fault, RecordFault::FolderNameNotBackupId);
     }
     let place = read::<BackupManifest>(SLOT, "plan.json", &bytes).expect_err("place");
     assert_eq!(
@@ -183,7 +186,8 @@ fn record_must_be_stored_at_its_own_path() {
     }
     let part = parts(&planned()).remove(0);
     let bytes = serde_json::to_vec(&part).unwrap();
-    let refused = read::<PartRecord>(SLOT, "parts/c000-s9-9.json", &bytes).expect_err("part");
+    let refused =
+        read::<UploadResultRecord>(SLOT, "parts/c000-s9-9.json", &bytes).expect_err("part");
     assert!(matches!(refused.fault, RecordFault::WrongLocation(_)));
 }
 
@@ -203,7 +207,7 @@ fn file_paths_must_match_the_layout() {
     ] {
         let fault = changed(|all| all.collections[0].files[0].path = found.to_owned());
         assert!(
-            matches!(fault, RecordFault::Path { found: reported, .. } if reported == found),
+            matches!(fault, RecordFault::WrongShardFilePath { found: reported, .. } if reported == found),
             "{found}"
         );
     }
@@ -213,11 +217,11 @@ fn file_paths_must_match_the_layout() {
     });
     assert!(matches!(twice, RecordFault::DuplicateFile(_)));
     let empty = changed(|all| all.collections[0].files[0].bytes = 0);
-    assert!(matches!(empty, RecordFault::NoBytes(_)));
-    let shown = RecordRefusal {
+    assert!(matches!(empty, RecordFault::EmptyShardFile(_)));
+    let shown = RejectedRecord {
         folder: SLOT.to_owned(),
         path: "manifest.json".to_owned(),
-        fault: RecordFault::Path {
+        fault: RecordFault::WrongShardFilePath {
             found: "a\nb\u{1b}[2J".to_owned(),
             desired: "c000/s0-2.shard".to_owned(),
         },
@@ -233,64 +237,73 @@ fn every_shard_is_accounted_for() {
     let second = changed(|all| {
         let files = &mut all.collections[0].files;
         let mut other = files[0].clone();
-        other.peer = planner::ids::PeerId(9);
+        other.source_peer = planner::ids::PeerId(9);
         other.path = format!("c000/s{}-9.shard", other.shard);
         files.push(other);
     });
     assert!(matches!(
         second,
-        RecordFault::Collection(_, CollectionFault::SecondFile(_))
+        RecordFault::InvalidCollection(_, CollectionFault::MultipleFilesForShard(_))
     ));
     let short = changed(|all| drop(all.collections[0].files.remove(1)));
     assert!(matches!(
         short,
-        RecordFault::Collection(_, CollectionFault::CompleteWithoutShard(_))
+        RecordFault::InvalidCollection(_, CollectionFault::MarkedCompleteButShardMissing(_))
     ));
     let more = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
-        description.shards = 3;
+        description.shard_count = 3;
     });
     assert_eq!(
         more,
-        of_articles(CollectionFault::CompleteWithoutShard(ShardId(2)))
+        of_articles(CollectionFault::MarkedCompleteButShardMissing(ShardId(2)))
     );
     let fewer = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
-        description.shards = 1;
+        description.shard_count = 1;
     });
     assert_eq!(
         fewer,
         of_articles(CollectionFault::UnknownShard(ShardId(1)))
     );
-    let untrue = changed(|all| all.collections[0].complete = false);
-    assert_eq!(untrue, of_articles(CollectionFault::Contradiction));
-    let lack = |shard| Missing {
+    let untrue = changed(|all| all.collections[0].has_all_shards = false);
+    assert_eq!(
+        untrue,
+        of_articles(CollectionFault::InconsistentCompleteFlag)
+    );
+    let lack = |shard| MissingShardOrCollection {
         shard,
-        why: MissingReason::NoSource,
+        why: MissingReason::NoEligibleSourceReplica,
     };
-    let untrue = changed(|all| all.collections[0].missing.push(lack(None)));
-    assert_eq!(untrue, of_articles(CollectionFault::Contradiction));
+    let untrue = changed(|all| all.collections[0].missing_data.push(lack(None)));
+    assert_eq!(
+        untrue,
+        of_articles(CollectionFault::InconsistentCompleteFlag)
+    );
     let both = changed(|all| {
         let shard = all.collections[0].files[0].shard;
-        all.collections[0].complete = false;
-        all.collections[0].missing.push(lack(Some(shard)));
+        all.collections[0].has_all_shards = false;
+        all.collections[0].missing_data.push(lack(Some(shard)));
     });
     assert!(matches!(
         both,
-        RecordFault::Collection(_, CollectionFault::PresentAndMissing(_))
+        RecordFault::InvalidCollection(_, CollectionFault::ShardBothPresentAndMissing(_))
     ));
     let neither = changed(|all| {
         let entry = &mut all.collections[0];
-        entry.complete = false;
+        entry.has_all_shards = false;
         entry.files.clear();
-        entry.missing.push(lack(Some(ShardId(1))));
+        entry.missing_data.push(lack(Some(ShardId(1))));
     });
     assert_eq!(
         neither,
-        of_articles(CollectionFault::Unaccounted(ShardId(0)))
+        of_articles(CollectionFault::ShardNeitherPresentNorMissing(ShardId(0)))
     );
     let undescribed = changed(|all| all.collections[0].description = None);
-    assert_eq!(undescribed, of_articles(CollectionFault::Undescribed));
+    assert_eq!(
+        undescribed,
+        of_articles(CollectionFault::MissingDescription)
+    );
 }
 
 #[test]
@@ -298,7 +311,7 @@ fn shard_counts_and_keys_must_be_consistent() {
     for shards in [0, u32::MAX] {
         let fault = changed(|all| {
             let description = all.collections[0].description.as_mut().unwrap();
-            description.shards = shards;
+            description.shard_count = shards;
         });
         assert_eq!(fault, of_articles(CollectionFault::ShardKeysMismatch));
     }
@@ -312,24 +325,36 @@ fn shard_counts_and_keys_must_be_consistent() {
 #[test]
 fn collections_must_be_unique() {
     let index = changed(|all| {
-        all.collections[1].index = CollectionIndex(0);
+        all.collections[1].directory_index = CollectionDirectoryIndex(0);
     });
-    assert_eq!(index, RecordFault::SameIndex(CollectionIndex(0)));
+    assert_eq!(
+        index,
+        RecordFault::DuplicateCollectionIndex(CollectionDirectoryIndex(0))
+    );
     let twice = changed(|all| all.collections[1].name = name("articles"));
-    assert_eq!(twice, RecordFault::SameName(name("articles")));
+    assert_eq!(
+        twice,
+        RecordFault::DuplicateCollectionName(name("articles"))
+    );
     let alias = changed(|all| {
         let description = all.collections[1].description.as_mut().unwrap();
         description.aliases.insert("main".to_owned());
     });
-    assert_eq!(alias, RecordFault::SameAlias("main".to_owned()));
+    assert_eq!(alias, RecordFault::DuplicateAlias("main".to_owned()));
     let ended = changed(|all| {
         all.deleted_collections
             .insert(name("notes"), backup_id(SLOT));
     });
-    assert_eq!(ended, RecordFault::Deleted(name("notes")));
-    assert_eq!(changed(|all| all.collections.clear()), RecordFault::Empty);
-    let scope = changed(|all| all.scope = BackupScope::One(name("notes")));
-    assert_eq!(scope, RecordFault::Scope);
+    assert_eq!(
+        ended,
+        RecordFault::CollectionPresentAndDeleted(name("notes"))
+    );
+    assert_eq!(
+        changed(|all| all.collections.clear()),
+        RecordFault::NoCollections
+    );
+    let scope = changed(|all| all.scope = BackupScope::OneCollection(name("notes")));
+    assert_eq!(scope, RecordFault::CollectionsOutsideScope);
 }
 
 #[test]
@@ -342,28 +367,37 @@ fn plans_and_parts_are_checked_as_well() {
             .expect_err("refused")
             .fault
     };
-    let lost = fault(&|plan| drop(plan.collections[0].shards.remove(&ShardId(1))));
-    assert_eq!(lost, of_articles(CollectionFault::Unaccounted(ShardId(1))));
+    let lost = fault(&|plan| drop(plan.collections[0].shard_sources.remove(&ShardId(1))));
+    assert_eq!(
+        lost,
+        of_articles(CollectionFault::ShardNeitherPresentNorMissing(ShardId(1)))
+    );
     let strange = fault(&|plan| {
-        let holder = plan.collections[0].shards[&ShardId(0)].clone();
-        plan.collections[0].shards.insert(ShardId(7), holder);
+        let holder = plan.collections[0].shard_sources[&ShardId(0)].clone();
+        plan.collections[0].shard_sources.insert(ShardId(7), holder);
     });
     assert_eq!(
         strange,
         of_articles(CollectionFault::UnknownShard(ShardId(7)))
     );
     let undescribed = fault(&|plan| plan.collections[0].description = None);
-    assert_eq!(undescribed, of_articles(CollectionFault::Undescribed));
-    assert_eq!(fault(&|plan| plan.collections.clear()), RecordFault::Empty);
+    assert_eq!(
+        undescribed,
+        of_articles(CollectionFault::MissingDescription)
+    );
+    assert_eq!(
+        fault(&|plan| plan.collections.clear()),
+        RecordFault::NoCollections
+    );
 
     let mut part = parts(&planned()).remove(0);
-    if let PartOutcome::Stored(taken) = &mut part.outcome {
+    if let ShardUploadOutcome::Stored(taken) = &mut part.outcome {
         taken.bytes = 0;
     }
     let path = part.place();
     let bytes = serde_json::to_vec(&part).unwrap();
-    let refused = read::<PartRecord>(SLOT, &path, &bytes).expect_err("refused");
-    assert!(matches!(refused.fault, RecordFault::NoBytes(_)));
+    let refused = read::<UploadResultRecord>(SLOT, &path, &bytes).expect_err("refused");
+    assert!(matches!(refused.fault, RecordFault::EmptyShardFile(_)));
 }
 
 proptest! {

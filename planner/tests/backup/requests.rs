@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use planner::backup::create::plan::plan_backup;
 use planner::backup::request::{
-    BackupRequest, RequestDecision, RequestDropped, RequestInput, RequestWaits, StoredBackups, age,
-    decide_request,
+    BackupRequest, RequestDecision, RequestDecisionInput, RequestDropReason, RequestWaitReason,
+    StoredBackups, age, decide_request,
 };
 use planner::backup::schedule::{
     self, BackupSchedule, HoldReason, Interval, NotDueReason, ScheduledBackups,
@@ -13,7 +13,7 @@ use planner::backup::schedule::{
 use planner::observed::Observed;
 use planner::records::backup::read::read;
 use planner::records::backup::refusal::RecordFault;
-use planner::records::backup::{BackupManifest, BackupOrigin, BackupPlan, BackupScope, Requester};
+use planner::records::backup::{BackupManifest, BackupPlan, BackupScope, BackupTrigger, Requester};
 use planner::time::Utc;
 
 use crate::sample::{SLOT, at, backup_id, cluster, described, manifest, name, order, planned};
@@ -21,45 +21,45 @@ use crate::sample::{SLOT, at, backup_id, cluster, described, manifest, name, ord
 fn request() -> BackupRequest {
     BackupRequest {
         requester: asked("word"),
-        scope: BackupScope::All,
-        at: at("2026-02-28T09:20:07Z"),
+        scope: BackupScope::AllCollections,
+        requested_at: at("2026-02-28T09:20:07Z"),
     }
 }
 
 fn asked(token: &str) -> Requester {
     Requester {
-        token: token.into(),
-        by: "on call".to_owned(),
+        request_token: token.into(),
+        name: "on call".to_owned(),
     }
 }
 
 /// An input in which the current interval already has its scheduled backup.
-fn quiet(now: &str) -> RequestInput {
-    RequestInput {
+fn quiet(now: &str) -> RequestDecisionInput {
+    RequestDecisionInput {
         now: at(now),
         interval: Interval::default(),
         backups: known(Some(SLOT), &[]),
         running_backup: None,
-        schedule: Some(schedule::DueBackup::NotYet {
+        schedule_verdict: Some(schedule::ScheduleVerdict::NotDue {
             until: at("2026-02-28T09:30:00Z"),
             why: NotDueReason::AlreadyStarted,
         }),
-        hold: None,
+        hold_reason: None,
     }
 }
 
 fn known(latest: Option<&str>, asked: &[(&str, &str)]) -> Observed<StoredBackups> {
     let asked = asked.iter();
     Observed::Known(StoredBackups {
-        latest: latest.map(backup_id),
+        latest_used_id: latest.map(backup_id),
         by_request_token: asked
             .map(|(token, id)| ((*token).into(), backup_id(id)))
             .collect(),
     })
 }
 
-fn waits(why: RequestWaits) -> RequestDecision {
-    RequestDecision::Waits(why)
+fn waits(why: RequestWaitReason) -> RequestDecision {
+    RequestDecision::KeepPending(why)
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn backup_id_is_the_request_time_whenever_it_is_decided() {
         let decision = decide_request(&request(), &quiet(now));
         assert_eq!(
             decision,
-            RequestDecision::Due(backup_id("20260228T092007Z")),
+            RequestDecision::StartBackup(backup_id("20260228T092007Z")),
             "{now}"
         );
     }
@@ -78,12 +78,12 @@ fn backup_id_is_the_request_time_whenever_it_is_decided() {
 fn backup_id_is_later_than_all_others_and_never_a_scheduled_time() {
     let decision = |asked_at: &str, latest: &str| {
         let mut request = request();
-        request.at = at(asked_at);
+        request.requested_at = at(asked_at);
         let mut input = quiet("2026-02-28T09:40:00Z");
         input.backups = known(Some(latest), &[]);
         decide_request(&request, &input)
     };
-    let due = |id: &str| RequestDecision::Due(backup_id(id));
+    let due = |id: &str| RequestDecision::StartBackup(backup_id(id));
     let (asked, scheduled_time) = ("2026-02-28T09:20:07Z", "2026-02-28T09:30:00Z");
     assert_eq!(decision(asked, "20260228T092006Z"), due("20260228T092007Z"));
     assert_eq!(decision(asked, "20260228T092007Z"), due("20260228T092008Z"));
@@ -91,7 +91,9 @@ fn backup_id_is_later_than_all_others_and_never_a_scheduled_time() {
     assert_eq!(decision(asked, "20260228T093000Z"), due("20260228T093001Z"));
     assert_eq!(decision(scheduled_time, SLOT), due("20260228T093001Z"));
     let far = backup_id("20260228T094000Z");
-    let early = waits(RequestWaits::IdInFuture(backup_id("20260228T094001Z")));
+    let early = waits(RequestWaitReason::BackupIdInFuture(backup_id(
+        "20260228T094001Z",
+    )));
     assert_eq!(decision(asked, &far.to_string()), early);
 }
 
@@ -115,7 +117,7 @@ fn a_request_that_has_its_backup_never_gets_another() {
 #[test]
 fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
     let base = quiet("2026-02-28T09:20:09Z");
-    let decide_with = |change: &dyn Fn(&mut RequestInput)| {
+    let decide_with = |change: &dyn Fn(&mut RequestDecisionInput)| {
         let mut input = base.clone();
         change(&mut input);
         decide_request(&request(), &input)
@@ -123,20 +125,20 @@ fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
     let other = backup_id("20260228T092001Z");
     for token in [None, Some("other".into())] {
         let decision = decide_with(&|input| input.running_backup = Some((other, token.clone())));
-        assert_eq!(decision, waits(RequestWaits::BackupRunning(other)));
+        assert_eq!(decision, waits(RequestWaitReason::BackupRunning(other)));
     }
-    for hold in [HoldReason::Off, HoldReason::Empty] {
-        let decision = decide_with(&|input| input.hold = Some(hold));
-        assert_eq!(decision, waits(RequestWaits::Hold(hold)));
+    for hold in [HoldReason::PausedOrDisabled, HoldReason::NoCollections] {
+        let decision = decide_with(&|input| input.hold_reason = Some(hold));
+        assert_eq!(decision, waits(RequestWaitReason::BackupsOnHold(hold)));
     }
     let decision = decide_with(&|input| input.backups = Observed::Unknown("hangs".to_owned()));
     assert_eq!(
         decision,
-        waits(RequestWaits::Unreadable("hangs".to_owned()))
+        waits(RequestWaitReason::BackupsUnreadable("hangs".to_owned()))
     );
-    for clock in [None, Some(schedule::DueBackup::Due(backup_id(SLOT)))] {
-        let decision = decide_with(&|input| input.schedule = clock.clone());
-        assert_eq!(decision, waits(RequestWaits::ScheduledBackupFirst));
+    for clock in [None, Some(schedule::ScheduleVerdict::Due(backup_id(SLOT)))] {
+        let decision = decide_with(&|input| input.schedule_verdict = clock.clone());
+        assert_eq!(decision, waits(RequestWaitReason::ScheduledBackupFirst));
     }
 }
 
@@ -145,31 +147,31 @@ fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     let hour = "2026-02-28T10:20:07Z";
     assert!(matches!(
         decide_request(&request(), &quiet(hour)),
-        RequestDecision::Due(_)
+        RequestDecision::StartBackup(_)
     ));
     let decision = decide_request(&request(), &quiet("2026-02-28T10:20:08Z"));
     let age = Duration::from_secs(3601);
     assert_eq!(
         decision,
-        RequestDecision::Dropped(RequestDropped::TooOld { age })
+        RequestDecision::Dropped(RequestDropReason::TooOld { age })
     );
     // An expired request is dropped even if other conditions would make it wait.
     let mut busy = quiet("2026-02-28T10:20:08Z");
     busy.running_backup = Some((backup_id(SLOT), None));
     busy.backups = Observed::Unknown("hangs".to_owned());
-    busy.hold = Some(HoldReason::Off);
+    busy.hold_reason = Some(HoldReason::PausedOrDisabled);
     assert_eq!(
         decide_request(&request(), &busy),
-        RequestDecision::Dropped(RequestDropped::TooOld { age })
+        RequestDecision::Dropped(RequestDropReason::TooOld { age })
     );
     let name = backup_id("20260228T092007Z");
     let decision = decide_request(&request(), &quiet("2026-02-28T09:20:06Z"));
-    assert_eq!(decision, waits(RequestWaits::IdInFuture(name)));
+    assert_eq!(decision, waits(RequestWaitReason::BackupIdInFuture(name)));
     let decision = decide_request(&request(), &quiet("2026-02-28T08:20:06Z"));
     let by = Duration::from_secs(3601);
     assert_eq!(
         decision,
-        RequestDecision::Dropped(RequestDropped::DatedInFuture { by })
+        RequestDecision::Dropped(RequestDropReason::DatedInFuture { by })
     );
 }
 
@@ -189,25 +191,25 @@ fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
             newest: Some(backup_id(SLOT)),
             ..ScheduledBackups::default()
         }),
-        hold: None,
+        hold_reason: None,
     };
     let mut clock = BackupSchedule::new(Interval::default(), at("2026-02-28T09:15:00Z"));
-    assert_eq!(clock.tick(&input("2026-02-28T09:29:50Z")).missed, 0);
+    assert_eq!(clock.tick(&input("2026-02-28T09:29:50Z")).missed_backups, 0);
     // A manual backup ran from 09:29:51 to 09:30:40, and the schedule was not checked during that time.
     let tick = clock.tick(&input("2026-02-28T09:30:40Z"));
-    let due = schedule::DueBackup::Due(backup_id("20260228T093000Z"));
-    assert_eq!((tick.verdict, tick.missed), (due, 0));
+    let due = schedule::ScheduleVerdict::Due(backup_id("20260228T093000Z"));
+    assert_eq!((tick.verdict, tick.missed_backups), (due, 0));
 }
 
 /// Plan and manifest of a requested backup.
 fn records() -> (BackupPlan, BackupManifest) {
     let mut order = order();
-    order.origin = BackupOrigin::Manual;
+    order.trigger = BackupTrigger::Manual;
     order.requester = Some(asked("word"));
-    order.scope = BackupScope::One(name("notes"));
+    order.scope = BackupScope::OneCollection(name("notes"));
     let plan = plan_backup(&order, &cluster(), &described()).unwrap();
     let mut manifest = manifest();
-    manifest.origin = BackupOrigin::Manual;
+    manifest.trigger = BackupTrigger::Manual;
     manifest.requester = plan.requester.clone();
     (plan, manifest)
 }
@@ -222,13 +224,13 @@ fn requester_is_recorded_only_for_a_manual_backup() {
     let of_all = |manifest: &BackupManifest| serde_json::to_vec(manifest).unwrap();
     let again: BackupManifest = read(SLOT, "manifest.json", &of_all(&manifest)).unwrap();
     assert_eq!(again, manifest);
-    for origin in [BackupOrigin::Scheduled, BackupOrigin::Final] {
-        (plan.origin, manifest.origin) = (origin, origin);
+    for origin in [BackupTrigger::Scheduled, BackupTrigger::Final] {
+        (plan.trigger, manifest.trigger) = (origin, origin);
         let refused = read::<BackupPlan>(SLOT, "plan.json", &of(&plan)).unwrap_err();
-        assert_eq!(refused.fault, RecordFault::UnexpectedRequester);
+        assert_eq!(refused.fault, RecordFault::RequesterOnAutomaticBackup);
         let refused =
             read::<BackupManifest>(SLOT, "manifest.json", &of_all(&manifest)).unwrap_err();
-        assert_eq!(refused.fault, RecordFault::UnexpectedRequester);
+        assert_eq!(refused.fault, RecordFault::RequesterOnAutomaticBackup);
     }
     // The plan of a scheduled backup omits the `asked` field.
     let value = serde_json::to_value(planned()).unwrap();

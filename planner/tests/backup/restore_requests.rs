@@ -2,13 +2,14 @@
 
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use planner::backup::restore::request::{
-    ExistingCollections, Refusal, RestoreRequest, job_collections, named_backup, newest_backup,
+    ExistingCollections, Refusal, RestoreRequest, check_requested_backup, newest_usable_backup,
+    plan_job_collections,
 };
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry};
-use planner::records::{JobCollection, JobCollectionState, NameChange};
-use planner::release::UNKNOWN;
+use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::records::{JobCollection, JobCollectionState, NameTakeover};
+use planner::release::UNKNOWN_VERSION;
 
 use crate::sample;
 
@@ -16,10 +17,10 @@ use crate::sample;
 fn manifest() -> BackupManifest {
     let mut manifest = sample::manifest();
     let entry = manifest.collections.pop().unwrap();
-    let named = |name: &str| CollectionEntry {
+    let named = |name: &str| ManifestCollection {
         name: name.into(),
-        complete: true,
-        missing: Vec::new(),
+        has_all_shards: true,
+        missing_data: Vec::new(),
         ..entry.clone()
     };
     manifest.collections = vec![named("books"), named("films")];
@@ -41,30 +42,30 @@ fn there(names: &[&str]) -> ExistingCollections {
 
 fn of(collection: Option<&str>, new_name: Option<&str>) -> RestoreRequest {
     RestoreRequest {
-        owner: "on call".to_owned(),
+        requested_by: "on call".to_owned(),
         collection: collection.map(Into::into),
         new_name: new_name.map(Into::into),
         ..RestoreRequest::default()
     }
 }
 
-fn made(ask: &RestoreRequest, there: &ExistingCollections) -> Vec<(String, String, NameChange)> {
-    let pieces = job_collections(ask, &manifest(), there).unwrap();
+fn made(ask: &RestoreRequest, there: &ExistingCollections) -> Vec<(String, String, NameTakeover)> {
+    let pieces = plan_job_collections(ask, &manifest(), there).unwrap();
     let named = |(name, piece): (CollectionName, JobCollection)| {
-        assert_eq!(piece.state, JobCollectionState::Waiting);
-        (name.0, piece.from.0, piece.name_change)
+        assert_eq!(piece.state, JobCollectionState::NotStarted);
+        (name.0, piece.name_in_backup.0, piece.name_takeover)
     };
     pieces.into_iter().map(named).collect()
 }
 
 fn in_the_way(ask: &RestoreRequest, there: &ExistingCollections) -> String {
-    match job_collections(ask, &manifest(), there) {
+    match plan_job_collections(ask, &manifest(), there) {
         Err(Refusal::Conflict(why)) => why,
         other => panic!("{ask:?}: {other:?}"),
     }
 }
 
-fn triple(name: &str, from: &str, then: NameChange) -> (String, String, NameChange) {
+fn triple(name: &str, from: &str, then: NameTakeover) -> (String, String, NameTakeover) {
     (name.to_owned(), from.to_owned(), then)
 }
 
@@ -75,8 +76,16 @@ fn beside(name: &str) -> String {
 #[test]
 fn a_missing_collection_is_restored_under_a_new_name_and_aliased_at_the_end() {
     let all = made(&of(None, None), &there(&["other"]));
-    let books = triple(&beside("books"), "books", NameChange::TakeFreeName);
-    let films = triple(&beside("films"), "films", NameChange::TakeFreeName);
+    let books = triple(
+        &beside("books"),
+        "books",
+        NameTakeover::AliasUnusedOriginalName,
+    );
+    let films = triple(
+        &beside("films"),
+        "films",
+        NameTakeover::AliasUnusedOriginalName,
+    );
     assert_eq!(all, [books.clone(), films]);
     assert_eq!(made(&of(Some("books"), None), &there(&["films"])), [books]);
 }
@@ -87,7 +96,7 @@ fn a_collection_is_restored_next_to_the_existing_one_under_another_name() {
     let beside = of(Some("books"), Some("books-2"));
     assert_eq!(
         made(&beside, &there),
-        [triple("books-2", "books", NameChange::Nothing)]
+        [triple("books-2", "books", NameTakeover::NoTakeover)]
     );
     let switch = RestoreRequest {
         switch_alias: true,
@@ -95,7 +104,7 @@ fn a_collection_is_restored_next_to_the_existing_one_under_another_name() {
     };
     assert_eq!(
         made(&switch, &there),
-        [triple("books-2", "books", NameChange::SwitchAlias)]
+        [triple("books-2", "books", NameTakeover::SwitchAlias)]
     );
 }
 
@@ -104,14 +113,18 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     let there = there(&["books"]);
     let uuid = "uuid of books".to_owned();
     let replace = |ask| RestoreRequest {
-        replace: true,
+        replace_existing: true,
         ..ask
     };
     let name = format!("books-{}", sample::SLOT);
     let all = made(&replace(of(None, None)), &there);
-    let books = NameChange::Replace { uuid: uuid.clone() };
+    let books = NameTakeover::ReplaceExisting { uuid: uuid.clone() };
     // `films` does not exist in the cluster, so there is nothing to replace.
-    let films = triple(&beside("films"), "films", NameChange::TakeFreeName);
+    let films = triple(
+        &beside("films"),
+        "films",
+        NameTakeover::AliasUnusedOriginalName,
+    );
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
     assert_eq!(named, [triple("new", "books", books)]);
@@ -125,7 +138,7 @@ fn conflicts_are_rejected_with_a_reason() {
         ..ask
     };
     let replace = |ask| RestoreRequest {
-        replace: true,
+        replace_existing: true,
         ..ask
     };
     for (ask, there, says) in [
@@ -152,7 +165,7 @@ fn conflicts_are_rejected_with_a_reason() {
         let why = in_the_way(&ask, there);
         assert!(why.contains(says), "{ask:?}: {why}");
     }
-    let unknown = job_collections(&of(Some("news"), None), &manifest(), &full);
+    let unknown = plan_job_collections(&of(Some("news"), None), &manifest(), &full);
     assert!(matches!(unknown, Err(Refusal::NotFound(why)) if why.contains("no collection news")));
     let mut alias = there(&["other"]);
     alias.aliases.insert("books".into(), "other".into());
@@ -167,11 +180,11 @@ fn conflicts_are_rejected_with_a_reason() {
 #[test]
 fn an_incomplete_collection_is_not_restored() {
     let mut half = manifest();
-    half.collections[1].complete = false;
+    half.collections[1].has_all_shards = false;
     let empty = there(&[]);
-    let why = job_collections(&of(None, None), &half, &empty).unwrap_err();
+    let why = plan_job_collections(&of(None, None), &half, &empty).unwrap_err();
     assert!(matches!(why, Refusal::Conflict(why) if why.contains("films is incomplete")));
-    assert!(job_collections(&of(Some("books"), None), &half, &empty).is_ok());
+    assert!(plan_job_collections(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
 #[test]
@@ -190,7 +203,7 @@ fn contradictory_options_are_rejected() {
         (
             RestoreRequest {
                 switch_alias: true,
-                replace: true,
+                replace_existing: true,
                 ..good.clone()
             },
             "choose one",
@@ -215,13 +228,13 @@ fn contradictory_options_are_rejected() {
 fn seen(running: &str) -> [CatalogedBackup; 2] {
     let there = |id: BackupId, made_by: &str| {
         let mut manifest = manifest();
-        manifest.source.qdrant = made_by.to_owned();
+        manifest.provenance.qdrant_version = made_by.to_owned();
         CatalogedBackup {
             id,
-            state: BackupState::Finished(BackupContents::of(&manifest, &[], running)),
+            state: BackupState::Finished(BackupContents::from_manifest(&manifest, &[], running)),
             pinned: false,
             tombstoned: false,
-            restoring: false,
+            is_being_restored: false,
         }
     };
     let backup: BackupId = sample::SLOT.parse().unwrap();
@@ -237,14 +250,17 @@ fn a_backup_of_a_newer_qdrant_needs_the_flag() {
     let backup: BackupId = sample::SLOT.parse().unwrap();
     for ask in [&all, &one] {
         for running in ["1.19.0", "1.20.0"] {
-            assert_eq!(newest_backup(&seen(running), ask).unwrap(), backup);
-            assert_eq!(named_backup(&seen(running), backup, ask).unwrap(), backup);
+            assert_eq!(newest_usable_backup(&seen(running), ask).unwrap(), backup);
+            assert_eq!(
+                check_requested_backup(&seen(running), backup, ask).unwrap(),
+                backup
+            );
         }
-        for running in ["1.18.3", UNKNOWN] {
+        for running in ["1.18.3", UNKNOWN_VERSION] {
             // A request without `--newer-qdrant` is rejected instead of falling back to an older backup.
             for why in [
-                newest_backup(&seen(running), ask).unwrap_err(),
-                named_backup(&seen(running), backup, ask).unwrap_err(),
+                newest_usable_backup(&seen(running), ask).unwrap_err(),
+                check_requested_backup(&seen(running), backup, ask).unwrap_err(),
             ] {
                 let text = format!("{why:?}");
                 assert!(text.contains("--newer-qdrant"), "{running}: {text}");
@@ -252,11 +268,14 @@ fn a_backup_of_a_newer_qdrant_needs_the_flag() {
             }
         }
         let old = seen("1.18.3")[0].id;
-        assert_eq!(named_backup(&seen("1.18.3"), old, ask).unwrap(), old);
+        assert_eq!(
+            check_requested_backup(&seen("1.18.3"), old, ask).unwrap(),
+            old
+        );
     }
     let accepts = RestoreRequest {
         accept_loss: true,
-        newer_qdrant: true,
+        allow_newer_qdrant_backup: true,
         ..all
     };
     assert!(accepts.validate().is_err());
@@ -268,7 +287,7 @@ fn restored_before(restored: &str) -> (RestoreRequest, ExistingCollections) {
     there.aliases.insert("books".into(), restored.into());
     (
         RestoreRequest {
-            replace: true,
+            replace_existing: true,
             ..of(Some("books"), None)
         },
         there,
@@ -289,24 +308,24 @@ fn an_alias_stands_for_its_collection_and_the_new_name_does_not_grow() {
             ..ask
         },
     ] {
-        let pieces = job_collections(&ask, &later, &there).unwrap();
+        let pieces = plan_job_collections(&ask, &later, &there).unwrap();
         let piece = &pieces[&sample::name(&beside("books"))];
         let uuid = format!("uuid of {restored}");
         assert_eq!(
-            (piece.from.0.as_str(), &piece.existing_collection),
+            (piece.name_in_backup.0.as_str(), &piece.existing_collection),
             (restored, &None)
         );
-        assert_eq!(piece.name_change, NameChange::Replace { uuid });
+        assert_eq!(piece.name_takeover, NameTakeover::ReplaceExisting { uuid });
     }
 }
 
 #[test]
 fn the_same_backup_replaces_what_was_restored_from_it() {
     let (ask, there) = restored_before(&beside("books"));
-    let pieces = job_collections(&ask, &manifest(), &there).unwrap();
+    let pieces = plan_job_collections(&ask, &manifest(), &there).unwrap();
     let piece = &pieces[&sample::name(&format!("{}_2", beside("books")))];
     assert_eq!(
-        (piece.from.0.as_str(), piece.existing_name()),
+        (piece.name_in_backup.0.as_str(), piece.existing_name()),
         ("books", &sample::name(&beside("books")))
     );
 }
@@ -329,7 +348,7 @@ fn the_longest_name_is_restored_under_a_name_that_qdrant_accepts() {
     let mut manifest = manifest();
     let long = format!("n{}", "ä".repeat(127));
     manifest.collections[0].name = long.as_str().into();
-    let pieces = job_collections(&of(Some(&long), None), &manifest, &there(&[])).unwrap();
+    let pieces = plan_job_collections(&of(Some(&long), None), &manifest, &there(&[])).unwrap();
     let name = &pieces.keys().next().unwrap().0;
     assert!(name.len() <= 255 && name.ends_with(sample::SLOT), "{name}");
 }
@@ -343,13 +362,16 @@ fn an_alias_that_was_switched_since_the_backup_stands_for_its_present_collection
         .unwrap()
         .aliases = ["live".to_owned()].into();
     let ask = RestoreRequest {
-        replace: true,
+        replace_existing: true,
         ..of(Some("live"), None)
     };
-    let pieces = job_collections(&ask, &manifest, &there(&["films", "books"])).unwrap();
+    let pieces = plan_job_collections(&ask, &manifest, &there(&["films", "books"])).unwrap();
     let piece = pieces.values().next().unwrap();
     assert_eq!(
-        (piece.from.0.as_str(), piece.existing_name().0.as_str()),
+        (
+            piece.name_in_backup.0.as_str(),
+            piece.existing_name().0.as_str()
+        ),
         ("films", "films")
     );
 }

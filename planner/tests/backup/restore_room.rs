@@ -1,10 +1,12 @@
 //! Tests when a manual restore is refused for lack of disk space.
 
 use planner::backup::restore::capacity::check_capacity;
-use planner::backup::restore::request::{ExistingCollections, RestoreRequest, job_collections};
+use planner::backup::restore::request::{
+    ExistingCollections, RestoreRequest, plan_job_collections,
+};
 use planner::capacity::Usage;
 use planner::ids::Token;
-use planner::records::backup::FileEntry;
+use planner::records::backup::ManifestSnapshotEntry;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
 
 use crate::sample;
@@ -15,12 +17,12 @@ const MIB: u64 = 1 << 20;
 fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String> {
     let mut manifest = sample::manifest();
     let entry = &mut manifest.collections[0];
-    let file = |size: &u64| FileEntry {
+    let file = |size: &u64| ManifestSnapshotEntry {
         bytes: size * MIB,
         ..entry.files[0].clone()
     };
     entry.files = shards.iter().map(file).collect();
-    entry.description.as_mut().unwrap().replicas = replicas;
+    entry.description.as_mut().unwrap().replication_factor = replicas;
     let request = RestoreRequest {
         collection: Some(entry.name.clone()),
         ..RestoreRequest::default()
@@ -28,21 +30,22 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
     let job = RestoreJob {
         format: FORMAT,
         token: Token("job".to_owned()),
-        by: "on call".to_owned(),
-        at: manifest.ended,
+        requested_by: "on call".to_owned(),
+        requested_at: manifest.ended,
         backup: manifest.backup,
-        source: None,
-        collections: job_collections(&request, &manifest, &ExistingCollections::default()).unwrap(),
-        attempts: 0,
+        source_store: None,
+        collections: plan_job_collections(&request, &manifest, &ExistingCollections::default())
+            .unwrap(),
+        times_found_corrupt: 0,
         state: RestoreJobState::Running,
     };
     let disk = |free| Usage {
-        used: (1000 - free) * MIB,
-        size: 1000 * MIB,
+        used_bytes: (1000 - free) * MIB,
+        total_bytes: 1000 * MIB,
     };
     let disks: Vec<_> = free.iter().map(|free| free.map(disk)).collect();
     let refused = check_capacity(&job, &manifest, &disks).err()?;
-    Some(refused.why().to_owned())
+    Some(refused.message().to_owned())
 }
 
 #[test]

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::restore::disaster_recovery::{
-    self, DeletionRefusal, MAX_ATTEMPTS, PointCountCheck, RestoreStep, compare_point_counts,
-    enough_peers_are_here, has_all_desired_tasks, initial_progress, lost_collections,
-    marked_finished, may_delete, next_restore_step, replicas_are_placed, with_backup,
-    with_backup_corrupt, with_collection_restored, with_collections_pending, without_collections,
-    without_refused,
+    self, DeletionRefusal, MAX_CORRUPT_BACKUP_ATTEMPTS, PointCountCheck, RestoreStep,
+    check_enough_tasks_joined, collections_lost_since_restore, compare_point_counts,
+    has_all_desired_tasks, initial_progress, marked_finished, may_delete_collection,
+    next_restore_step, replica_holders_once_placed, with_backup_corrupt, with_chosen_backup,
+    with_collection_restored, with_collections_pending, without_collections,
+    without_rejected_collections,
 };
-use planner::backup::restore::shard_keys::{FILLER_SHARDS, KeyStep, keys_in_order};
+use planner::backup::restore::shard_keys::{
+    MAX_SHARDS_PER_TEMPORARY_KEY, ShardKeyStep, steps_to_recreate_shard_keys,
+};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
@@ -21,7 +24,7 @@ use planner::repair::liveness::Liveness;
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, manifest, name};
 
 fn record() -> RestoreProgress {
-    with_backup(&initial_progress(generation(2)), &manifest())
+    with_chosen_backup(&initial_progress(generation(2)), &manifest())
 }
 
 fn collections(of: &RestoreProgress) -> Vec<(&str, &CollectionProgress)> {
@@ -35,7 +38,7 @@ fn collections(of: &RestoreProgress) -> Vec<(&str, &CollectionProgress)> {
 fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
     let record = initial_progress(generation(2));
     assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
-    let record = with_backup(&record, &manifest());
+    let record = with_chosen_backup(&record, &manifest());
     let mut steps = Vec::new();
     let mut now = record;
     loop {
@@ -45,11 +48,11 @@ fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
                 steps.push(name.0.clone());
                 with_collection_restored(&now, &name, "any")
             }
-            RestoreStep::Finish(of) => {
+            RestoreStep::RestoreAliasesAndFinish(of) => {
                 assert_eq!(of, Some(backup_id(SLOT)));
                 marked_finished(&now)
             }
-            RestoreStep::Finished => break,
+            RestoreStep::AlreadyFinished => break,
             other => panic!("{other:?}"),
         };
     }
@@ -60,23 +63,24 @@ fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
 #[test]
 fn a_rejected_collection_is_left_out_only_if_another_is_restored() {
     let (articles, notes) = (name("articles"), name("notes"));
-    assert_eq!(without_refused(&record()), None);
-    let without = without_refused(&with_collection_restored(&record(), &notes, "any")).unwrap();
+    assert_eq!(without_rejected_collections(&record()), None);
+    let without =
+        without_rejected_collections(&with_collection_restored(&record(), &notes, "any")).unwrap();
     let gone = vec![articles];
     let rest = without_collections(&without, &gone);
     assert_eq!(
         next_restore_step(&without),
-        RestoreStep::DeleteLeftovers(gone)
+        RestoreStep::DeleteLeftoverCollections(gone)
     );
-    let end = RestoreStep::Finish(Some(backup_id(SLOT)));
+    let end = RestoreStep::RestoreAliasesAndFinish(Some(backup_id(SLOT)));
     assert_eq!(next_restore_step(&rest), end);
 }
 
 #[test]
 fn incomplete_collections_are_not_restored() {
     let mut there = manifest();
-    there.collections[1].complete = false;
-    let record = with_backup(&initial_progress(generation(2)), &there);
+    there.collections[1].has_all_shards = false;
+    let record = with_chosen_backup(&initial_progress(generation(2)), &there);
     assert_eq!(
         collections(&record),
         [("articles", &CollectionProgress::Pending)]
@@ -88,15 +92,18 @@ fn a_backup_that_fails_twice_is_abandoned_with_its_restored_collections() {
     let first = with_collection_restored(&record(), &name("articles"), "a");
     let (again, given_up) = with_backup_corrupt(&first, backup_id(SLOT));
     assert!(!given_up);
-    assert_eq!((again.backup, again.attempts), (Some(backup_id(SLOT)), 1));
+    assert_eq!(
+        (again.backup, again.times_found_corrupt),
+        (Some(backup_id(SLOT)), 1)
+    );
     // Restored collections are kept; only the failed one is retried.
     assert_eq!(
         next_restore_step(&again),
         RestoreStep::RestoreCollection(backup_id(SLOT), name("notes"))
     );
     let (over, given_up) = with_backup_corrupt(&again, backup_id(SLOT));
-    assert!(given_up && MAX_ATTEMPTS == 2);
-    assert_eq!(over.abandoned, BTreeSet::from([backup_id(SLOT)]));
+    assert!(given_up && MAX_CORRUPT_BACKUP_ATTEMPTS == 2);
+    assert_eq!(over.abandoned_backups, BTreeSet::from([backup_id(SLOT)]));
     assert_eq!(next_restore_step(&over), RestoreStep::ChooseBackup);
     // The older backup has no `notes`, so that collection is deleted first.
     let mut older = manifest();
@@ -104,9 +111,9 @@ fn a_backup_that_fails_twice_is_abandoned_with_its_restored_collections() {
     older
         .collections
         .retain(|there| there.name == name("articles"));
-    let next_one = with_backup(&over, &older);
-    assert_eq!(next_one.attempts, 0);
-    let RestoreStep::DeleteLeftovers(names) = next_restore_step(&next_one) else {
+    let next_one = with_chosen_backup(&over, &older);
+    assert_eq!(next_one.times_found_corrupt, 0);
+    let RestoreStep::DeleteLeftoverCollections(names) = next_restore_step(&next_one) else {
         panic!("{:?}", next_restore_step(&next_one));
     };
     assert_eq!(
@@ -125,9 +132,9 @@ fn a_backup_found_corrupt_before_it_is_chosen_is_abandoned() {
     let nothing = initial_progress(generation(2));
     let (record, given_up) = with_backup_corrupt(&nothing, backup_id(SLOT));
     assert!(given_up);
-    assert_eq!(record.abandoned, BTreeSet::from([backup_id(SLOT)]));
+    assert_eq!(record.abandoned_backups, BTreeSet::from([backup_id(SLOT)]));
     assert_eq!(
-        (record.attempts, next_restore_step(&record)),
+        (record.times_found_corrupt, next_restore_step(&record)),
         (0, RestoreStep::ChooseBackup)
     );
 }
@@ -145,13 +152,13 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
     );
     let all_there = BTreeMap::from([("articles", "a"), ("notes", "n")].map(of));
     assert_eq!(
-        lost_collections(&cluster(), &all_there, &all),
+        collections_lost_since_restore(&cluster(), &all_there, &all),
         Ok(Vec::new())
     );
     // The collection was recreated under the same name, so its replicas were never compared.
     let anew = BTreeMap::from([("articles", "a"), ("notes", "another")].map(of));
     assert_eq!(
-        lost_collections(&cluster(), &anew, &all),
+        collections_lost_since_restore(&cluster(), &anew, &all),
         Ok(vec![name("notes")])
     );
     let mut view = cluster();
@@ -165,7 +172,7 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
         copy.state = ReplicaState::Other("Dead".to_owned());
     }
     assert_eq!(
-        lost_collections(&view, &all_there, &all),
+        collections_lost_since_restore(&view, &all_there, &all),
         Ok(vec![name("notes")])
     );
     let again = with_collections_pending(&all, &[name("notes")]);
@@ -178,27 +185,33 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
     };
     there.remove(&name("articles"));
     assert_eq!(
-        lost_collections(&view, &all_there, &all),
+        collections_lost_since_restore(&view, &all_there, &all),
         Ok(vec![name("articles"), name("notes")])
     );
     view.collections = Observed::Unknown("no answer".to_owned());
-    lost_collections(&view, &all_there, &all).unwrap_err();
+    collections_lost_since_restore(&view, &all_there, &all).unwrap_err();
 }
 
 #[test]
 fn only_the_restores_own_unfinished_collections_may_be_deleted() {
     let ours = generation(2);
     let record = record();
-    let may = |record: &RestoreProgress, of: &str| may_delete(record, &ours, &name(of));
+    let may = |record: &RestoreProgress, of: &str| may_delete_collection(record, &ours, &name(of));
     assert_eq!(may(&record, "articles"), Ok(()));
-    assert_eq!(may(&record, "somebody's"), Err(DeletionRefusal::NotOurs));
+    assert_eq!(
+        may(&record, "somebody's"),
+        Err(DeletionRefusal::NotPartOfRestore)
+    );
     let one_done = with_collection_restored(&record, &name("articles"), "a");
-    assert_eq!(may(&one_done, "articles"), Err(DeletionRefusal::Done));
+    assert_eq!(
+        may(&one_done, "articles"),
+        Err(DeletionRefusal::CollectionRestored)
+    );
     assert_eq!(
         may(&marked_finished(&record), "articles"),
-        Err(DeletionRefusal::Finished)
+        Err(DeletionRefusal::RestoreFinished)
     );
-    let other = may_delete(&record, &generation(3), &name("articles"));
+    let other = may_delete_collection(&record, &generation(3), &name("articles"));
     assert_eq!(other, Err(DeletionRefusal::OtherGeneration));
 }
 
@@ -207,17 +220,17 @@ fn the_restore_waits_for_all_desired_tasks_until_the_timeout() {
     let mut view = cluster();
     view.desired_tasks = Some(4);
     assert!(
-        enough_peers_are_here(&view, true).is_err(),
+        check_enough_tasks_joined(&view, true).is_err(),
         "the formation is not complete"
     );
     view.service.reached_initial_size = true;
-    let why = enough_peers_are_here(&view, false).unwrap_err();
+    let why = check_enough_tasks_joined(&view, false).unwrap_err();
     assert_eq!(why.to_string(), "3 of 4 tasks have joined");
-    assert_eq!(enough_peers_are_here(&view, true), Ok(()));
+    assert_eq!(check_enough_tasks_joined(&view, true), Ok(()));
     view.desired_tasks = Some(3);
-    assert_eq!(enough_peers_are_here(&view, false), Ok(()));
+    assert_eq!(check_enough_tasks_joined(&view, false), Ok(()));
     view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true;
-    enough_peers_are_here(&view, false).unwrap_err();
+    check_enough_tasks_joined(&view, false).unwrap_err();
 }
 
 #[test]
@@ -228,7 +241,7 @@ fn formation_of_a_scaled_in_service_completes_with_the_desired_tasks() {
         has_all_desired_tasks(view)
     };
     assert!(!with(&mut view, Some(3)), "the count is not from ECS");
-    view.service.from_ecs = true;
+    view.service.is_desired_count_from_ecs = true;
     assert!(with(&mut view, Some(3)));
     assert!(!with(&mut view, Some(4)), "a task is starting");
     assert!(!with(&mut view, None), "the desired count is unknown");
@@ -266,8 +279,8 @@ fn a_peer_that_joins_during_the_load_does_not_block_the_comparison() {
         shard.replicas.remove(&PeerId(3));
     }
     let entry = &backup.collections[0];
-    assert!(replicas_are_placed(&view, &articles, entry).is_err());
-    let holders = disaster_recovery::loaded_holders(&view, &articles, entry).unwrap();
+    assert!(replica_holders_once_placed(&view, &articles, entry).is_err());
+    let holders = disaster_recovery::restored_replica_holders(&view, &articles, entry).unwrap();
     assert_eq!(holders[&ShardId(0)], [PeerId(1), PeerId(2)].into());
 }
 
@@ -276,7 +289,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let there = manifest();
     let entry = &there.collections[0];
     let articles: CollectionName = name("articles");
-    let holders = replicas_are_placed(&cluster(), &articles, entry).unwrap();
+    let holders = replica_holders_once_placed(&cluster(), &articles, entry).unwrap();
     let all: BTreeSet<PeerId> = (1..=3).map(PeerId).collect();
     assert_eq!(
         holders,
@@ -286,7 +299,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let refused = |change: &dyn Fn(&mut planner::repair::cluster_view::ClusterView), why: &str| {
         let mut view = cluster();
         change(&mut view);
-        let refused = replicas_are_placed(&view, &articles, entry).unwrap_err();
+        let refused = replica_holders_once_placed(&view, &articles, entry).unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     };
     refused(
@@ -326,8 +339,8 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     refused(
         &|view| {
             let since = std::time::Duration::from_secs(1);
-            view.peers.get_mut(&PeerId(3)).unwrap().liveness = Liveness::Unsure {
-                why: planner::repair::liveness::UnsureReason::TooSoon,
+            view.peers.get_mut(&PeerId(3)).unwrap().liveness = Liveness::SuspectedDead {
+                why: planner::repair::liveness::DeathUnconfirmedReason::DeadTimeoutNotReached,
                 lasted: since,
             };
         },
@@ -364,18 +377,24 @@ fn a_shard_is_restored_when_all_replicas_have_the_same_count() {
     for between in [10, 11, 12] {
         assert_eq!(
             compare_point_counts(file, &counts([between; 3])),
-            Ok(PointCountCheck::Agrees)
+            Ok(PointCountCheck::WithinRecordedRange)
         );
     }
-    let more = PointCountCheck::Differs { restored: 13 };
+    let more = PointCountCheck::OutsideRecordedRange { restored: 13 };
     assert_eq!(compare_point_counts(file, &counts([13; 3])), Ok(more));
     // The only point was deleted before the snapshot, and another was written after it.
     let mut one = file.clone();
-    (one.points_before.points, one.points_after.points) = (1, 1);
-    let none = PointCountCheck::Differs { restored: 0 };
+    (
+        one.points_before_snapshot.points,
+        one.points_after_snapshot.points,
+    ) = (1, 1);
+    let none = PointCountCheck::OutsideRecordedRange { restored: 0 };
     assert_eq!(compare_point_counts(&one, &counts([0; 3])), Ok(none));
     let mut large = file.clone();
-    (large.points_before.points, large.points_after.points) = (2_000_000, 2_000_000);
+    (
+        large.points_before_snapshot.points,
+        large.points_after_snapshot.points,
+    ) = (2_000_000, 2_000_000);
     let estimates = counts([2_000_000, 2_000_900, 2_000_000]);
     assert!(
         compare_point_counts(&large, &estimates).is_ok()
@@ -402,8 +421,8 @@ fn keys_are_created_in_shard_order_with_temporary_fillers_for_gaps() {
         all.collect::<BTreeMap<_, _>>()
     };
     let (eu, us, seven) = (word("eu"), word("us"), ShardKey::Number(7));
-    let steps = |all: &[(u32, &ShardKey)]| keys_in_order(&had(all)).unwrap();
-    let create = |key: &ShardKey, shards| KeyStep::Create(key.clone(), shards);
+    let steps = |all: &[(u32, &ShardKey)]| steps_to_recreate_shard_keys(&had(all)).unwrap();
+    let create = |key: &ShardKey, shards| ShardKeyStep::CreateOriginalKey(key.clone(), shards);
     assert_eq!(
         steps(&[(1, &us), (2, &us), (3, &eu)]),
         [create(&us, 2), create(&eu, 1)]
@@ -412,29 +431,29 @@ fn keys_are_created_in_shard_order_with_temporary_fillers_for_gaps() {
     assert_eq!(
         steps(&[(3, &eu), (4, &eu), (7, &seven)]),
         [
-            KeyStep::Filler(first.clone(), 2),
+            ShardKeyStep::CreateTemporaryKey(first.clone(), 2),
             create(&eu, 2),
-            KeyStep::Delete(first.clone()),
-            KeyStep::Filler(fifth.clone(), 2),
+            ShardKeyStep::DeleteTemporaryKey(first.clone()),
+            ShardKeyStep::CreateTemporaryKey(fifth.clone(), 2),
             create(&seven, 1),
-            KeyStep::Delete(fifth),
+            ShardKeyStep::DeleteTemporaryKey(fifth),
         ]
     );
     let other = word("entrypoint-filler-1-");
     assert_eq!(
         steps(&[(2, &first)]),
         [
-            KeyStep::Filler(other.clone(), 1),
+            ShardKeyStep::CreateTemporaryKey(other.clone(), 1),
             create(&first, 1),
-            KeyStep::Delete(other)
+            ShardKeyStep::DeleteTemporaryKey(other)
         ]
     );
     assert_eq!(
-        keys_in_order(&had(&[(1, &eu), (2, &us), (3, &eu)])),
+        steps_to_recreate_shard_keys(&had(&[(1, &eu), (2, &us), (3, &eu)])),
         Err(eu)
     );
-    assert_eq!(keys_in_order(&had(&[(0, &us)])), Err(us));
-    assert_eq!(keys_in_order(&had(&[])), Ok(Vec::new()));
+    assert_eq!(steps_to_recreate_shard_keys(&had(&[(0, &us)])), Err(us));
+    assert_eq!(steps_to_recreate_shard_keys(&had(&[])), Ok(Vec::new()));
 }
 
 #[test]
@@ -445,7 +464,7 @@ fn a_failing_older_backup_is_abandoned_and_the_choice_is_repeated() {
         &manifest(),
         [(name("a"), older)].into(),
     );
-    for _ in 0..MAX_ATTEMPTS {
+    for _ in 0..MAX_CORRUPT_BACKUP_ATTEMPTS {
         assert_eq!(
             next_restore_step(&record),
             RestoreStep::RestoreCollection(older, name("a"))
@@ -454,7 +473,7 @@ fn a_failing_older_backup_is_abandoned_and_the_choice_is_repeated() {
     }
     assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
     assert_eq!(
-        (record.abandoned, record.fallback_backups.len()),
+        (record.abandoned_backups, record.fallback_backups.len()),
         ([older].into(), 0)
     );
 }
@@ -466,16 +485,17 @@ fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
         .map(|id| (ShardId(id), ShardKey::Number(u64::from(id).div_ceil(2))))
         .collect();
     let mut shards = BTreeMap::<ShardId, ShardKey>::new();
-    for step in keys_in_order(&had).unwrap() {
+    for step in steps_to_recreate_shard_keys(&had).unwrap() {
         match step {
-            KeyStep::Create(key, count) | KeyStep::Filler(key, count) => {
+            ShardKeyStep::CreateOriginalKey(key, count)
+            | ShardKeyStep::CreateTemporaryKey(key, count) => {
                 let highest = shards.keys().last().map_or(0, |id| id.0);
                 shards.extend((1..=count).map(|n| (ShardId(highest + n), key.clone())));
             }
-            KeyStep::Delete(key) => shards.retain(|_, of| *of != key),
+            ShardKeyStep::DeleteTemporaryKey(key) => shards.retain(|_, of| *of != key),
         }
         assert!(
-            shards.len() <= 2 * FILLER_SHARDS as usize,
+            shards.len() <= 2 * MAX_SHARDS_PER_TEMPORARY_KEY as usize,
             "{}",
             shards.len()
         );
@@ -487,8 +507,8 @@ fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
 fn a_corrupt_collection_does_not_undo_those_that_are_restored() {
     let (newest, older) = (backup_id(SLOT), backup_id("20260101T000000Z"));
     let mut record = with_collection_restored(&record(), &name("articles"), "a");
-    for _ in 0..MAX_ATTEMPTS {
-        record = disaster_recovery::collection_failed(&record, newest, &name("notes")).0;
+    for _ in 0..MAX_CORRUPT_BACKUP_ATTEMPTS {
+        record = disaster_recovery::with_collection_corrupt(&record, newest, &name("notes")).0;
     }
     assert_eq!(next_restore_step(&record), RestoreStep::ChooseBackup);
     let again = disaster_recovery::with_backup_and_fallbacks(

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use planner::backup::create::resume::{
-    AbandonReason, CollectionLoss, FINISH_WITHIN, ResumeDecision, UnfinishedBackup,
-    finish_or_abandon, is_worth_repeating,
+    AbandonReason, IncompleteCollectionCause, MAX_BACKUP_DURATION, ResumeDecision,
+    UnfinishedBackup, can_retry_from_other_replicas, finish_or_abandon,
 };
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupPlan, PartOutcome, PartRecord};
+use planner::records::backup::{BackupPlan, ShardUploadOutcome, UploadResultRecord};
 use planner::repair::cluster_view::ClusterView;
 
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, name, parts, planned};
 
 struct Scene {
     plan: BackupPlan,
-    parts: Vec<PartRecord>,
+    parts: Vec<UploadResultRecord>,
     view: ClusterView,
     age: Duration,
     newest: BackupId,
@@ -44,12 +44,12 @@ impl Scene {
     fn unfinished(&self) -> UnfinishedBackup<'_> {
         UnfinishedBackup {
             plan: &self.plan,
-            parts: &self.parts,
+            upload_results: &self.parts,
             age: self.age,
-            newest: self.newest,
-            generation: &self.generation,
+            newest_automatic_backup: self.newest,
+            current_generation: &self.generation,
             view: &self.view,
-            max_age: FINISH_WITHIN,
+            max_age: MAX_BACKUP_DURATION,
         }
     }
 
@@ -71,14 +71,14 @@ fn recent_plan_with_healthy_sources_is_finished() {
     assert_eq!(scene.resume(), ResumeDecision::Finish);
     scene.parts = parts(&scene.plan);
     assert_eq!(scene.resume(), ResumeDecision::Finish);
-    scene.age = FINISH_WITHIN;
+    scene.age = MAX_BACKUP_DURATION;
     assert_eq!(scene.resume(), ResumeDecision::Finish);
 }
 
 #[test]
 fn expired_superseded_or_other_generation_backup_is_aborted() {
     let mut scene = Scene::new();
-    scene.age = FINISH_WITHIN + Duration::from_secs(1);
+    scene.age = MAX_BACKUP_DURATION + Duration::from_secs(1);
     assert_eq!(
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::TooOld { age: scene.age })
@@ -93,7 +93,7 @@ fn expired_superseded_or_other_generation_backup_is_aborted() {
     scene.generation = generation(2);
     assert_eq!(
         scene.resume(),
-        ResumeDecision::Abandon(AbandonReason::OtherGeneration)
+        ResumeDecision::Abandon(AbandonReason::PlannedInOtherGeneration)
     );
 }
 
@@ -110,14 +110,17 @@ fn backup_continues_while_one_collection_can_be_completed() {
     let lost = vec![
         (
             name("articles"),
-            CollectionLoss::SourceLost(shard("articles", 0)),
+            IncompleteCollectionCause::SourceReplicaLost(shard("articles", 0)),
         ),
-        (name("notes"), CollectionLoss::SourceLost(shard("notes", 0))),
+        (
+            name("notes"),
+            IncompleteCollectionCause::SourceReplicaLost(shard("notes", 0)),
+        ),
     ];
     let given_up = scene.resume();
     assert_eq!(
         given_up,
-        ResumeDecision::Abandon(AbandonReason::NothingLeft(lost))
+        ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(lost))
     );
     let ResumeDecision::Abandon(why) = given_up else {
         panic!("expected an abort");
@@ -140,7 +143,7 @@ fn uploaded_shard_needs_its_replica_but_not_its_task() {
     scene.parts.clear();
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
     ));
 }
 
@@ -149,13 +152,17 @@ fn failed_part_makes_its_collection_incomplete() {
     let mut scene = Scene::new();
     scene.parts = parts(&scene.plan);
     for part in &mut scene.parts {
-        part.outcome = PartOutcome::Failed("no space left".to_owned());
+        part.outcome = ShardUploadOutcome::Failed("no space left".to_owned());
     }
     scene.parts.remove(1);
-    let ResumeDecision::Abandon(AbandonReason::NothingLeft(lost)) = scene.resume() else {
+    let ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(lost)) = scene.resume()
+    else {
         panic!("expected an abort");
     };
-    assert_eq!(lost[0].1, CollectionLoss::Failed(shard("articles", 0)));
+    assert_eq!(
+        lost[0].1,
+        IncompleteCollectionCause::UploadFailed(shard("articles", 0))
+    );
 }
 
 #[test]
@@ -178,14 +185,14 @@ fn unknown_cluster_state_does_not_abort_a_backup() {
     all.remove(&name("articles"));
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
     ));
     let mut scene = Scene::new();
     collection(&mut scene.view, "notes").shards.clear();
     scene.gone(3);
     assert!(matches!(
         scene.resume(),
-        ResumeDecision::Abandon(AbandonReason::NothingLeft(_))
+        ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
     ));
 }
 
@@ -196,22 +203,22 @@ fn a_backup_is_repeated_only_if_another_replica_can_replace_a_lost_source() {
         peer.details.is_stopping = true;
     };
     let mut scene = Scene::new();
-    assert!(!is_worth_repeating(scene.unfinished()));
+    assert!(!can_retry_from_other_replicas(scene.unfinished()));
     stop(&mut scene, 2);
-    assert!(is_worth_repeating(scene.unfinished()));
+    assert!(can_retry_from_other_replicas(scene.unfinished()));
     // The source stopped after its upload.
     scene.parts = parts(&scene.plan);
-    assert!(!is_worth_repeating(scene.unfinished()));
+    assert!(!can_retry_from_other_replicas(scene.unfinished()));
 
     let mut scene = Scene::new();
     scene.parts = parts(&scene.plan);
     for part in &mut scene.parts {
-        part.outcome = PartOutcome::Failed("connection closed".to_owned());
+        part.outcome = ShardUploadOutcome::Failed("connection closed".to_owned());
     }
-    assert!(!is_worth_repeating(scene.unfinished()));
+    assert!(!can_retry_from_other_replicas(scene.unfinished()));
     stop(&mut scene, 2);
-    assert!(is_worth_repeating(scene.unfinished()));
+    assert!(can_retry_from_other_replicas(scene.unfinished()));
     stop(&mut scene, 1);
     stop(&mut scene, 3);
-    assert!(!is_worth_repeating(scene.unfinished()));
+    assert!(!can_retry_from_other_replicas(scene.unfinished()));
 }

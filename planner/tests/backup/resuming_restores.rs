@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::restore::replicas::{
-    LoadState, Loads, ReplicaLoad, all_loads_ended, dead_voters, has_lost_holder, may_interrupt,
-    may_keep_loading, may_load, may_resume, should_rebalance_first, waits_for_moves,
+    ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard, check_snapshot_loads_ended,
+    dead_voters, is_any_replica_holder_lost, may_delete_partly_restored, may_keep_loading,
+    may_load_snapshot_in_term, may_resume_collection, should_rebalance_first,
+    should_wait_for_replica_moves,
 };
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -15,16 +17,26 @@ use planner::repair::liveness::Liveness;
 use crate::sample::{cluster, collection};
 
 /// Peer 1 reports loading one snapshot into shard 0; the other peers report none.
-fn reports(file: &str, state: LoadState) -> BTreeMap<PeerId, Loads> {
+fn reports(
+    snapshot_url_path: &str,
+    state: SnapshotLoadState,
+) -> BTreeMap<PeerId, SnapshotLoadsByShard> {
     let mut reports: BTreeMap<_, _> = cluster()
         .peers
         .into_keys()
-        .map(|peer| (peer, Loads::new()))
+        .map(|peer| (peer, SnapshotLoadsByShard::new()))
         .collect();
-    let file = file.to_owned();
+    let snapshot_url_path = snapshot_url_path.to_owned();
     reports.insert(
         PeerId(1),
-        [(ShardId(0), ReplicaLoad { file, state })].into(),
+        [(
+            ShardId(0),
+            ReplicaSnapshotLoad {
+                snapshot_url_path,
+                state,
+            },
+        )]
+        .into(),
     );
     reports
 }
@@ -44,21 +56,21 @@ fn with_dead(peers: &[u64]) -> ClusterView {
 fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_replica() {
     let files = [(ShardId(0), "new".to_owned())].into();
     let (unknown, failed) = (
-        LoadState::Unknown("timeout".into()),
-        LoadState::Failed("400".into()),
+        SnapshotLoadState::Unknown("timeout".into()),
+        SnapshotLoadState::Failed("400".into()),
     );
     for (dead, reports, refusal) in [
-        (&[][..], reports("new", LoadState::Running), None),
+        (&[][..], reports("new", SnapshotLoadState::Running), None),
         (&[], reports("new", failed), None),
-        (&[2, 3], reports("new", LoadState::Loaded), None),
+        (&[2, 3], reports("new", SnapshotLoadState::Loaded), None),
         (
             &[],
-            BTreeMap::from([(PeerId(1), Loads::new())]),
+            BTreeMap::from([(PeerId(1), SnapshotLoadsByShard::new())]),
             Some("no task has started loading"),
         ),
         (
             &[],
-            reports("old", LoadState::Loaded),
+            reports("old", SnapshotLoadState::Loaded),
             Some("another backup"),
         ),
         (
@@ -68,13 +80,16 @@ fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_r
         ),
         (
             &[1, 2, 3],
-            reports("new", LoadState::Loaded),
+            reports("new", SnapshotLoadState::Loaded),
             Some("no Active replica"),
         ),
     ] {
         let mut view = with_dead(dead);
         let articles = collection(&mut view, "articles").clone();
-        match (may_resume(&view, &articles, &files, &reports), refusal) {
+        match (
+            may_resume_collection(&view, &articles, &files, &reports),
+            refusal,
+        ) {
             (Ok(()), None) => {}
             (Err(why), Some(expected)) if why.to_string().contains(expected) => {}
             other => panic!("{other:?} for {reports:?}"),
@@ -85,36 +100,45 @@ fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_r
 #[test]
 fn a_resumed_collection_is_not_finished_while_a_peer_may_still_load_it() {
     let view = cluster();
-    let mut loaded = reports("new", LoadState::Loaded);
-    assert_eq!(all_loads_ended(&view, &loaded), Ok(()));
-    for state in [LoadState::Running, LoadState::Unknown("timeout".into())] {
-        assert!(all_loads_ended(&view, &reports("new", state)).is_err());
+    let mut loaded = reports("new", SnapshotLoadState::Loaded);
+    assert_eq!(check_snapshot_loads_ended(&view, &loaded), Ok(()));
+    for state in [
+        SnapshotLoadState::Running,
+        SnapshotLoadState::Unknown("timeout".into()),
+    ] {
+        assert!(check_snapshot_loads_ended(&view, &reports("new", state)).is_err());
     }
     loaded.remove(&PeerId(2));
-    assert!(all_loads_ended(&view, &loaded).is_err());
+    assert!(check_snapshot_loads_ended(&view, &loaded).is_err());
     // As long as a frozen peer is a Raft member, it can resume and finish loading its snapshot.
     let mut view = with_dead(&[2]);
-    let refusal = all_loads_ended(&view, &loaded).unwrap_err().to_string();
+    let refusal = check_snapshot_loads_ended(&view, &loaded)
+        .unwrap_err()
+        .to_string();
     assert!(refusal.contains("dead peer 2"), "{refusal}");
     view.peers.remove(&PeerId(2));
-    assert_eq!(all_loads_ended(&view, &loaded), Ok(()));
+    assert_eq!(check_snapshot_loads_ended(&view, &loaded), Ok(()));
 }
 
 #[test]
 fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
     let view = cluster();
-    assert!(may_interrupt(&view, &reports("new", LoadState::Running)).is_err());
-    let mut loaded = reports("new", LoadState::Loaded);
-    assert_eq!(may_interrupt(&view, &loaded), Ok(()));
+    assert!(
+        may_delete_partly_restored(&view, &reports("new", SnapshotLoadState::Running)).is_err()
+    );
+    let mut loaded = reports("new", SnapshotLoadState::Loaded);
+    assert_eq!(may_delete_partly_restored(&view, &loaded), Ok(()));
     // A live peer that has not reported may still be loading a snapshot.
     loaded.remove(&PeerId(2));
-    assert!(may_interrupt(&view, &loaded).is_err());
+    assert!(may_delete_partly_restored(&view, &loaded).is_err());
     // So may a dead peer, which can activate its replica until it is removed from Raft.
     let mut view = with_dead(&[2]);
-    let refusal = may_interrupt(&view, &loaded).unwrap_err().to_string();
+    let refusal = may_delete_partly_restored(&view, &loaded)
+        .unwrap_err()
+        .to_string();
     assert!(refusal.contains("dead peer 2"), "{refusal}");
     view.peers.remove(&PeerId(2));
-    assert_eq!(may_interrupt(&view, &loaded), Ok(()));
+    assert_eq!(may_delete_partly_restored(&view, &loaded), Ok(()));
 }
 
 #[test]
@@ -134,7 +158,7 @@ fn only_a_voter_that_dies_during_a_batch_interrupts_its_loads() {
 fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
     let (large, just_now) = (1 << 30, Duration::from_secs(1));
     let mut view = cluster();
-    assert!(!waits_for_moves(&view, large, just_now));
+    assert!(!should_wait_for_replica_moves(&view, large, just_now));
     collection(&mut view, "notes").transfers.push(Transfer {
         shard: ShardId(0),
         from: PeerId(1),
@@ -143,20 +167,27 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
         is_snapshot: true,
         stalled_for: Duration::ZERO,
     });
-    assert!(waits_for_moves(&view, large, just_now));
-    assert!(!waits_for_moves(&view, 1 << 20, just_now));
-    assert!(!waits_for_moves(&view, large, Duration::from_secs(60)));
+    assert!(should_wait_for_replica_moves(&view, large, just_now));
+    assert!(!should_wait_for_replica_moves(&view, 1 << 20, just_now));
+    assert!(!should_wait_for_replica_moves(
+        &view,
+        large,
+        Duration::from_secs(60)
+    ));
 
     let mut view = cluster();
     for peer in view.peers.values_mut() {
         let resources = &mut peer.details.resources;
         (resources.disk_size, resources.disk_free) = (Some(large), Some(large));
     }
-    assert!(!waits_for_moves(&view, large, just_now));
+    assert!(!should_wait_for_replica_moves(&view, large, just_now));
     for shard in collection(&mut view, "notes").shards.values_mut() {
-        shard.replicas.values_mut().for_each(|it| it.bytes = None);
+        shard
+            .replicas
+            .values_mut()
+            .for_each(|it| it.disk_bytes = None);
     }
-    assert!(waits_for_moves(&view, large, just_now));
+    assert!(should_wait_for_replica_moves(&view, large, just_now));
 }
 
 #[test]
@@ -168,14 +199,14 @@ fn only_a_large_file_makes_disaster_recovery_wait_for_moves() {
 #[test]
 fn a_holder_is_lost_when_it_is_dead_or_removed() {
     let holders = |peer| [(ShardId(0), [PeerId(peer)].into())].into();
-    let lost = [1, 2, 99].map(|peer| has_lost_holder(&with_dead(&[2]), &holders(peer)));
+    let lost = [1, 2, 99].map(|peer| is_any_replica_holder_lost(&with_dead(&[2]), &holders(peer)));
     assert_eq!(lost, [false, true, true]);
 }
 
 #[test]
 fn an_order_from_an_earlier_term_is_refused() {
     assert_eq!(
-        [4, 5, 6].map(|term| may_load(term, 5).is_ok()),
+        [4, 5, 6].map(|term| may_load_snapshot_in_term(term, 5).is_ok()),
         [false, true, true]
     );
 }

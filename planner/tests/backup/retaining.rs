@@ -6,11 +6,11 @@ use std::time::Duration;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::{
-    RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
+    RetentionDecision, RetentionSettings, decide_retention, keep_until_bad_packs_checked,
 };
 use planner::backup::schedule::Interval;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, VerificationLevel};
+use planner::records::backup::{BackupTrigger, VerificationLevel};
 
 use crate::sample::{at, backup_id, contents, name, seen, seen_at, standing};
 
@@ -47,8 +47,8 @@ fn scheduled_times(first: &str, count: u64) -> Vec<CatalogedBackup> {
     let mut time = at(first);
     let mut backups = Vec::new();
     for _ in 0..count {
-        backups.push(seen_at(BackupId::at(time), &["a"]));
-        time = interval.next(time);
+        backups.push(seen_at(BackupId::from_time(time), &["a"]));
+        time = interval.next_scheduled_time(time);
     }
     backups
 }
@@ -60,7 +60,7 @@ fn no_backup_is_deleted_while_suspects_are_unread_for_up_to_two_days() {
         let mut decisions = decide_retention(&nothing(), &backups, false);
         let doubted = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
         let checked = checked.iter().map(|pack| (*pack).to_owned()).collect();
-        postpone_for_suspects(&nothing(), &mut decisions, &doubted, &checked);
+        keep_until_bad_packs_checked(&nothing(), &mut decisions, &doubted, &checked);
         decisions.retain(|_, it| matches!(it, RetentionDecision::Delete { now: true, .. }));
         decisions.into_keys().collect::<Vec<_>>()
     };
@@ -110,15 +110,15 @@ fn a_default_history_has_a_bound() {
     let settings = RetentionSettings::default();
     let bound: u64 = RetentionTier::ALL
         .iter()
-        .map(|tier| tier.count(&settings))
+        .map(|tier| tier.periods_to_keep(&settings))
         .sum();
     assert_eq!(bound, 16 + 24 + 30 + 12);
     let odd = RetentionSettings {
-        interval: Interval::new(Duration::from_secs(86_400)).unwrap(),
+        backup_interval: Interval::new(Duration::from_secs(86_400)).unwrap(),
         ..RetentionSettings::default()
     };
     assert_eq!(
-        RetentionTier::Interval.count(&odd),
+        RetentionTier::BackupInterval.periods_to_keep(&odd),
         1,
         "at least one where the interval is longer"
     );
@@ -169,25 +169,25 @@ fn pinned_manual_foreign_and_in_use_backups_are_kept() {
         only(KeepReason::Pinned)
     );
     assert_eq!(
-        stays(&|backup| backup.restoring = true),
-        only(KeepReason::Restoring)
+        stays(&|backup| backup.is_being_restored = true),
+        only(KeepReason::BeingRestored)
     );
     assert_eq!(
-        stays(&|backup| contents(backup).origin = BackupOrigin::Manual),
-        only(KeepReason::Manual)
+        stays(&|backup| contents(backup).trigger = BackupTrigger::Manual),
+        only(KeepReason::ManualBackup)
     );
     let foreign = || "a newer format".to_owned();
     assert_eq!(
-        stays(&|backup| backup.state = BackupState::Foreign(foreign())),
-        only(KeepReason::Foreign(foreign()))
+        stays(&|backup| backup.state = BackupState::ForeignOrInvalid(foreign())),
+        only(KeepReason::ForeignOrInvalid(foreign()))
     );
     // A backup with an invalid record may belong to another cluster, even if it has a tombstone.
     assert_eq!(
         stays(&|backup| {
-            backup.state = BackupState::Foreign(foreign());
+            backup.state = BackupState::ForeignOrInvalid(foreign());
             backup.tombstoned = true;
         }),
-        only(KeepReason::Foreign(foreign()))
+        only(KeepReason::ForeignOrInvalid(foreign()))
     );
     assert_eq!(
         stays(&|backup| backup.state = BackupState::Unreadable("late".to_owned())),
@@ -211,20 +211,20 @@ fn started_deletion_is_finished_unless_the_backup_is_pinned_or_in_use() {
     backups[1].pinned = true;
     assert!(decision(&nothing(), &backups, "20260228T091500Z").keeps());
     backups[1].pinned = false;
-    backups[1].restoring = true;
+    backups[1].is_being_restored = true;
     assert!(decision(&nothing(), &backups, "20260228T091500Z").keeps());
 }
 
 #[test]
 fn old_unfinished_backups_are_deleted() {
     let settings = nothing();
-    let age = settings.unfinished_after;
+    let age = settings.delete_unfinished_after;
     let of = |age| {
         let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
         backups[0].state = BackupState::Unfinished { age };
         decision(&settings, &backups, "20260228T090000Z")
     };
-    let why = DeleteReason::Unfinished { age };
+    let why = DeleteReason::UnfinishedTooLong { age };
     assert_eq!(of(age), RetentionDecision::Delete { why, now: true });
     let left = Duration::from_secs(1);
     assert_eq!(
@@ -238,8 +238,8 @@ fn each_collection_keeps_its_own_history() {
     let settings = nothing();
     let mut backups = scheduled_times("2026-02-28T09:00:00Z", 3);
     contents(&mut backups[0]).collections = seen_names(&["a", "b"]);
-    standing(&mut backups[1], "b").complete = false;
-    standing(&mut backups[2], "b").complete = false;
+    standing(&mut backups[1], "b").has_all_shards = false;
+    standing(&mut backups[2], "b").has_all_shards = false;
     // The oldest backup is kept, because no newer one has all shards of collection `b`.
     assert_eq!(
         kept(&settings, &backups, false),
@@ -252,7 +252,7 @@ fn each_collection_keeps_its_own_history() {
     };
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 40);
     for (at, backup) in backups.iter_mut().enumerate() {
-        standing(backup, "b").complete = at < 12;
+        standing(backup, "b").has_all_shards = at < 12;
     }
     assert_eq!(
         kept(&tiers, &backups, false),
@@ -283,7 +283,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 16);
     for (at, backup) in backups.iter_mut().enumerate() {
         if at < 4 {
-            standing(backup, "b").complete = true;
+            standing(backup, "b").has_all_shards = true;
         } else {
             contents(backup)
                 .deleted_collections
@@ -338,10 +338,10 @@ fn corrupt_backup_takes_no_tier_place_and_is_not_deleted_early() {
 #[test]
 fn newest_verified_backup_of_each_level_is_kept() {
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 6);
-    standing(&mut backups[0], "a").verified = Some(VerificationLevel::L2);
-    standing(&mut backups[1], "a").verified = Some(VerificationLevel::L2);
-    standing(&mut backups[2], "a").verified = Some(VerificationLevel::L0);
-    standing(&mut backups[3], "a").verified = Some(VerificationLevel::L1);
+    standing(&mut backups[0], "a").verified_level = Some(VerificationLevel::L2);
+    standing(&mut backups[1], "a").verified_level = Some(VerificationLevel::L2);
+    standing(&mut backups[2], "a").verified_level = Some(VerificationLevel::L0);
+    standing(&mut backups[3], "a").verified_level = Some(VerificationLevel::L1);
     standing(&mut backups[3], "a").failed_verification = true;
     assert_eq!(
         kept(&nothing(), &backups, false),
@@ -353,7 +353,7 @@ fn newest_verified_backup_of_each_level_is_kept() {
 fn while_backups_fail_the_newest_good_ones_stay() {
     let settings = nothing();
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 6);
-    standing(&mut backups[5], "a").complete = false;
+    standing(&mut backups[5], "a").has_all_shards = false;
     assert_eq!(kept(&settings, &backups, false), ["20260228T010000Z"]);
     assert_eq!(
         kept(&settings, &backups, true),
@@ -373,7 +373,7 @@ fn deletions_per_pass_are_limited_and_unusable_backups_go_first() {
         ..nothing()
     };
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 8);
-    standing(&mut backups[4], "a").complete = false;
+    standing(&mut backups[4], "a").has_all_shards = false;
     backups[5].state = BackupState::Unfinished {
         age: Duration::from_secs(1_000_000),
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
-use planner::backup::create::manifest::{ClusterAtEnd, create_manifest};
+use planner::backup::create::manifest::{ClusterAtBackupEnd, create_manifest};
 use planner::backup::create::plan::{BackupPlanInput, CollectionDescriptions, plan_backup};
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
@@ -12,8 +12,9 @@ use planner::observed::Observed;
 use planner::records::NodeDetails;
 use planner::records::backup::ids::{BackupId, Sha256};
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription,
-    PartOutcome, PartRecord, PointCount, Sharding, StoredFile,
+    BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger,
+    CollectionDescription, PointCount, ShardUploadOutcome, Sharding, StoredShardSnapshot,
+    UploadResultRecord,
 };
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard,
@@ -43,16 +44,16 @@ pub fn names(all: &[&str]) -> BTreeSet<CollectionName> {
 pub fn generation(number: u64) -> GenerationId {
     GenerationId {
         number,
-        token: "token".into(),
+        claim_token: "token".into(),
     }
 }
 
-pub fn source() -> BackupSource {
-    BackupSource {
-        cluster: "store".into(),
+pub fn source() -> BackupProvenance {
+    BackupProvenance {
+        store_id: "store".into(),
         generation: generation(1),
-        qdrant: "1.19.0".to_owned(),
-        image: "0.1.0".to_owned(),
+        qdrant_version: "1.19.0".to_owned(),
+        image_version: "0.1.0".to_owned(),
         controller: "task-1".into(),
     }
 }
@@ -64,8 +65,8 @@ pub fn task(peer: u64) -> TaskId {
 pub fn copy(bytes: u64) -> Replica {
     Replica {
         state: ReplicaState::Active,
-        bytes: Some(bytes),
-        memory: None,
+        disk_bytes: Some(bytes),
+        estimated_memory_bytes: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     }
@@ -90,7 +91,7 @@ pub fn cluster() -> ClusterView {
         let shards = (0..).map(ShardId).zip(shards.iter().map(|b| shard(*b)));
         Observed::Known(Collection {
             replication_factor: 3,
-            busy_with: None,
+            running_operation: None,
             shards: shards.collect(),
             transfers: Vec::new(),
         })
@@ -101,7 +102,7 @@ pub fn cluster() -> ClusterView {
         paused: None,
         desired_tasks: None,
         peers: (1..=3).map(|id| (PeerId(id), peer(id))).collect(),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         collections: Observed::Known(BTreeMap::from([
             (name("articles"), collection(&[500, 400])),
             (name("notes"), collection(&[30])),
@@ -121,15 +122,15 @@ pub fn collection<'a>(view: &'a mut ClusterView, of: &str) -> &'a mut Collection
     found
 }
 
-pub fn description(shards: u32, aliases: &[&str]) -> CollectionDescription {
+pub fn description(shard_count: u32, aliases: &[&str]) -> CollectionDescription {
     CollectionDescription {
-        config: json!({"params": {"vectors": {"size": 4, "distance": "Cosine"}, "shard_number": shards}}),
-        indexes: BTreeMap::from([("lang".to_owned(), json!({"data_type": "keyword"}))]),
+        config: json!({"params": {"vectors": {"size": 4, "distance": "Cosine"}, "shard_number": shard_count}}),
+        payload_indexes: BTreeMap::from([("lang".to_owned(), json!({"data_type": "keyword"}))]),
         aliases: aliases.iter().map(|text| (*text).to_owned()).collect(),
         sharding: Sharding::Auto,
         shard_keys: BTreeMap::new(),
-        shards,
-        replicas: 3,
+        shard_count,
+        replication_factor: 3,
     }
 }
 
@@ -145,17 +146,17 @@ pub const SLOT: &str = "20260228T091500Z";
 pub fn order() -> BackupPlanInput {
     BackupPlanInput {
         backup: backup_id(SLOT),
-        origin: BackupOrigin::Scheduled,
+        trigger: BackupTrigger::Scheduled,
         requester: None,
-        scope: BackupScope::All,
-        source: source(),
-        uses_repository: false,
+        scope: BackupScope::AllCollections,
+        provenance: source(),
+        prefers_restic_repository: false,
         now: at("2026-02-28T09:15:02Z"),
-        partly_restored: BTreeSet::new(),
-        failed_replicas: BTreeSet::new(),
-        closed_for: BTreeMap::new(),
-        previous_sources: BTreeMap::new(),
-        deleted: BTreeMap::new(),
+        collections_being_restored: BTreeSet::new(),
+        previously_failed_replicas: BTreeSet::new(),
+        closed_to_clients_for: BTreeMap::new(),
+        previous_uploaders: BTreeMap::new(),
+        deleted_collections: BTreeMap::new(),
     }
 }
 
@@ -164,31 +165,31 @@ pub fn planned() -> BackupPlan {
 }
 
 /// A successful part record for every shard of a plan.
-pub fn parts(plan: &BackupPlan) -> Vec<PartRecord> {
+pub fn parts(plan: &BackupPlan) -> Vec<UploadResultRecord> {
     let mut parts = Vec::new();
     for collection in &plan.collections {
-        for (shard, holder) in &collection.shards {
-            parts.push(PartRecord {
+        for (shard, holder) in &collection.shard_sources {
+            parts.push(UploadResultRecord {
                 format: 1,
                 backup: plan.backup,
-                generation: plan.source.generation.clone(),
-                index: collection.index,
+                generation: plan.provenance.generation.clone(),
+                collection_index: collection.directory_index,
                 collection: collection.name.clone(),
                 shard: *shard,
-                holder: holder.clone(),
-                outcome: PartOutcome::Stored(StoredFile {
+                source_node: holder.clone(),
+                outcome: ShardUploadOutcome::Stored(StoredShardSnapshot {
                     bytes: 1000,
                     sha256: Some(Sha256([7; 32])),
-                    tree: None,
-                    state_before: "Active".to_owned(),
-                    state_after: "Active".to_owned(),
+                    restic_tree_id: None,
+                    replica_state_before: "Active".to_owned(),
+                    replica_state_after: "Active".to_owned(),
                     started: at("2026-02-28T09:15:04Z"),
                     ended: at("2026-02-28T09:15:09Z"),
-                    points_before: PointCount {
+                    points_before_snapshot: PointCount {
                         points: 10,
                         exact: true,
                     },
-                    points_after: PointCount {
+                    points_after_snapshot: PointCount {
                         points: 12,
                         exact: true,
                     },
@@ -206,12 +207,12 @@ pub fn manifest() -> BackupManifest {
 }
 
 /// The manifest for a plan and its parts, with the cluster unchanged since planning.
-pub fn made(plan: &BackupPlan, parts: &[PartRecord]) -> BackupManifest {
+pub fn made(plan: &BackupPlan, parts: &[UploadResultRecord]) -> BackupManifest {
     let (view, described, source) = (cluster(), described(), source());
-    let end = ClusterAtEnd {
+    let end = ClusterAtBackupEnd {
         view: &view,
         descriptions: &described,
-        source: &source,
+        provenance: &source,
         now: at("2026-02-28T09:15:20Z"),
     };
     create_manifest(plan, parts, end).unwrap()
@@ -224,25 +225,25 @@ pub fn seen(id: &str, complete: &[&str]) -> CatalogedBackup {
 
 pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
     let good = BackedUpCollection {
-        complete: true,
+        has_all_shards: true,
         ..BackedUpCollection::default()
     };
     CatalogedBackup {
         id,
         state: BackupState::Finished(BackupContents {
-            origin: BackupOrigin::Scheduled,
+            trigger: BackupTrigger::Scheduled,
             covers_all_collections: true,
             generation: generation(1),
             newer_qdrant_version: None,
             collections: complete.iter().map(|text| (name(text), good)).collect(),
             deleted_collections: BTreeMap::new(),
-            is_in_repository: false,
+            is_in_restic_repository: false,
             bytes: 0,
             duration_seconds: 0,
         }),
         pinned: false,
         tombstoned: false,
-        restoring: false,
+        is_being_restored: false,
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use planner::backup::schedule::{
-    BackupSchedule, ClockError, DueBackup, HoldReason, Interval, NotDueReason, ScheduleCheck,
-    ScheduleInput, ScheduledBackups,
+    BackupSchedule, ClockError, HoldReason, Interval, NotDueReason, ScheduleCheck, ScheduleInput,
+    ScheduleVerdict, ScheduledBackups,
 };
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -19,7 +19,7 @@ fn input(now: &str, newest: Option<&str>) -> ScheduleInput {
     ScheduleInput {
         now: at(now),
         existing_backups: known(newest.map(backup_id)),
-        hold: None,
+        hold_reason: None,
     }
 }
 
@@ -36,15 +36,15 @@ fn clock(began: &str) -> BackupSchedule {
 
 fn due(tick: &ScheduleCheck) -> Option<BackupId> {
     match tick.verdict {
-        DueBackup::Due(backup) => Some(backup),
-        DueBackup::NotYet { .. } => None,
+        ScheduleVerdict::Due(backup) => Some(backup),
+        ScheduleVerdict::NotDue { .. } => None,
     }
 }
 
 fn why(tick: &ScheduleCheck) -> NotDueReason {
     match &tick.verdict {
-        DueBackup::NotYet { why, .. } => why.clone(),
-        DueBackup::Due(backup) => panic!("{backup} is due"),
+        ScheduleVerdict::NotDue { why, .. } => why.clone(),
+        ScheduleVerdict::Due(backup) => panic!("{backup} is due"),
     }
 }
 
@@ -60,13 +60,13 @@ fn an_interval_divides_a_day() {
     }
     assert!(Interval::new(Duration::from_millis(1500)).is_err());
     let hourly = Interval::new(Duration::from_secs(3600)).unwrap();
-    assert_eq!(hourly.tolerance(), Duration::from_secs(60));
+    assert_eq!(hourly.max_start_delay(), Duration::from_secs(60));
     assert_eq!(
-        hourly.scheduled_time(at("2028-02-29T23:59:59Z")),
+        hourly.latest_scheduled_time(at("2028-02-29T23:59:59Z")),
         at("2028-02-29T23:00:00Z")
     );
     assert_eq!(
-        hourly.next(at("2028-02-29T23:59:59Z")),
+        hourly.next_scheduled_time(at("2028-02-29T23:59:59Z")),
         at("2028-03-01T00:00:00Z")
     );
 }
@@ -76,7 +76,7 @@ fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
     let mut clock = clock("2026-02-28T09:03:00Z");
     let before = clock.tick(&input("2026-02-28T09:14:59Z", Some("20260228T090000Z")));
     assert_eq!(why(&before), NotDueReason::AlreadyStarted);
-    let DueBackup::NotYet { until, .. } = before.verdict else {
+    let ScheduleVerdict::NotDue { until, .. } = before.verdict else {
         panic!("not due");
     };
     assert_eq!(until, at("2026-02-28T09:15:00Z"));
@@ -84,7 +84,10 @@ fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
     assert_eq!(due(&now), Some(backup_id("20260228T091500Z")));
     let again = clock.tick(&input("2026-02-28T09:15:01Z", Some("20260228T091500Z")));
     assert_eq!(why(&again), NotDueReason::AlreadyStarted);
-    assert_eq!(before.missed + now.missed + again.missed, 0);
+    assert_eq!(
+        before.missed_backups + now.missed_backups + again.missed_backups,
+        0
+    );
 }
 
 #[test]
@@ -101,11 +104,14 @@ fn a_restart_takes_no_extra_backup() {
     let mut late = clock("2026-02-28T09:17:00Z");
     let tick = late.tick(&input("2026-02-28T09:17:00Z", Some("20260228T090000Z")));
     let scheduled_time = at("2026-02-28T09:15:00Z");
-    assert_eq!(why(&tick), NotDueReason::TooLate { scheduled_time });
-    assert_eq!(tick.missed, 0);
+    assert_eq!(
+        why(&tick),
+        NotDueReason::StartWindowMissed { scheduled_time }
+    );
+    assert_eq!(tick.missed_backups, 0);
     let tick = late.tick(&input("2026-02-28T09:30:00Z", Some("20260228T090000Z")));
     assert_eq!(
-        (due(&tick), tick.missed),
+        (due(&tick), tick.missed_backups),
         (Some(backup_id("20260228T093000Z")), 0)
     );
 }
@@ -114,19 +120,32 @@ fn a_restart_takes_no_extra_backup() {
 fn missed_backups_are_counted_and_not_caught_up() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let newest = Some("20260228T090000Z");
-    assert_eq!(clock.tick(&input("2026-02-28T09:00:10Z", newest)).missed, 0);
+    assert_eq!(
+        clock
+            .tick(&input("2026-02-28T09:00:10Z", newest))
+            .missed_backups,
+        0
+    );
     // The process was suspended for a little over an hour.
     let tick = clock.tick(&input("2026-02-28T10:07:00Z", newest));
-    assert_eq!((due(&tick), tick.missed), (None, 4));
-    assert_eq!(clock.tick(&input("2026-02-28T10:08:00Z", newest)).missed, 0);
+    assert_eq!((due(&tick), tick.missed_backups), (None, 4));
+    assert_eq!(
+        clock
+            .tick(&input("2026-02-28T10:08:00Z", newest))
+            .missed_backups,
+        0
+    );
     let tick = clock.tick(&input("2026-02-28T10:15:01Z", newest));
     assert_eq!(
-        (due(&tick), tick.missed),
+        (due(&tick), tick.missed_backups),
         (Some(backup_id("20260228T101500Z")), 0)
     );
     // Another controller took the backups in between.
     let tick = clock.tick(&input("2026-02-28T11:20:00Z", Some("20260228T111500Z")));
-    assert_eq!((why(&tick), tick.missed), (NotDueReason::AlreadyStarted, 0));
+    assert_eq!(
+        (why(&tick), tick.missed_backups),
+        (NotDueReason::AlreadyStarted, 0)
+    );
 }
 
 #[test]
@@ -140,7 +159,7 @@ fn scheduled_time_that_passes_during_a_running_backup_is_missed() {
         "it was done in time"
     );
     let late = input("2026-02-28T09:16:01Z", Some("20260228T090000Z"));
-    assert_eq!(clock.tick(&late).missed, 1);
+    assert_eq!(clock.tick(&late).missed_backups, 1);
 }
 
 #[test]
@@ -150,25 +169,31 @@ fn unreadable_store_starts_no_backup_and_counts_no_miss() {
     unread.existing_backups = Observed::Unknown("no answer".to_owned());
     assert_eq!(
         why(&clock.tick(&unread)),
-        NotDueReason::Unreadable("no answer".to_owned())
+        NotDueReason::BackupsUnreadable("no answer".to_owned())
     );
     unread.now = at("2026-02-28T09:46:00Z");
-    assert_eq!(clock.tick(&unread).missed, 0);
+    assert_eq!(clock.tick(&unread).missed_backups, 0);
     let tick = clock.tick(&input("2026-02-28T09:47:00Z", Some("20260228T093000Z")));
-    assert_eq!(tick.missed, 1, "09:45; another controller took the others");
+    assert_eq!(
+        tick.missed_backups, 1,
+        "09:45; another controller took the others"
+    );
 }
 
 #[test]
 fn scheduled_times_during_a_hold_are_not_missed() {
-    for hold in [HoldReason::Empty, HoldReason::Off] {
+    for hold in [HoldReason::NoCollections, HoldReason::PausedOrDisabled] {
         let mut clock = clock("2026-02-28T09:00:00Z");
         let mut held = input("2026-02-28T11:02:00Z", None);
-        held.hold = Some(hold);
+        held.hold_reason = Some(hold);
         let tick = clock.tick(&held);
-        assert_eq!((why(&tick), tick.missed), (NotDueReason::Hold(hold), 0));
+        assert_eq!(
+            (why(&tick), tick.missed_backups),
+            (NotDueReason::BackupsOnHold(hold), 0)
+        );
         let tick = clock.tick(&input("2026-02-28T11:15:00Z", None));
         assert_eq!(
-            (due(&tick), tick.missed),
+            (due(&tick), tick.missed_backups),
             (Some(backup_id("20260228T111500Z")), 0)
         );
     }
@@ -185,19 +210,19 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
             newest: backup_id(newest)
         }
     );
-    let DueBackup::NotYet { until, .. } = tick.verdict else {
+    let ScheduleVerdict::NotDue { until, .. } = tick.verdict else {
         panic!("not due");
     };
     assert_eq!(until, at("2026-02-28T09:15:00Z"));
-    let alarm = ClockError::Behind {
+    let alarm = ClockError::BehindNewestBackup {
         newest: backup_id(newest),
         now: at("2026-02-28T08:20:00Z"),
     };
-    assert_eq!(tick.alarm, Some(alarm));
+    assert_eq!(tick.clock_error, Some(alarm));
     // A clock that is behind by up to two intervals raises no alarm.
     let tick = clock.tick(&input("2026-02-28T08:59:59Z", Some(newest)));
     assert_eq!(
-        (why(&tick), tick.alarm),
+        (why(&tick), tick.clock_error),
         (
             NotDueReason::NewestIsInFuture {
                 newest: backup_id(newest)
@@ -207,7 +232,7 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
     );
     let tick = clock.tick(&input("2026-02-28T09:15:00Z", Some(newest)));
     assert_eq!(
-        (due(&tick), tick.missed),
+        (due(&tick), tick.missed_backups),
         (Some(backup_id("20260228T091500Z")), 0)
     );
 }
@@ -221,17 +246,23 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
         Some(backup_id("20270228T090000Z")),
         "it may have been off for a year"
     );
-    assert!(matches!(ahead.alarm, Some(ClockError::Ahead { .. })));
-    assert_eq!(ahead.missed, 96, "a day of them at most");
+    assert!(matches!(
+        ahead.clock_error,
+        Some(ClockError::FarAheadOfNewestBackup { .. })
+    ));
+    assert_eq!(ahead.missed_backups, 96, "a day of them at most");
     let behind = clock.tick(&input("2026-02-28T09:15:00Z", Some("20270228T090000Z")));
     assert!(matches!(
         why(&behind),
         NotDueReason::NewestIsInFuture { .. }
     ));
-    assert!(matches!(behind.alarm, Some(ClockError::Behind { .. })));
+    assert!(matches!(
+        behind.clock_error,
+        Some(ClockError::BehindNewestBackup { .. })
+    ));
     assert!(
         behind
-            .alarm
+            .clock_error
             .unwrap()
             .to_string()
             .contains("delete its directory")
@@ -247,11 +278,14 @@ fn the_id_of_an_aborted_scheduled_backup_is_not_reused() {
     let mut given_up = input("2026-02-28T09:15:10Z", Some("20260228T090000Z"));
     given_up.existing_backups = Observed::Known(ScheduledBackups {
         newest: Some(backup_id("20260228T090000Z")),
-        abandoned: [backup_id("20260228T091500Z"), backup_id("20990101T000000Z")].into(),
+        tombstoned: [backup_id("20260228T091500Z"), backup_id("20990101T000000Z")].into(),
     });
-    assert_eq!(why(&clock.tick(&given_up)), NotDueReason::Abandoned);
+    assert_eq!(
+        why(&clock.tick(&given_up)),
+        NotDueReason::CurrentBackupTombstoned
+    );
     given_up.now = at("2026-02-28T09:17:00Z");
-    assert_eq!(clock.tick(&given_up).missed, 1);
+    assert_eq!(clock.tick(&given_up).missed_backups, 1);
     given_up.now = at("2026-02-28T09:30:00Z");
     assert_eq!(
         due(&clock.tick(&given_up)),
@@ -263,7 +297,7 @@ fn the_id_of_an_aborted_scheduled_backup_is_not_reused() {
 fn a_scheduled_backup_is_repeated_once_in_the_first_half_of_its_interval() {
     let (failed, again) = ("20260228T091500Z", "20260228T091520Z");
     let repetition = |failed: &str, latest: &str, now: &str| {
-        Interval::default().repetition(backup_id(failed), Some(backup_id(latest)), at(now))
+        Interval::default().retry_backup_id(backup_id(failed), Some(backup_id(latest)), at(now))
     };
     assert_eq!(
         repetition(failed, failed, "2026-02-28T09:15:20Z"),
@@ -281,7 +315,10 @@ fn a_scheduled_backup_is_repeated_once_in_the_first_half_of_its_interval() {
     // The repetition counts for its own interval only.
     let mut clock = clock("2026-02-28T09:00:00Z");
     let tick = clock.tick(&input("2026-02-28T09:17:00Z", Some(again)));
-    assert_eq!((why(&tick), tick.missed), (NotDueReason::AlreadyStarted, 0));
+    assert_eq!(
+        (why(&tick), tick.missed_backups),
+        (NotDueReason::AlreadyStarted, 0)
+    );
     let tick = clock.tick(&input("2026-02-28T09:30:00Z", Some(again)));
     assert_eq!(due(&tick), Some(backup_id("20260228T093000Z")));
 }
@@ -308,7 +345,7 @@ proptest! {
         steps in prop::collection::vec((-4000_i64..4000, any::<bool>()), 1..60),
     ) {
         let interval = Interval::default();
-        let mut now = at("2026-02-28T09:00:00Z").unix();
+        let mut now = at("2026-02-28T09:00:00Z").unix_seconds();
         let mut newest: Option<BackupId> = None;
         let mut clock = BackupSchedule::new(interval, Utc::from_unix(now).unwrap());
         for (step, restart) in steps {
@@ -320,17 +357,17 @@ proptest! {
             let input = ScheduleInput {
                 now: moment,
                 existing_backups: known(newest),
-                hold: None,
+                hold_reason: None,
             };
             match clock.tick(&input).verdict {
-                DueBackup::Due(backup) => {
+                ScheduleVerdict::Due(backup) => {
                     prop_assert!(newest.is_none_or(|newest| newest < backup));
-                    prop_assert_eq!(interval.scheduled_time(backup.time()), backup.time());
-                    prop_assert!(moment.since(backup.time()) <= interval.tolerance());
+                    prop_assert_eq!(interval.latest_scheduled_time(backup.time()), backup.time());
+                    prop_assert!(moment.since(backup.time()) <= interval.max_start_delay());
                     prop_assert!(backup.time() <= moment);
                     newest = Some(backup);
                 }
-                DueBackup::NotYet { until, .. } => prop_assert!(until > moment),
+                ScheduleVerdict::NotDue { until, .. } => prop_assert!(until > moment),
             }
         }
     }
@@ -342,7 +379,7 @@ proptest! {
         checks in prop::collection::vec((1_u64..1500, prop::bool::weighted(0.8)), 10..200),
     ) {
         let interval = Interval::default();
-        let first = at("2026-02-28T00:00:00Z").unix() + began;
+        let first = at("2026-02-28T00:00:00Z").unix_seconds() + began;
         let mut now = first;
         let mut clock = BackupSchedule::new(interval, Utc::from_unix(now).unwrap());
         let (mut newest, mut taken, mut missed) = (None, 0, 0);
@@ -352,27 +389,27 @@ proptest! {
             let input = ScheduleInput {
                 now: moment,
                 existing_backups: known(newest),
-                hold: None,
+                hold_reason: None,
             };
             let tick = clock.tick(&input);
-            missed += tick.missed;
-            if let (DueBackup::Due(backup), true) = (tick.verdict, works) {
+            missed += tick.missed_backups;
+            if let (ScheduleVerdict::Due(backup), true) = (tick.verdict, works) {
                 newest = Some(backup);
                 taken += 1;
             }
         }
         // Once the last backup's start tolerance has passed, every scheduled backup has been either taken or missed.
         let last = Utc::from_unix(now).unwrap();
-        let settled = interval.next(last).plus(Duration::from_secs(200));
+        let settled = interval.next_scheduled_time(last).plus(Duration::from_secs(200));
         let input = ScheduleInput {
             now: settled,
             existing_backups: known(newest),
-            hold: None,
+            hold_reason: None,
         };
-        missed += clock.tick(&input).missed;
+        missed += clock.tick(&input).missed_backups;
         let own = Utc::from_unix(first - 60).unwrap();
-        let scheduled_times = (interval.scheduled_time(settled).unix() - interval.scheduled_time(own).unix()) / 900;
-        let on_slot = u64::from(interval.scheduled_time(own) == own);
+        let scheduled_times = (interval.latest_scheduled_time(settled).unix_seconds() - interval.latest_scheduled_time(own).unix_seconds()) / 900;
+        let on_slot = u64::from(interval.latest_scheduled_time(own) == own);
         prop_assert_eq!(taken + missed, scheduled_times + on_slot);
         prop_assert!(settled.since(own) < DAY * 4);
     }

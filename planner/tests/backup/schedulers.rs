@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use planner::backup::schedule::{ClockError, DueBackup, HoldReason, Interval, NotDueReason};
+use planner::backup::schedule::{ClockError, HoldReason, Interval, NotDueReason, ScheduleVerdict};
 use planner::backup::scheduler::{
     BackupCandidates, BackupProblems, REQUEST_RETRY_DELAY, RequestedBackup, SchedulerStep,
 };
@@ -16,7 +16,7 @@ use planner::time::Utc;
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn id(second: u64) -> BackupId {
-    BackupId::at(Utc::from_unix(second).unwrap())
+    BackupId::from_time(Utc::from_unix(second).unwrap())
 }
 
 fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
@@ -25,11 +25,11 @@ fn combinations<const N: usize>() -> impl Iterator<Item = [bool; N]> {
 
 #[test]
 fn nothing_displaces_a_scheduled_backup_and_a_repetition_yields_to_everything() {
-    let not_due = DueBackup::NotYet {
+    let not_due = ScheduleVerdict::NotDue {
         until: id(9).time(),
         why: NotDueReason::AlreadyStarted,
     };
-    let due = DueBackup::Due(id(1));
+    let due = ScheduleVerdict::Due(id(1));
     for [is_due, requested, current, just_failed, held, unreadable] in combinations() {
         let failed_ago = REQUEST_RETRY_DELAY / (1 + u32::from(just_failed));
         let candidates = BackupCandidates {
@@ -37,11 +37,11 @@ fn nothing_displaces_a_scheduled_backup_and_a_repetition_yields_to_everything() 
             requested: requested.then_some(RequestedBackup {
                 backup: id(2),
                 is_catalog_current: current,
-                last_failure: Some((failed_ago, "failed")),
+                last_planning_failure: Some((failed_ago, "failed")),
             }),
-            repetition: Some(id(3)),
-            hold: held.then_some(HoldReason::Off),
-            unreadable: unreadable.then_some("unreadable"),
+            due_retry: Some(id(3)),
+            hold_reason: held.then_some(HoldReason::PausedOrDisabled),
+            backup_read_error: unreadable.then_some("unreadable"),
         };
         let exactly_if = |step, expected| {
             assert_eq!(
@@ -70,41 +70,43 @@ fn nothing_displaces_a_scheduled_backup_and_a_repetition_yields_to_everything() 
 #[test]
 fn a_clock_warning_does_not_hide_lost_writes() {
     let problems = BackupProblems {
-        clock: Some(ClockError::Ahead {
+        clock_error: Some(ClockError::FarAheadOfNewestBackup {
             newest: id(0),
             now: id(200_000).time(),
         }),
-        unreadable: Some((MINUTE, "too recent to report")),
-        recovery_losses: Some("writes are lost".to_owned()),
-        pruning: None,
+        unreadable_backup: Some((MINUTE, "too recent to report")),
+        disaster_recovery_losses: Some("writes are lost".to_owned()),
+        pruning_obstacle: None,
     };
-    let messages = problems.messages(Interval::default(), &[]);
+    let messages = problems.alarm_messages(Interval::default(), &[]);
     assert_eq!(messages[1..], ["writes are lost"]);
 }
 
 #[test]
 fn a_verification_never_starts_beside_other_work_and_an_urgent_one_never_pauses() {
     for [
-        is_recovering,
-        is_test_awaited,
-        is_assigned,
-        has_suspects,
+        is_in_disaster_recovery,
+        recovery_awaits_test_restore,
+        has_assigned_verification,
+        has_suspect_backups,
         is_backup_running,
         rested,
     ] in combinations()
     {
         let idle_for = MINUTE * u32::from(rested);
         let state = VerificationState {
-            is_recovering,
-            is_test_awaited,
-            is_assigned,
-            has_suspects,
+            is_in_disaster_recovery,
+            recovery_awaits_test_restore,
+            has_assigned_verification,
+            has_suspect_backups,
             is_backup_running,
             idle_for,
         };
-        let is_blocked = is_assigned || is_backup_running || (is_recovering && !is_test_awaited);
-        let is_due = rested || has_suspects || is_test_awaited;
-        let starts = state.next_step(MINUTE) == VerificationStep::Assign;
+        let is_blocked = has_assigned_verification
+            || is_backup_running
+            || (is_in_disaster_recovery && !recovery_awaits_test_restore);
+        let is_due = rested || has_suspect_backups || recovery_awaits_test_restore;
+        let starts = state.next_step(MINUTE) == VerificationStep::AssignIfDue;
         assert_eq!(starts, is_due && !is_blocked, "{state:?}");
     }
 }
@@ -115,7 +117,7 @@ fn every_assignment_ends() {
     let state =
         |reported, minutes, bytes| assignment_state(reported, false, MINUTE * minutes, bytes);
     assert_eq!(state(None, 1, 0), AssignmentState::Pending);
-    assert_eq!(state(None, 2, 0), AssignmentState::Ignored);
+    assert_eq!(state(None, 2, 0), AssignmentState::NotStartedInTime);
     assert_eq!(state(working, 31, 0), AssignmentState::Failed("timed out"));
     assert_eq!(state(working, 31, 1 << 30), AssignmentState::Running);
     let forgotten = assignment_state(None, true, MINUTE, 0);

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::obstacle::Obstacle;
-use planner::records::backup::missing::{CheckedWhen, Missing, MissingReason};
+use planner::records::backup::missing::{
+    MissingReason, MissingShardOrCollection, ReplicaStateCheckTime,
+};
 use planner::records::backup::read::read;
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupScope, Requester, ShardKey, Sharding,
+    BackupManifest, BackupScope, BackupTrigger, Requester, ShardKey, Sharding,
 };
 use serde_json::{Map, Value, json};
 
@@ -168,10 +170,10 @@ fn full() -> BackupManifest {
     manifest
         .deleted_collections
         .insert(name("old"), backup_id(SLOT));
-    manifest.origin = BackupOrigin::Manual;
+    manifest.trigger = BackupTrigger::Manual;
     manifest.requester = Some(Requester {
-        token: "word".into(),
-        by: "on call".to_owned(),
+        request_token: "word".into(),
+        name: "on call".to_owned(),
     });
     let description = manifest.collections[0].description.as_mut().unwrap();
     description.sharding = Sharding::Custom;
@@ -179,8 +181,8 @@ fn full() -> BackupManifest {
         (ShardId(0), ShardKey::Text("Ω/..".to_owned())),
         (ShardId(1), ShardKey::Number(7)),
     ]);
-    manifest.collections[1].complete = false;
-    manifest.collections[1].missing = all_lacks();
+    manifest.collections[1].has_all_shards = false;
+    manifest.collections[1].missing_data = all_lacks();
     manifest.collections[1].files.clear();
     // Files in the restic repository have a tree id instead of a SHA-256 hash.
     manifest.format = 2;
@@ -189,55 +191,55 @@ fn full() -> BackupManifest {
         .iter_mut()
         .flat_map(|entry| &mut entry.files)
     {
-        file.tree = file.sha256.take();
+        file.restic_tree_id = file.sha256.take();
     }
     manifest
 }
 
-fn all_lacks() -> Vec<Missing> {
+fn all_lacks() -> Vec<MissingShardOrCollection> {
     let (peer, why) = (PeerId(7), "a reason".to_owned());
     let states = [Some("Dead".to_owned()), None];
     let mut lacks = vec![
-        MissingReason::Unreadable(why.clone()),
+        MissingReason::CollectionUnreadable(why.clone()),
         MissingReason::Resharding,
-        MissingReason::Changed,
+        MissingReason::ConfigChangedDuringBackup,
         MissingReason::UnexpectedShards,
-        MissingReason::NoSource,
-        MissingReason::NotDelivered { peer },
-        MissingReason::Failed {
+        MissingReason::NoEligibleSourceReplica,
+        MissingReason::NoUploadResult { peer },
+        MissingReason::SnapshotFailed {
             peer,
             why: why.clone(),
         },
         MissingReason::ResultContradictsPlan { peer, why },
     ];
     for when in [
-        CheckedWhen::Before,
-        CheckedWhen::After,
-        CheckedWhen::AtTheEnd,
+        ReplicaStateCheckTime::BeforeSnapshot,
+        ReplicaStateCheckTime::AfterSnapshot,
+        ReplicaStateCheckTime::AtBackupEnd,
     ] {
         lacks.extend(
             states
                 .clone()
-                .map(|state| MissingReason::NotActive { peer, when, state }),
+                .map(|state| MissingReason::SourceReplicaNotActive { peer, when, state }),
         );
     }
     for lack in &lacks {
         // This exhaustive match breaks the build when a reason is added, so that it is added to the schema too.
         match lack {
-            MissingReason::Unreadable(_)
+            MissingReason::CollectionUnreadable(_)
             | MissingReason::Resharding
-            | MissingReason::Changed
+            | MissingReason::ConfigChangedDuringBackup
             | MissingReason::UnexpectedShards
-            | MissingReason::NoSource
-            | MissingReason::NotDelivered { .. }
-            | MissingReason::Failed { .. }
-            | MissingReason::NotActive { .. }
+            | MissingReason::NoEligibleSourceReplica
+            | MissingReason::NoUploadResult { .. }
+            | MissingReason::SnapshotFailed { .. }
+            | MissingReason::SourceReplicaNotActive { .. }
             | MissingReason::ResultContradictsPlan { .. } => {}
         }
     }
     let mut missing: Vec<_> = lacks
         .into_iter()
-        .map(|why| Missing { shard: None, why })
+        .map(|why| MissingShardOrCollection { shard: None, why })
         .collect();
     missing[0].shard = Some(ShardId(0));
     missing
@@ -254,11 +256,11 @@ fn written_manifests_match_the_schema() {
     }
     let mut one = manifest();
     one.collections.remove(0);
-    one.scope = BackupScope::One(name("notes"));
-    one.collections[0].complete = false;
+    one.scope = BackupScope::OneCollection(name("notes"));
+    one.collections[0].has_all_shards = false;
     one.collections[0].files.clear();
     one.collections[0].description = None;
-    one.collections[0].missing = all_lacks();
+    one.collections[0].missing_data = all_lacks();
     is_valid(&serde_json::to_value(&one).unwrap()).unwrap();
 }
 

@@ -6,16 +6,16 @@ use std::time::Duration;
 use planner::backup::verify::capacity::largest_restorable_file;
 use planner::backup::verify::plan::{
     AssignmentProgress, ReadFailures, VerifiableBackup, VerifiableFile, Verification,
-    VerificationAssignment, VerificationPace, VerificationProgress, choose_verifier,
+    VerificationAssignment, VerificationIntervals, VerificationProgress, choose_verifier,
     due_verification, last_run_per_task, verification_ages,
 };
 use planner::backup::verify::suspects::SuspectBackups;
-use planner::backup::verify::test_restores::TestRestores;
+use planner::backup::verify::test_restores::TestRestoreHistory;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
-use planner::records::backup::ids::{BackupId, CollectionIndex};
-use planner::records::backup::{CheckedFile, VerificationLevel, VerificationRecord};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use planner::records::backup::{FileVerificationResult, VerificationLevel, VerificationRecord};
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::cluster_view::{ClusterView, ReplicaState, Transfer};
 use planner::repair::liveness::Liveness;
@@ -27,14 +27,14 @@ use crate::sample::{at, backup_id, cluster, collection, name, task};
 const RUNNING: &str = "1.19.0";
 const NOW: &str = "2026-02-28T12:00:00Z";
 
-fn pace() -> VerificationPace {
-    VerificationPace::of(Duration::from_secs(60))
+fn pace() -> VerificationIntervals {
+    VerificationIntervals::from_pause(Duration::from_secs(60))
 }
 
 fn file(shard: u32) -> VerifiableFile {
     VerifiableFile {
-        index: CollectionIndex(0),
-        name: name("articles"),
+        collection_index: CollectionDirectoryIndex(0),
+        collection_name: name("articles"),
         shard: ShardId(shard),
         bytes: 1000,
     }
@@ -44,15 +44,15 @@ fn file(shard: u32) -> VerifiableFile {
 fn of(id: &str) -> VerifiableBackup {
     VerifiableBackup {
         backup: backup_id(id),
-        repository: false,
+        is_in_restic_repository: false,
         files: vec![file(0), file(1)],
         verifications: Vec::new(),
     }
 }
 
 fn verification(level: VerificationLevel, time: &str, found: &[(u32, bool)]) -> VerificationRecord {
-    let checked = found.iter().map(|(shard, good)| CheckedFile {
-        index: CollectionIndex(0),
+    let checked = found.iter().map(|(shard, good)| FileVerificationResult {
+        collection_index: CollectionDirectoryIndex(0),
         shard: ShardId(*shard),
         corruption: (!good).then(|| "bad".to_owned()),
     });
@@ -60,10 +60,10 @@ fn verification(level: VerificationLevel, time: &str, found: &[(u32, bool)]) -> 
         format: 1,
         backup: backup_id("20260228T091500Z"),
         level,
-        at: at(time),
+        finished_at: at(time),
         task: task(2),
-        qdrant: RUNNING.to_owned(),
-        checked: checked.collect(),
+        qdrant_version: RUNNING.to_owned(),
+        checked_files: checked.collect(),
     }
 }
 
@@ -88,15 +88,15 @@ fn next(backups: &[VerifiableBackup]) -> Option<Verification> {
 }
 
 fn reading(id: &str) -> Option<Verification> {
-    Some(Verification::Read {
+    Some(Verification::ReadAllFiles {
         backup: backup_id(id),
     })
 }
 
 fn restoring(id: &str, shard: u32) -> Option<Verification> {
-    Some(Verification::Restore {
+    Some(Verification::TestRestore {
         backup: backup_id(id),
-        index: CollectionIndex(0),
+        index: CollectionDirectoryIndex(0),
         shard: ShardId(shard),
     })
 }
@@ -146,12 +146,12 @@ fn least_recently_restored_shard_is_tested_first() {
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(NEW, 1));
     // A shard is test-restored at most once in six hours, regardless of the backup.
     for verification in &mut old.verifications {
-        verification.at = at("2026-02-28T11:00:00Z");
+        verification.finished_at = at("2026-02-28T11:00:00Z");
     }
     assert_eq!(next(&[old.clone(), new.clone()]), None);
     // A test restore by another Qdrant version does not count for the running version.
     for verification in &mut old.verifications {
-        verification.qdrant = "1.18.3".to_owned();
+        verification.qdrant_version = "1.18.3".to_owned();
     }
     assert_eq!(next(&[old, new]), restoring(NEW, 0));
 }
@@ -271,8 +271,8 @@ fn old_backups_are_read_again() {
 fn view() -> ClusterView {
     let mut view = cluster();
     for peer in view.peers.values_mut() {
-        peer.details.ready = true;
-        peer.details.verification.test_restore_capacity = u64::MAX;
+        peer.details.is_admitted_to_serve = true;
+        peer.details.verification.max_test_restore_bytes = u64::MAX;
     }
     view
 }
@@ -321,7 +321,7 @@ fn reads_stay_with_the_task_that_read_last() {
         .unwrap()
         .details
         .verification
-        .test_restore_capacity = 0;
+        .max_test_restore_bytes = 0;
     assert_eq!(choose(&view, None, None), 3);
     assert_eq!(choose(&view, Some(1000), None), 2, "a restore needs room");
     assert_eq!(choose(&view, None, Some(3)), 2);
@@ -335,11 +335,11 @@ fn busy_task_is_not_chosen() {
         |view| view.peers.get_mut(&PeerId(2)).unwrap().details.is_stopping = true,
         |view| view.peers.get_mut(&PeerId(2)).unwrap().draining = true,
         |view| {
-            view.service.orders.drain = Some(DrainOrder {
+            view.service.admission_and_drain.drain = Some(DrainOrder {
                 task: task(2),
                 peer: PeerId(2),
-                why: DrainReason::Surplus,
-                released: false,
+                why: DrainReason::SurplusTask,
+                is_drained: false,
             });
         },
         |view| view.peers.get_mut(&PeerId(2)).unwrap().voter = false,
@@ -351,7 +351,7 @@ fn busy_task_is_not_chosen() {
                 .unwrap()
                 .details
                 .verification
-                .test_restore_capacity = 999
+                .max_test_restore_bytes = 999
         },
         |view| {
             let shard = collection(view, "notes")
@@ -403,11 +403,11 @@ fn only_one_verification_runs_at_a_time() {
         .unwrap()
         .details
         .verification
-        .response = Some(AssignmentProgress {
+        .own_assignment_progress = Some(AssignmentProgress {
         assignment: VerificationAssignment {
             verification: reading(OLD).unwrap(),
             peer: PeerId(3),
-            at: at(NOW),
+            assigned_at: at(NOW),
         },
         progress: VerificationProgress::Working,
     });
@@ -468,13 +468,13 @@ fn restored(id: &str, shards: &[u32]) -> VerifiableBackup {
 
 /// The verification that is due this many minutes after `NOW`.
 fn due_at(
-    tests: &mut TestRestores,
+    tests: &mut TestRestoreHistory,
     backups: &[VerifiableBackup],
     minute: u64,
 ) -> Option<Verification> {
     let now = minutes(minute);
-    tests.observe(backups, RUNNING, u64::MAX, now);
-    let waiting = BTreeSet::from_iter(tests.waiting(&pace(), backups, RUNNING, now));
+    tests.update_from_records(backups, RUNNING, u64::MAX, now);
+    let waiting = BTreeSet::from_iter(tests.not_yet_due(&pace(), backups, RUNNING, now));
     due_verification(
         &pace(),
         backups,
@@ -487,28 +487,28 @@ fn due_at(
 }
 
 fn alarm_at(
-    tests: &mut TestRestores,
+    tests: &mut TestRestoreHistory,
     backups: &[VerifiableBackup],
     room: u64,
     minute: u64,
 ) -> Option<String> {
-    tests.observe(backups, RUNNING, room, minutes(minute));
-    tests.alarm(&pace(), backups, minutes(minute))
+    tests.update_from_records(backups, RUNNING, room, minutes(minute));
+    tests.overdue_alarm(&pace(), backups, minutes(minute))
 }
 
 #[test]
 fn a_test_restore_without_a_result_backs_off_its_shard_in_every_backup() {
     let mut backups = [restored(OLD, &[]), restored(NEW, &[])];
     backups[1].files.pop();
-    let (tests, mut minute) = (&mut TestRestores::default(), 0);
+    let (tests, mut minute) = (&mut TestRestoreHistory::default(), 0);
     assert_eq!(due_at(tests, &backups, 0), restoring(NEW, 0));
     for backoff in [10, 20, 40, 80, 160, 320, 360, 360] {
-        tests.failed(&backups, &restoring(OLD, 0).unwrap(), minutes(minute));
+        tests.record_inconclusive(&backups, &restoring(OLD, 0).unwrap(), minutes(minute));
         minute += backoff;
         assert_eq!(due_at(tests, &backups, minute - 1), None);
         assert_eq!(due_at(tests, &backups, minute), restoring(NEW, 0));
     }
-    tests.failed(&backups, &restoring(NEW, 0).unwrap(), minutes(minute));
+    tests.record_inconclusive(&backups, &restoring(NEW, 0).unwrap(), minutes(minute));
     backups[1].files.push(file(1));
     assert_eq!(due_at(tests, &backups, minute), restoring(NEW, 1));
 }
@@ -517,7 +517,7 @@ fn a_test_restore_without_a_result_backs_off_its_shard_in_every_backup() {
 fn the_interval_grows_with_the_data_and_outlasts_the_record() {
     let hours = |bytes| {
         let files = [VerifiableFile { bytes, ..file(0) }];
-        pace().restore_interval(&files).as_secs() / 3600
+        pace().test_restore_interval(&files).as_secs() / 3600
     };
     assert_eq!(
         [0, 25 * GIB, 200 * GIB, u64::MAX].map(hours),
@@ -525,7 +525,7 @@ fn the_interval_grows_with_the_data_and_outlasts_the_record() {
     );
     let mut backups = [restored(OLD, &[0, 1]), restored(NEW, &[])];
     backups[1].files[0].bytes = 199 * GIB;
-    let tests = &mut TestRestores::default();
+    let tests = &mut TestRestoreHistory::default();
     assert_eq!(due_at(tests, &backups, 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 48 * 60), restoring(NEW, 0));
@@ -540,7 +540,7 @@ fn the_interval_grows_with_the_data_and_outlasts_the_record() {
 fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     let mut backups = [restored(NEW, &[0])];
     backups[0].files[1].bytes = 10 * GIB;
-    let tests = &mut TestRestores::default();
+    let tests = &mut TestRestoreHistory::default();
     assert_eq!(alarm_at(tests, &backups, GIB, 0), None);
     assert_eq!(alarm_at(tests, &backups, GIB, 20 * 60), None);
     let text = alarm_at(tests, &backups, GIB, 22 * 60).unwrap();
@@ -548,7 +548,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert!(text.contains("61 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
     // A new leader raises the alarm only after observing for an hour that no task has room for the shard.
-    let tests = &mut TestRestores::default();
+    let tests = &mut TestRestoreHistory::default();
     assert_eq!(alarm_at(tests, &backups, GIB, 2000), None);
     assert!(alarm_at(tests, &backups, GIB, 2060).is_some());
 }
@@ -556,16 +556,16 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
 #[test]
 fn after_a_shutdown_the_alarm_needs_failures_or_missed_intervals() {
     let (mut backups, week) = ([restored(NEW, &[0, 1])], 7 * 24 * 60);
-    let tests = &mut TestRestores::default();
+    let tests = &mut TestRestoreHistory::default();
     assert_eq!(alarm_at(tests, &backups, 0, week), None, "not measured yet");
     for _ in 0..3 {
         assert_eq!(alarm_at(tests, &backups, GIB, week + 600), None);
-        tests.failed(&backups, &restoring(NEW, 0).unwrap(), minutes(week + 600));
+        tests.record_inconclusive(&backups, &restoring(NEW, 0).unwrap(), minutes(week + 600));
     }
     let text = alarm_at(tests, &backups, GIB, week + 600).unwrap();
     assert!(text.contains("for shard 0 of articles, so"), "{text}");
     backups[0].verifications.push(VerificationRecord {
-        at: minutes(week + 601),
+        finished_at: minutes(week + 601),
         ..verification(VerificationLevel::L2, NOW, &[(0, true)])
     });
     assert_eq!(alarm_at(tests, &backups, GIB, week + 601), None);
@@ -576,8 +576,8 @@ fn after_a_shutdown_the_alarm_needs_failures_or_missed_intervals() {
 #[test]
 fn a_test_restore_by_the_previous_qdrant_delays_the_alarm() {
     let mut backups = [restored("20260101T000000Z", &[0, 1])];
-    backups[0].verifications[1].qdrant = "1.18.3".to_owned();
-    let tests = &mut TestRestores::default();
+    backups[0].verifications[1].qdrant_version = "1.18.3".to_owned();
+    let tests = &mut TestRestoreHistory::default();
     assert_eq!(alarm_at(tests, &backups, 0, 0), None);
     assert_eq!(alarm_at(tests, &backups, 0, 23 * 60), None);
     assert!(alarm_at(tests, &backups, 0, 24 * 60).is_some());
@@ -592,7 +592,7 @@ fn reads_move_when_the_task_is_unreachable_or_fails_twice_in_a_row() {
         (3, false, None),
         (2, true, Some(2)),
     ] {
-        failures.failed(PeerId(peer), unreachable);
+        failures.record_failure(PeerId(peer), unreachable);
         assert_eq!(failures.peers_to_avoid(), avoided.map(PeerId));
     }
 }
@@ -600,7 +600,7 @@ fn reads_move_when_the_task_is_unreachable_or_fails_twice_in_a_row() {
 #[test]
 fn a_corrupt_backup_is_read_before_a_test_restore_and_a_sound_one_after() {
     let mut backups = [of(OLD), restored(NEW, &[])];
-    backups[0].repository = true;
+    backups[0].is_in_restic_repository = true;
     read(&mut backups[0], "2026-01-01T00:00:00Z");
     assert_eq!(next(&backups), restoring(NEW, 0));
     fail_read(&mut backups[0], "2026-02-28T11:00:00Z");
@@ -614,20 +614,20 @@ fn a_new_leader_checks_old_doubted_packs_without_an_alarm() {
     assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
     assert_eq!(suspects.alarm(&backups), None);
     for index in 0..2 {
-        assert!(suspects.checked_packs(&backups).is_empty());
+        assert!(suspects.bad_packs_once_reverified(&backups).is_empty());
         read(&mut backups[index], NOW);
     }
-    assert!(suspects.checked_packs(&backups).contains("a"));
+    assert!(suspects.bad_packs_once_reverified(&backups).contains("a"));
     next_with(suspects, &["a", "b"], &backups);
     assert!(suspects.alarm(&backups).is_some());
-    assert!(suspects.checked_packs(&backups).is_empty());
+    assert!(suspects.bad_packs_once_reverified(&backups).is_empty());
 }
 
 /// Two backups in the repository for which no verification is due.
 fn verified_in_repository() -> [VerifiableBackup; 2] {
     [OLD, NEW].map(|id| {
         let mut backup = of(id);
-        backup.repository = true;
+        backup.is_in_restic_repository = true;
         read(&mut backup, "2026-02-28T10:00:00Z");
         let both = [(0, true), (1, true)];
         let restored = verification(VerificationLevel::L2, "2026-02-28T10:01:00Z", &both);
@@ -651,8 +651,8 @@ fn next_with(
 ) -> Option<Verification> {
     let doubted = doubted.iter().map(|pack| (*pack).to_owned()).collect();
     let listed = BTreeSet::from([backup_id(OLD), backup_id(NEW)]);
-    suspects.observe(doubted, &listed, backups);
-    let (unread, none) = (suspects.to_reread(backups), BTreeSet::new());
+    suspects.update_from_bad_packs(doubted, &listed, backups);
+    let (unread, none) = (suspects.backups_to_reverify(backups), BTreeSet::new());
     due_verification(&pace(), backups, &unread, RUNNING, at(NOW), u64::MAX, &none)
 }
 
@@ -695,7 +695,7 @@ fn suspects_come_first_and_are_only_in_the_repository() {
     let due = |old| next_with(&mut SuspectBackups::default(), &["a"], &[old, of(NEW)]);
     assert_eq!(due(old.clone()), reading(OLD));
     let archive = VerifiableBackup {
-        repository: false,
+        is_in_restic_repository: false,
         ..old
     };
     assert_eq!(due(archive), reading(NEW));
@@ -707,14 +707,18 @@ fn a_backup_that_was_unreadable_when_the_pack_was_lost_is_suspect_too() {
     let suspects = &mut SuspectBackups::default();
     next_with(suspects, &["a"], &backups[1..]);
     next_with(suspects, &["a"], &backups);
-    assert!(suspects.to_reread(&backups).contains(&backup_id(OLD)));
+    assert!(
+        suspects
+            .backups_to_reverify(&backups)
+            .contains(&backup_id(OLD))
+    );
 }
 
 #[test]
 fn a_corrupt_backup_in_the_repository_is_read_again_with_backoff() {
     let due = |repository, failures: &[&str]| {
         let mut backups = verified_in_repository();
-        backups[0].repository = repository;
+        backups[0].is_in_restic_repository = repository;
         for time in failures {
             fail_read(&mut backups[0], &format!("2026-02-28T{time}:00Z"));
         }
@@ -738,8 +742,8 @@ fn a_read_overrules_the_record_of_a_clock_that_is_ahead() {
         };
         let agrees = backup.is_corrupt(RUNNING) != good;
         let mut record = verification(level, NOW, &[(0, good)]);
-        record.at = backup.next_record_time(&record, at(NOW));
-        assert_eq!(record.at == at(NOW), agrees);
+        record.finished_at = backup.next_record_time(&record, at(NOW));
+        assert_eq!(record.finished_at == at(NOW), agrees);
         backup.verifications.push(record);
         assert_eq!(backup.is_corrupt(RUNNING), !good);
     }
@@ -767,10 +771,16 @@ fn ages_report_the_newest_good_backup_and_time_per_level() {
         &[(0, true)],
     ));
     let ages = verification_ages(&[old.clone(), new.clone()], RUNNING);
-    assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(NEW));
-    assert_eq!(ages.newest[&VerificationLevel::L2], backup_id(OLD));
     assert_eq!(
-        ages.last_passed[&VerificationLevel::L2],
+        ages.newest_passed_by_level[&VerificationLevel::L1],
+        backup_id(NEW)
+    );
+    assert_eq!(
+        ages.newest_passed_by_level[&VerificationLevel::L2],
+        backup_id(OLD)
+    );
+    assert_eq!(
+        ages.last_pass_time_by_level[&VerificationLevel::L2],
         at("2026-02-28T09:36:00Z")
     );
     assert!(ages.corrupt_backups.is_empty());
@@ -780,12 +790,18 @@ fn ages_report_the_newest_good_backup_and_time_per_level() {
         &[(1, false)],
     ));
     let ages = verification_ages(&[old.clone(), new.clone()], RUNNING);
-    assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(OLD));
+    assert_eq!(
+        ages.newest_passed_by_level[&VerificationLevel::L1],
+        backup_id(OLD)
+    );
     assert_eq!(ages.corrupt_backups, BTreeSet::from([backup_id(NEW)]));
     // A failed test restore does not apply to another Qdrant version.
     let ages = verification_ages(&[old, new], "1.20.0");
     assert!(ages.corrupt_backups.is_empty());
-    assert_eq!(ages.newest.get(&VerificationLevel::L2), None);
+    assert_eq!(
+        ages.newest_passed_by_level.get(&VerificationLevel::L2),
+        None
+    );
 }
 
 #[derive(Clone, Debug)]
@@ -812,19 +828,19 @@ fn stores() -> impl Strategy<Value = Vec<VerifiableBackup>> {
             .into_iter()
             .enumerate()
             .map(|(n, Draft(files, verifications))| {
-                let id = BackupId::at(begin.plus(Duration::from_secs(900 * n as u64)));
+                let id = BackupId::from_time(begin.plus(Duration::from_secs(900 * n as u64)));
                 let verifications =
                     verifications
                         .into_iter()
                         .map(|(level, after, shard, good, ours)| VerificationRecord {
                             backup: id,
-                            at: id.time().plus(Duration::from_secs(after)),
-                            qdrant: if ours { RUNNING } else { "1.18.3" }.to_owned(),
+                            finished_at: id.time().plus(Duration::from_secs(after)),
+                            qdrant_version: if ours { RUNNING } else { "1.18.3" }.to_owned(),
                             ..verification(level, NOW, &[(u32::from(shard), good)])
                         });
                 VerifiableBackup {
                     backup: id,
-                    repository: false,
+                    is_in_restic_repository: false,
                     files: (0..u32::from(files)).map(file).collect(),
                     verifications: verifications.collect(),
                 }
@@ -841,16 +857,16 @@ fn after(backups: &[VerifiableBackup], work: &Verification, now: Utc) -> Vec<Ver
         .find(|backup| backup.backup == work.backup())
         .unwrap();
     let (level, shards): (_, Vec<u32>) = match work {
-        Verification::Read { .. } => (
+        Verification::ReadAllFiles { .. } => (
             VerificationLevel::L1,
             verified.files.iter().map(|f| f.shard.0).collect(),
         ),
-        Verification::Restore { shard, .. } => (VerificationLevel::L2, vec![shard.0]),
+        Verification::TestRestore { shard, .. } => (VerificationLevel::L2, vec![shard.0]),
     };
     let found: Vec<_> = shards.into_iter().map(|shard| (shard, true)).collect();
     verified.verifications.push(VerificationRecord {
         backup: work.backup(),
-        at: now,
+        finished_at: now,
         ..verification(level, NOW, &found)
     });
     backups
@@ -868,14 +884,14 @@ proptest! {
             let Some(work) = due_verification(&pace(), &backups, &BTreeSet::new(), RUNNING, at(NOW), room, &tried) else { break };
             prop_assert!(!tried.contains(&work));
             let backup = backups.iter().find(|backup| backup.backup == work.backup()).unwrap();
-            if let Verification::Restore { shard, .. } = &work {
+            if let Verification::TestRestore { shard, .. } = &work {
                 prop_assert!(room >= 1000);
                 let found: Vec<_> = backup.verifications.iter()
-                    .flat_map(|p| p.checked.iter().map(move |c| (p, c)))
+                    .flat_map(|p| p.checked_files.iter().map(move |c| (p, c)))
                     .filter(|(_, c)| c.shard == *shard)
                     .collect();
                 prop_assert!(found.iter().any(|(_, c)| c.corruption.is_none()), "it was read");
-                let binding = |p: &VerificationRecord| p.level < VerificationLevel::L2 || p.qdrant == RUNNING;
+                let binding = |p: &VerificationRecord| p.level < VerificationLevel::L2 || p.qdrant_version == RUNNING;
                 prop_assert!(!found.iter().any(|(p, c)| c.corruption.is_some() && binding(p)));
             }
             if !skip { break }

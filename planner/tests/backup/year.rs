@@ -89,7 +89,7 @@ fn retention_year() {
     ];
     let mut compared = 0;
     for scheduled_time in 0..SLOTS {
-        let id = BackupId::at(time);
+        let id = BackupId::from_time(time);
         store.make(id);
         // Also compare about every fourth day, at varying times of day.
         if dates.contains(&id.to_string().as_str()) || scheduled_time % 397 == 0 {
@@ -99,7 +99,7 @@ fn retention_year() {
         if id.to_string() == "20280331T121500Z" {
             assert_eq!(store.retained(), leap_spring());
         }
-        time = interval.next(time);
+        time = interval.next_scheduled_time(time);
     }
     assert!(compared > 95);
     assert_eq!(store.made.last().unwrap(), "20280530T234500Z");
@@ -136,9 +136,9 @@ fn service_that_runs_only_on_workdays_keeps_as_many_backups() {
         // Monday to Friday, 08:00 to 18:00.
         let (day, hour) = (scheduled_time / 96 % 7, scheduled_time % 96 / 4);
         if day < 5 && (8..18).contains(&hour) {
-            store.make(BackupId::at(time));
+            store.make(BackupId::from_time(time));
         }
-        time = interval.next(time);
+        time = interval.next_scheduled_time(time);
     }
     assert_eq!(store.retained(), store.expected());
     let days: BTreeSet<_> = store

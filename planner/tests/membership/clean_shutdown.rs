@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::decision::{Action, DiscardReason, Phase, QuarantineReason, Reason};
-use planner::destruction::{SoleVoter, may_record_clean_shutdown};
+use planner::destruction::{IsolatedRaftStatus, may_record_clean_shutdown};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observation::{ObservedCleanShutdown, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
-use planner::records::backup::ids::{BackupId, CollectionIndex};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupScope, BackupSource, CollectionEntry,
+    BackupManifest, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
 };
 use planner::records::{
     ClaimMode, CleanShutdown, ClusterIdentity, DataLabel, FORMAT, NodeState, OwnRecoveryClaim,
@@ -43,8 +43,8 @@ fn end() -> CleanShutdown {
     CleanShutdown {
         format: FORMAT,
         generation: id(1, "one"),
-        backup: backup(),
-        peer: PeerId(1),
+        final_backup: backup(),
+        sole_peer: PeerId(1),
         task: task(9),
     }
 }
@@ -52,10 +52,10 @@ fn end() -> CleanShutdown {
 /// An empty task that finds the clean-shutdown record of generation 1.
 fn final_backup() -> Scene {
     let mut scene = Scene::lost();
-    scene.store().backups = Some(true);
+    scene.store().has_backups = Some(true);
     scene.store().clean_shutdown = Some(ObservedCleanShutdown {
         record: end(),
-        is_newest: true,
+        is_final_backup_newest: true,
     });
     scene
 }
@@ -74,7 +74,7 @@ fn back() -> Scene {
 fn after_a_clean_shutdown_the_final_backup_is_restored_without_the_loss_timeout() {
     let mut scene = final_backup();
     let decision = scene.rounds(SETTLED);
-    let claim = Action::Claim {
+    let claim = Action::ClaimBootstrap {
         number: 2,
         previous: Some(id(1, "one")),
         mode: ClaimMode::Restore,
@@ -82,7 +82,7 @@ fn after_a_clean_shutdown_the_final_backup_is_restored_without_the_loss_timeout(
     acts(&decision, &claim);
     assert_eq!(
         decision.reason,
-        Reason::MayRestoreFinal(id(1, "one"), backup())
+        Reason::MayRestoreFinalBackup(id(1, "one"), backup())
     );
     // No data is lost, so there is no alarm.
     assert_eq!(decision.alarms, []);
@@ -96,19 +96,23 @@ fn without_a_valid_clean_shutdown_the_loss_timeout_applies() {
             s.store().clean_shutdown.as_mut().unwrap().record.generation = id(1, "other");
         }),
         ("its backup is gone, or not the newest", |s| {
-            s.store().clean_shutdown.as_mut().unwrap().is_newest = false;
+            s.store()
+                .clean_shutdown
+                .as_mut()
+                .unwrap()
+                .is_final_backup_newest = false;
         }),
         ("its only member still heartbeats", |s| {
             let still = record(9, NodeState::Member, Some(id(1, "one")));
-            s.store().members.insert(task(9), still);
+            s.store().heartbeat_records.insert(task(9), still);
         }),
         ("a task of the generation holds data", |s| {
             let kept = record(9, NodeState::HoldsData, Some(id(1, "one")));
-            s.store().members.insert(task(9), kept);
+            s.store().heartbeat_records.insert(task(9), kept);
         }),
         ("a task holds data of an unknown generation", |s| {
             let kept = record(9, NodeState::HoldsData, None);
-            s.store().members.insert(task(9), kept);
+            s.store().heartbeat_records.insert(task(9), kept);
         }),
         ("an address in DNS is unreachable", |s| s.listed([9])),
         ("a member is reachable", |s| {
@@ -139,16 +143,19 @@ fn without_a_valid_clean_shutdown_the_loss_timeout_applies() {
 #[test]
 fn a_joiner_that_came_too_late_starts_over() {
     let mut scene = final_backup().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.disk.joined = false;
+    scene.seen.disk.has_joined_raft = false;
     let decision = scene.rounds(SETTLED);
-    acts(&decision, &Action::Discard(DiscardReason::Dataless));
+    acts(
+        &decision,
+        &Action::DeleteLocalData(DiscardReason::NoCollections),
+    );
     // Data that was already replicated to this disk is not discarded.
     let mut brought = final_backup().disk(Stage::Joining, &formed(1, "one"));
-    brought.seen.disk.collections = true;
+    brought.seen.disk.has_collections = true;
     let decision = brought.rounds(SETTLED);
-    assert!(!matches!(decision.action, Action::Discard(_)));
+    assert!(!matches!(decision.action, Action::DeleteLocalData(_)));
     let mut silent = final_backup().disk(Stage::Joining, &formed(1, "one"));
-    silent.seen.disk.joined = false;
+    silent.seen.disk.has_joined_raft = false;
     silent.store().clean_shutdown = None;
     waits(&silent.rounds(SETTLED), "is reachable (no activity");
 }
@@ -158,7 +165,7 @@ fn a_joiner_that_came_too_late_starts_over() {
 fn heartbeat_records_of_earlier_generations_do_not_block_the_restore() {
     let mut scene = final_backup();
     let before = ClusterIdentity {
-        previous: Some(id(1, "one")),
+        previous_generation: Some(id(1, "one")),
         ..formed(2, "two")
     };
     scene.record_formed(&before);
@@ -170,7 +177,7 @@ fn heartbeat_records_of_earlier_generations_do_not_block_the_restore() {
         .record
         .generation = id(2, "two");
     let killed = record(8, NodeState::Member, Some(id(1, "one")));
-    scene.store().members.insert(task(8), killed);
+    scene.store().heartbeat_records.insert(task(8), killed);
     assert!(claims(&scene.rounds(SETTLED)));
 }
 
@@ -186,15 +193,15 @@ fn a_confirmed_member_is_joined_regardless_of_the_store() {
 #[test]
 fn a_clean_shutdown_never_speeds_up_an_empty_bootstrap_and_respects_manual_restore() {
     let mut scene = final_backup();
-    scene.store().backups = Some(false);
+    scene.store().has_backups = Some(false);
     waits(&scene.rounds(COMPLETE - 1), "is reachable (no activity");
     let mut scene = final_backup();
-    scene.settings.restore = false;
+    scene.settings.auto_restore = false;
     let decision = scene.rounds(SETTLED);
-    assert_eq!(decision.phase, Phase::Blocked);
+    assert_eq!(decision.phase, Phase::NeedsOperator);
     assert!(alarmed(&decision, |a| a.to_string().contains("=wait")));
     let mut scene = final_backup();
-    scene.seen.disk.quarantined = true;
+    scene.seen.disk.has_quarantined_data = true;
     assert!(!claims(&scene.rounds(COMPLETE)));
 }
 
@@ -202,7 +209,7 @@ fn a_clean_shutdown_never_speeds_up_an_empty_bootstrap_and_respects_manual_resto
 #[test]
 fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     let cluster_identity = ClusterIdentity {
-        restore: true,
+        has_unfinished_restore: true,
         ..formed(2, "two")
     };
     let mut scene = final_backup().disk(Stage::Founding, &cluster_identity);
@@ -212,26 +219,26 @@ fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     scene.seen.qdrant_process = running(qdrant(None));
     scene.qdrant().is_leader = true;
     let decision = scene.rounds(SETTLED);
-    acts(&decision, &Action::FormGeneration);
+    acts(&decision, &Action::RecordGenerationFormed);
     let back = report(9, NodeState::HoldsData, Some(id(1, "one")));
     scene.at(9, probe(back, None));
     let decision = scene.round();
     assert_ne!(
         decision.action,
-        Action::FormGeneration,
+        Action::RecordGenerationFormed,
         "{}",
         decision.reason
     );
     scene.at(9, confirmed(9, formed(1, "one")));
-    assert_ne!(scene.round().action, Action::FormGeneration);
+    assert_ne!(scene.round().action, Action::RecordGenerationFormed);
     // A member of a later generation overrides the claim.
     scene.at(9, confirmed(9, formed(3, "three")));
-    assert!(matches!(scene.round().action, Action::Abandon { .. }));
+    assert!(matches!(scene.round().action, Action::AbandonClaim { .. }));
 }
 
 #[test]
 fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
-    let claim = Action::ClaimRecovery {
+    let claim = Action::ClaimQuorumRecovery {
         number: 2,
         previous: id(1, "one"),
         survivors: [(PeerId(1), task(1))].into(),
@@ -242,7 +249,7 @@ fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
     let mut scene = back();
     let decision = scene.rounds(SETTLED);
     acts(&decision, &claim);
-    assert_eq!(decision.state, NodeState::HoldsData);
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
     scene.seen.qdrant_process = running(qdrant(Some(formed(1, "one"))));
     acts(&scene.round(), &Action::KillQdrant);
 
@@ -265,7 +272,7 @@ fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
         change(&mut scene);
         let decision = scene.rounds(SETTLED);
         assert_eq!(decision.action, Action::Wait, "{what}: {}", decision.reason);
-        assert_eq!(decision.state, NodeState::HoldsData, "{what}");
+        assert_eq!(decision.reported_state, NodeState::HoldsData, "{what}");
     }
 }
 
@@ -275,11 +282,11 @@ fn a_shut_down_disk_first_recreates_its_generation_in_a_wiped_store() {
     let mut scene = back();
     scene.seen.store = Observed::Known(Store {
         own_heartbeat_seen: true,
-        backups: Some(false),
+        has_backups: Some(false),
         ..Store::default()
     });
     let decision = scene.rounds(2);
-    acts(&decision, &Action::RecreateRecords(formed(1, "one")));
+    acts(&decision, &Action::RecreateStoreRecords(formed(1, "one")));
 }
 
 #[test]
@@ -287,31 +294,31 @@ fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     let mut scene = back();
     let label = scene.seen.disk.label.as_mut().unwrap();
     label.recovery_claim = Some(OwnRecoveryClaim {
-        claim: id(2, "ours"),
-        previous: id(1, "one"),
+        claimed_generation: id(2, "ours"),
+        previous_generation: id(1, "one"),
         survivors: [(PeerId(1), task(1))].into(),
-        missing: BTreeSet::new(),
-        commit_index: 7,
+        unreachable_peers: BTreeSet::new(),
+        commit_index_before_reset: 7,
         raft_was_reset: false,
-        stale_peers: BTreeSet::new(),
+        outdated_survivors: BTreeSet::new(),
     });
     let mut open = entry("ours", None);
     open.claim.mode = ClaimMode::QuorumRecovery;
     scene.store().generations.insert(2, open);
     let decision = scene.rounds(SETTLED);
-    acts(&decision, &Action::StartReinit);
+    acts(&decision, &Action::ReinitAsSoleVoter);
     assert_eq!(decision.alarms, [], "nothing was lost");
 
     // Another task claimed generation 2 first, so this task quarantines its data once that generation is formed.
     let mut second = scene.clone();
     second.store().generations.insert(2, entry("theirs", None));
-    acts(&second.round(), &Action::Resume);
+    acts(&second.round(), &Action::ClearFailedRecoveryClaim);
     let mut lost = back();
     lost.record_formed(&formed(2, "two"));
     let newer = id(2, "two");
     acts(
         &lost.rounds(2),
-        &Action::Quarantine(QuarantineReason::Superseded { newer }),
+        &Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }),
     );
 
     // Another task's failed claim has no effect.
@@ -321,13 +328,16 @@ fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     let decision = third.rounds(SETTLED);
     assert!(matches!(
         decision.action,
-        Action::ClaimRecovery { number: 3, .. }
+        Action::ClaimQuorumRecovery { number: 3, .. }
     ));
     // The claim of a dead claimant is abandoned first.
     let mut dead = back();
     dead.store().generations.insert(2, entry("theirs", None));
     let decision = dead.wait(crate::scene::CLAIM_TIMEOUT);
-    assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
 }
 
 fn manifest() -> BackupManifest {
@@ -335,23 +345,23 @@ fn manifest() -> BackupManifest {
     BackupManifest {
         format: 1,
         backup: backup(),
-        origin: BackupOrigin::Final,
+        trigger: BackupTrigger::Final,
         requester: None,
-        scope: BackupScope::All,
-        source: BackupSource {
-            cluster: "store".into(),
+        scope: BackupScope::AllCollections,
+        provenance: BackupProvenance {
+            store_id: "store".into(),
             generation: id(1, "one"),
-            qdrant: "1.19.0".to_owned(),
-            image: "0.1.0".to_owned(),
+            qdrant_version: "1.19.0".to_owned(),
+            image_version: "0.1.0".to_owned(),
             controller: task(1),
         },
         started: at,
         ended: at,
-        collections: vec![CollectionEntry {
-            index: CollectionIndex(0),
+        collections: vec![ManifestCollection {
+            directory_index: CollectionDirectoryIndex(0),
             name: CollectionName("points".to_owned()),
-            complete: true,
-            missing: Vec::new(),
+            has_all_shards: true,
+            missing_data: Vec::new(),
             description: None,
             files: Vec::new(),
         }],
@@ -362,7 +372,7 @@ fn manifest() -> BackupManifest {
 struct Last {
     scene: Scene,
     runs: bool,
-    alone: SoleVoter,
+    alone: IsolatedRaftStatus,
     manifest: BackupManifest,
 }
 
@@ -387,9 +397,9 @@ fn last() -> Last {
     Last {
         scene: Scene::member(),
         runs: false,
-        alone: SoleVoter {
-            peer: PeerId(1),
-            peers: [PeerId(1)].into(),
+        alone: IsolatedRaftStatus {
+            local_peer: PeerId(1),
+            raft_peers: [PeerId(1)].into(),
             is_leader: true,
             can_commit: true,
         },
@@ -408,34 +418,37 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
     let cases: [(&str, fn(&mut Last)); 19] = [
         ("still running", |l| l.runs = true),
         ("no data label", |l| l.scene.seen.disk.label = None),
-        ("not a full member", |l| l.label().stage = Stage::Joining),
         ("not a full member", |l| {
-            l.label().stopped_for_claim = Some(planner::records::StoppedForClaim {
-                task: task(2),
-                claim: id(2, "two"),
-            });
+            l.label().membership_stage = Stage::Joining
         }),
-        ("restore", |l| l.label().restore = true),
-        ("different peer id", |l| l.alone.peer = PeerId(2)),
+        ("not a full member", |l| {
+            l.label().stopped_for_recovery_claim =
+                Some(planner::records::StoppedForRecoveryClaim {
+                    claimant: task(2),
+                    claimed_generation: id(2, "two"),
+                });
+        }),
+        ("restore", |l| l.label().has_unfinished_restore = true),
+        ("different peer id", |l| l.alone.local_peer = PeerId(2)),
         ("lists other peers", |l| {
-            let _ = l.alone.peers.insert(PeerId(2));
+            let _ = l.alone.raft_peers.insert(PeerId(2));
         }),
         ("only voter", |l| l.alone.is_leader = false),
         ("only voter", |l| l.alone.can_commit = false),
         ("not the final one", |l| {
-            l.manifest.origin = BackupOrigin::Scheduled
+            l.manifest.trigger = BackupTrigger::Scheduled
         }),
         ("not the final one", |l| {
-            l.manifest.scope = BackupScope::One(CollectionName("points".to_owned()));
+            l.manifest.scope = BackupScope::OneCollection(CollectionName("points".to_owned()));
         }),
         ("not the final one", |l| {
-            l.manifest.source.generation = id(1, "other");
+            l.manifest.provenance.generation = id(1, "other");
         }),
         ("another cluster", |l| {
-            l.manifest.source.cluster = "x".into()
+            l.manifest.provenance.store_id = "x".into()
         }),
         ("not every collection", |l| {
-            l.manifest.collections[0].complete = false;
+            l.manifest.collections[0].has_all_shards = false;
         }),
         ("store cannot be read", |l| l.scene.forget_store()),
         ("store does not belong", |l| l.scene.store().identity = None),
@@ -462,8 +475,8 @@ fn copies(at: &[u64]) -> Collections {
     let copy = |peer: &u64| {
         let copy = Replica {
             state: ReplicaState::Active,
-            bytes: None,
-            memory: None,
+            disk_bytes: None,
+            estimated_memory_bytes: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
@@ -477,7 +490,7 @@ fn copies(at: &[u64]) -> Collections {
         replication_factor: 1,
         shards: [(ShardId(0), shard)].into(),
         transfers: Vec::new(),
-        busy_with: None,
+        running_operation: None,
     };
     let name = CollectionName("points".to_owned());
     Observed::Known([(name, Observed::Known(collection))].into())
@@ -496,7 +509,7 @@ fn ending() -> Ending {
     Ending {
         backups: true,
         paused: false,
-        futile: HandOverFailure::Alone,
+        futile: HandOverFailure::NoOtherPeer,
         scene: Scene::member(),
         collections: copies(&[1]),
         left: Duration::from_secs(18),
@@ -506,17 +519,17 @@ fn ending() -> Ending {
 /// A cluster of one whose Qdrant is not running.
 fn crashed_alone(ending: &mut Ending) {
     let seen = &mut ending.scene.seen;
-    ending.futile = HandOverFailure::NoPeer;
+    ending.futile = HandOverFailure::NotARunningMember;
     seen.qdrant_process = QdrantProcess::Stopped;
-    seen.disk.collections = true;
+    seen.disk.has_collections = true;
     seen.disk.voters = BTreeSet::from([PeerId(1)]);
 }
 
 impl Ending {
     fn wanted(&self) -> Result<FinalBackupMode, NoFinalBackup> {
         decide_final_backup(FinalBackupInput {
-            backups: self.backups,
-            paused: self.paused,
+            backups_enabled: self.backups,
+            is_controller_paused: self.paused,
             hand_over_failure: &self.futile,
             observation: &self.scene.seen,
             collections: &self.collections,
@@ -530,7 +543,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
     assert_eq!(ending().wanted(), Ok(FinalBackupMode::Alone));
     for futile in [
         HandOverFailure::NoPeerReachable,
-        HandOverFailure::OnlyReplicas(BTreeSet::new()),
+        HandOverFailure::SoleReplicasNotMoving(BTreeSet::new()),
     ] {
         let mut ending = ending();
         ending.futile = futile;
@@ -542,7 +555,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
     assert_eq!(unread.wanted(), Ok(FinalBackupMode::Alone));
     let cases: [(fn(&mut Ending), fn(&NoFinalBackup) -> bool); 19] = [
         (
-            |e| e.futile = HandOverFailure::NoPeer,
+            |e| e.futile = HandOverFailure::NotARunningMember,
             |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
@@ -569,7 +582,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ),
         // Qdrant is not running, and no other node has its data.
         (crashed_alone, |w| {
-            *w == NoFinalBackup::NotRunning && w.is_a_loss()
+            *w == NoFinalBackup::QdrantNotRunning && w.may_lose_data()
         }),
         (
             |e| {
@@ -581,14 +594,20 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         (
             |e| {
                 crashed_alone(e);
-                e.scene.seen.disk.collections = false;
+                e.scene.seen.disk.has_collections = false;
             },
             |w| *w == NoFinalBackup::ClusterContinues,
         ),
         (
             |e| {
                 crashed_alone(e);
-                e.scene.seen.disk.label.as_mut().unwrap().restore = true;
+                e.scene
+                    .seen
+                    .disk
+                    .label
+                    .as_mut()
+                    .unwrap()
+                    .has_unfinished_restore = true;
             },
             |w| *w == NoFinalBackup::ClusterContinues,
         ),
@@ -607,13 +626,24 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
             },
             |w| *w == NoFinalBackup::ClusterContinues,
         ),
-        (|e| e.backups = false, |w| *w == NoFinalBackup::Off),
         (
-            |e| e.paused = true,
-            |w| *w == NoFinalBackup::Paused && w.is_a_loss(),
+            |e| e.backups = false,
+            |w| *w == NoFinalBackup::BackupsDisabled,
         ),
         (
-            |e| e.scene.seen.disk.label.as_mut().unwrap().restore = true,
+            |e| e.paused = true,
+            |w| *w == NoFinalBackup::ControllerPaused && w.may_lose_data(),
+        ),
+        (
+            |e| {
+                e.scene
+                    .seen
+                    .disk
+                    .label
+                    .as_mut()
+                    .unwrap()
+                    .has_unfinished_restore = true
+            },
             |w| *w == NoFinalBackup::Restoring,
         ),
         (
@@ -621,11 +651,11 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
                 e.futile = HandOverFailure::NoPeerReachable;
                 e.collections = unknown();
             },
-            |w| matches!(w, NoFinalBackup::Unreadable(_)) && w.is_a_loss(),
+            |w| matches!(w, NoFinalBackup::CollectionsUnreadable(_)) && w.may_lose_data(),
         ),
         (
             |e| e.collections = Observed::Known([].into()),
-            |w| *w == NoFinalBackup::Empty && !w.is_a_loss(),
+            |w| *w == NoFinalBackup::NoCollections && !w.may_lose_data(),
         ),
         (
             |e| e.collections = copies(&[1, 2]),
@@ -637,7 +667,7 @@ fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
         ),
         (
             |e| e.left = Duration::ZERO,
-            |w| *w == NoFinalBackup::NoTime && w.is_a_loss(),
+            |w| *w == NoFinalBackup::NoTime && w.may_lose_data(),
         ),
     ];
     for (n, (change, is)) in cases.into_iter().enumerate() {
@@ -664,15 +694,18 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
         copies(&[2]),
         unknown(),
     ] {
-        assert_eq!(together(here).wanted(), Ok(FinalBackupMode::Together));
+        assert_eq!(
+            together(here).wanted(),
+            Ok(FinalBackupMode::WithAllStoppingTasks)
+        );
     }
     let none = together(Observed::Known([].into()));
-    assert_eq!(none.wanted(), Err(NoFinalBackup::Empty));
+    assert_eq!(none.wanted(), Err(NoFinalBackup::NoCollections));
     // The other peers keep running, or their state is unknown.
     for futile in [
         HandOverFailure::NoPeerReachable,
-        HandOverFailure::OnlyReplicas(BTreeSet::new()),
-        HandOverFailure::Alone,
+        HandOverFailure::SoleReplicasNotMoving(BTreeSet::new()),
+        HandOverFailure::NoOtherPeer,
     ] {
         let mut ending = together(copies(&[1, 2]));
         ending.futile = futile;
@@ -683,10 +716,18 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
         ));
     }
     let refusals: [(fn(&mut Ending), NoFinalBackup); 4] = [
-        (|e| e.backups = false, NoFinalBackup::Off),
-        (|e| e.paused = true, NoFinalBackup::Paused),
+        (|e| e.backups = false, NoFinalBackup::BackupsDisabled),
+        (|e| e.paused = true, NoFinalBackup::ControllerPaused),
         (
-            |e| e.scene.seen.disk.label.as_mut().unwrap().restore = true,
+            |e| {
+                e.scene
+                    .seen
+                    .disk
+                    .label
+                    .as_mut()
+                    .unwrap()
+                    .has_unfinished_restore = true
+            },
             NoFinalBackup::Restoring,
         ),
         (|e| e.left = Duration::ZERO, NoFinalBackup::NoTime),
@@ -701,7 +742,7 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
 #[test]
 fn collections_not_moved_in_time_are_backed_up_although_other_nodes_continue() {
     for futile in [
-        HandOverFailure::TooSlow,
+        HandOverFailure::CollectionsNotMovedInTime,
         HandOverFailure::ControllerPaused,
         HandOverFailure::NoConsensus,
         HandOverFailure::NoPeerReachable,

@@ -9,7 +9,7 @@ use planner::ids::PeerId;
 use planner::observation::{Dns, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{
-    Admission, AdmissionKind, ClusterIdentity, ControllerOrders, FORMAT, NodeState,
+    Admission, AdmissionAndDrain, AdmissionKind, ClusterIdentity, FORMAT, NodeState,
 };
 
 use crate::scene::{
@@ -28,16 +28,16 @@ fn complete() -> ClusterIdentity {
 fn with_two_members(mut scene: Scene) -> Scene {
     for n in [2, 3] {
         let mut report = report(n, NodeState::Member, Some(id(1, "one")));
-        report.peers = [PeerId(1), PeerId(2), PeerId(3)].into();
+        report.raft_peers = [PeerId(1), PeerId(2), PeerId(3)].into();
         scene.at(n, probe(report, Some(formed(1, "one"))));
     }
     scene
 }
 
 fn unlist_us(scene: &mut Scene) {
-    for probe in scene.seen.peers.values_mut() {
-        if let planner::observation::Probe::Task { report, .. } = probe {
-            report.peers.remove(&PeerId(1));
+    for probe in scene.seen.probes.values_mut() {
+        if let planner::observation::Probe::Reported { report, .. } = probe {
+            report.raft_peers.remove(&PeerId(1));
         }
     }
 }
@@ -48,8 +48,8 @@ fn ready_member() -> Scene {
     scene
 }
 
-fn granted(grant: &Admission) -> Observed<ControllerOrders> {
-    Observed::Known(ControllerOrders {
+fn granted(grant: &Admission) -> Observed<AdmissionAndDrain> {
+    Observed::Known(AdmissionAndDrain {
         format: FORMAT,
         admission: Some(grant.clone()),
         drain: None,
@@ -59,7 +59,7 @@ fn granted(grant: &Admission) -> Observed<ControllerOrders> {
 #[test]
 fn no_task_is_ready_before_the_cluster_reaches_its_initial_size() {
     let mut scene = with_two_members(Scene::member());
-    let forming = NotReady::Forming {
+    let forming = NotReady::BelowInitialSize {
         members: 3,
         desired: 3,
     };
@@ -67,7 +67,7 @@ fn no_task_is_ready_before_the_cluster_reaches_its_initial_size() {
     scene.qdrant().cluster_identity = unknown();
     assert_eq!(scene.round().ready, Err(forming));
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     assert_eq!(
         scene.round().ready,
         Ok(()),
@@ -86,14 +86,14 @@ fn a_later_task_needs_permission_to_serve_and_then_stays_ready() {
         (AdmissionKind::Quarantine, task(1)),
     ] {
         let other = Admission { kind, task };
-        scene.qdrant().orders = granted(&other);
+        scene.qdrant().admission_and_drain = granted(&other);
         let waits = NotReady::NotAdmitted(Some(other));
         assert_eq!(scene.round().ready, Err(waits));
     }
     let (kind, task) = (AdmissionKind::Serve, task(1));
-    scene.qdrant().orders = granted(&Admission { kind, task });
+    scene.qdrant().admission_and_drain = granted(&Admission { kind, task });
     assert_eq!(scene.round().ready, Ok(()));
-    scene.qdrant().orders = unknown();
+    scene.qdrant().admission_and_drain = unknown();
     assert_eq!(scene.round().ready, Ok(()), "for the life of the task");
     // The container restarts in place and keeps its disk.
     let mut again = Scene::member();
@@ -109,7 +109,7 @@ fn a_learner_and_a_qdrant_that_is_not_ready_get_no_traffic() {
     assert_eq!(scene.round().ready, Err(NotReady::Learner));
     scene.qdrant().is_voter = true;
     scene.qdrant().ready = false;
-    assert_eq!(scene.round().ready, Err(NotReady::Qdrant));
+    assert_eq!(scene.round().ready, Err(NotReady::QdrantNotReady));
     scene.qdrant().ready = true;
     assert_eq!(scene.round().ready, Ok(()));
 }
@@ -123,7 +123,7 @@ fn a_hung_task_is_unready_only_while_the_leader_confirms_that_no_data_is_at_risk
     let says = |scene: &mut Scene, unready: Option<u8>, leads: bool| {
         let mut report = report(2, NodeState::Member, Some(complete().generation));
         report.is_leader = leads;
-        report.details.task_allowed_unready = unready.map(task);
+        report.details.hung_task_allowed_unready = unready.map(task);
         scene.at(2, probe(report, Some(complete())));
         scene.round().ready
     };
@@ -145,11 +145,14 @@ fn readiness_survives_restarts_and_fencing_while_the_disk_holds_data() {
     assert_eq!((decision.phase, decision.ready), (Phase::Fenced, Ok(())));
     // Quarantined data may hold the only replica of a shard, so ECS must not stop the task.
     scene.seen.disk = planner::observation::Disk {
-        quarantined: true,
+        has_quarantined_data: true,
         ..planner::observation::Disk::EMPTY
     };
     let decision = scene.round();
-    assert_eq!((decision.state, decision.ready), (NodeState::Empty, Ok(())));
+    assert_eq!(
+        (decision.reported_state, decision.ready),
+        (NodeState::Empty, Ok(()))
+    );
 }
 
 #[test]
@@ -172,15 +175,15 @@ fn a_task_that_starts_over_empty_must_be_admitted_again() {
     scene.seen.disk.was_ready = true;
     assert_eq!(scene.round().ready, Err(NotReady::NotAdmitted(None)));
     let (kind, task) = (AdmissionKind::Serve, task(1));
-    scene.qdrant().orders = granted(&Admission { kind, task });
+    scene.qdrant().admission_and_drain = granted(&Admission { kind, task });
     assert_eq!(scene.round().ready, Ok(()));
-    scene.qdrant().orders = unknown();
+    scene.qdrant().admission_and_drain = unknown();
     assert_eq!(scene.round().ready, Ok(()));
 }
 
 #[test]
 fn only_the_leader_publishes_and_marks_complete_only_with_enough_members() {
-    let publish = |formed| Action::PublishIdentity(formed);
+    let publish = |formed| Action::PublishClusterIdentity(formed);
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(None);
     waits(&scene.round(), "in the cluster");
@@ -204,7 +207,7 @@ fn members_recreate_records_that_the_store_lost() {
     let mut scene = Scene::member();
     let known = scene.seen.store.clone();
     scene.store().generations.clear();
-    let expected = Action::RecreateRecords(formed(1, "one"));
+    let expected = Action::RecreateStoreRecords(formed(1, "one"));
     acts(&scene.round(), &expected);
     scene.store().identity = None;
     acts(&scene.round(), &expected);
@@ -226,7 +229,10 @@ fn another_clusters_store_is_not_written_to() {
         scene.identity("elsewhere", service, None);
         let decision = scene.round();
         waits(&decision, "in the cluster");
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::StoreOfOtherCluster(_)
+        )));
     }
 }
 
@@ -235,7 +241,10 @@ fn a_member_abandons_a_competing_claim_only_while_it_has_a_quorum() {
     let mut scene = Scene::member();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.round();
-    assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
     assert!(matches!(
         decision.reason,
         Reason::OwnGenerationRunning(_, 2)
@@ -262,11 +271,14 @@ fn fenced_and_freed(mut scene: Scene) {
         let newer = id(2, "two");
         acts(
             &scene.round(),
-            &Action::Quarantine(QuarantineReason::Superseded { newer }),
+            &Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }),
         );
         let mut dataless = scene.clone();
-        dataless.seen.disk.collections = false;
-        acts(&dataless.round(), &Action::Discard(DiscardReason::Dataless));
+        dataless.seen.disk.has_collections = false;
+        acts(
+            &dataless.round(),
+            &Action::DeleteLocalData(DiscardReason::NoCollections),
+        );
     }
 }
 
@@ -300,15 +312,18 @@ fn an_open_claim_does_not_end_the_generation() {
 fn fenced_and_kept(mut scene: Scene) {
     for collections in [true, false] {
         let mut scene = scene.clone();
-        scene.seen.disk.collections = collections;
+        scene.seen.disk.has_collections = collections;
         let decision = scene.round();
         acts(&decision, &Action::KillQdrant);
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::BrokenChain(_))));
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::DiskGenerationNotAncestor(_)
+        )));
         scene.seen.qdrant_process = QdrantProcess::Stopped;
         let decision = scene.rounds(50);
         acts(&decision, &Action::Wait);
         assert_eq!(decision.phase, Phase::Fenced);
-        assert_eq!(decision.state, NodeState::HoldsData);
+        assert_eq!(decision.reported_state, NodeState::HoldsData);
     }
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::Wait);
@@ -319,16 +334,16 @@ fn a_chain_that_is_broken_in_the_store_fences_and_keeps_everything() {
     for other in [
         formed(1, "uno"),
         ClusterIdentity {
-            previous: Some(id(1, "uno")),
+            previous_generation: Some(id(1, "uno")),
             ..formed(2, "two")
         },
         ClusterIdentity {
-            previous: None,
+            previous_generation: None,
             ..formed(2, "two")
         },
         // The generation names itself as its predecessor.
         ClusterIdentity {
-            previous: Some(id(2, "two")),
+            previous_generation: Some(id(2, "two")),
             ..formed(2, "two")
         },
         // Generation 2 is not in the store.
@@ -345,11 +360,11 @@ fn a_chain_that_is_broken_in_a_peers_identity_fences_and_keeps_everything() {
     for other in [
         formed(1, "uno"),
         ClusterIdentity {
-            previous: Some(id(1, "uno")),
+            previous_generation: Some(id(1, "uno")),
             ..formed(2, "two")
         },
         ClusterIdentity {
-            previous: None,
+            previous_generation: None,
             ..formed(2, "two")
         },
     ] {
@@ -364,7 +379,7 @@ fn a_chain_that_is_broken_in_a_peers_identity_fences_and_keeps_everything() {
 fn a_chain_of_several_generations_is_followed() {
     let mut scene = Scene::member();
     scene.record_formed(&ClusterIdentity {
-        previous: Some(id(1, "one")),
+        previous_generation: Some(id(1, "one")),
         ..formed(3, "one")
     });
     scene.record_formed(&formed(4, "two"));
@@ -373,7 +388,7 @@ fn a_chain_of_several_generations_is_followed() {
     let newer = id(4, "two");
     acts(
         &scene.round(),
-        &Action::Quarantine(QuarantineReason::Superseded { newer }),
+        &Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }),
     );
 }
 
@@ -387,7 +402,7 @@ fn a_generation_of_another_store_does_not_end_ours() {
     scene.round();
     scene.at(2, confirmed(2, elsewhere));
     acts(&scene.rounds(3), &Action::Wait);
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     scene.record_formed(&formed(2, "two"));
     scene.identity("elsewhere", "vectors", None);
     assert_eq!(scene.rounds(3).phase, Phase::Member);
@@ -397,13 +412,16 @@ fn a_generation_of_another_store_does_not_end_ours() {
 #[track_caller]
 fn removed(scene: &mut Scene, decision: &Decision) {
     acts(decision, &Action::KillQdrant);
-    assert!(matches!(decision.reason, Reason::Removed(_)));
+    assert!(matches!(decision.reason, Reason::RemovedFromCluster(_)));
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::Wait);
     assert!(alarmed(&decision, |a| *a == Alarm::RemovedWithData));
-    scene.seen.disk.collections = false;
-    acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
+    scene.seen.disk.has_collections = false;
+    acts(
+        &scene.round(),
+        &Action::DeleteLocalData(DiscardReason::NoCollections),
+    );
 }
 
 #[test]
@@ -448,7 +466,7 @@ fn being_listed_again_resets_the_timer() {
 fn half_is_not_a_majority() {
     let mut scene = with_two_members(Scene::member());
     unlist_us(&mut scene);
-    scene.seen.peers.pop_last();
+    scene.seen.probes.pop_last();
     assert_eq!(scene.wait(LOSS_TIMEOUT).phase, Phase::Member);
 }
 
@@ -522,8 +540,8 @@ fn a_member_that_was_also_paused_is_not_a_witness() {
     scene.forget_store();
     scene.dns_fails();
     let mut also_slept = confirmed(2, formed(1, "one"));
-    if let Probe::Task { report, .. } = &mut also_slept {
-        report.verified = false;
+    if let Probe::Reported { report, .. } = &mut also_slept {
+        report.is_membership_verified = false;
     }
     scene.at(2, also_slept);
     waits(
@@ -555,5 +573,8 @@ fn a_formed_record_of_another_disk_is_not_served() {
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "uno")));
     let decision = scene.round();
     acts(&decision, &Action::KillQdrant);
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::BrokenChain(_))));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::DiskGenerationNotAncestor(_)
+    )));
 }

@@ -11,7 +11,7 @@ use crate::scene::{
     confirmed, entry, formed, id, probe, qdrant, record, report, running, task, unknown, waits,
 };
 
-const FIRST: Action = Action::Claim {
+const FIRST: Action = Action::ClaimBootstrap {
     number: 1,
     previous: None,
     mode: ClaimMode::Bootstrap,
@@ -129,7 +129,7 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
     acts(&scene.rounds(3), &FIRST);
     let quarantined = {
         let mut report = report(2, NodeState::Empty, None);
-        report.quarantined = true;
+        report.has_quarantined_data = true;
         probe(report, None)
     };
     let foreign = {
@@ -159,13 +159,13 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
         waits(&scene.wait(LOSS_TIMEOUT * 2), what);
     }
     let mut unseen = scene.clone();
-    unseen.store().members.clear();
+    unseen.store().heartbeat_records.clear();
     waits(
         &unseen.wait(LOSS_TIMEOUT * 2),
         "has no heartbeat in the store",
     );
     let mut unasked = scene.clone();
-    unasked.seen.peers.clear();
+    unasked.seen.probes.clear();
     waits(
         &unasked.wait(LOSS_TIMEOUT * 2),
         "listed in DNS but unreachable",
@@ -190,12 +190,17 @@ fn two_claimants_yield_to_each_other_because_the_store_decides() {
 fn members_of_a_cluster_in_a_store_that_lost_its_records_are_waited_for() {
     let mut scene = Scene::empty();
     let member = record(2, NodeState::Member, Some(id(1, "x")));
-    scene.store().members.insert(task(2), member);
+    scene.store().heartbeat_records.insert(task(2), member);
     waits(
         &scene.wait(LOSS_TIMEOUT - CLAIM_TIMEOUT),
         "lists cluster members",
     );
-    scene.store().members.get_mut(&task(2)).unwrap().heartbeat = 2;
+    scene
+        .store()
+        .heartbeat_records
+        .get_mut(&task(2))
+        .unwrap()
+        .counter = 2;
     waits(
         &scene.wait(LOSS_TIMEOUT - CLAIM_TIMEOUT),
         "lists cluster members",
@@ -210,10 +215,10 @@ fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
     scene.seen.qdrant_process = QdrantProcess::Backoff("it ended".to_owned());
     let decision = scene.wait(LOSS_TIMEOUT);
     waits(&decision, "waiting for DNS to settle");
-    assert!(decision.renew_lease);
+    assert!(decision.renew_claim_lease);
     let decision = scene.wait(LOSS_TIMEOUT + ROUND);
     assert!(
-        matches!(decision.action, Action::Abandon { number: 1, .. }),
+        matches!(decision.action, Action::AbandonClaim { number: 1, .. }),
         "{}",
         decision.reason
     );
@@ -239,7 +244,7 @@ fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
 #[test]
 fn an_inconclusive_probe_during_a_claim_raises_an_alarm_on_all_tasks() {
     let stranger = || Probe::Inconclusive("it refuses our API key".to_owned());
-    let is = |a: &Alarm| matches!(a, Alarm::Unreadable(_));
+    let is = |a: &Alarm| matches!(a, Alarm::NodeReportUnreadable(_));
     let mut other = Scene::empty();
     other.store().generations.insert(1, entry("one", None));
     for mut scene in [Scene::claimant(), other] {
@@ -278,7 +283,7 @@ fn abandoned_claims_do_not_change_what_is_allowed() {
         .store()
         .generations
         .insert(2, entry("b", Some(abandoned())));
-    let next = Action::Claim {
+    let next = Action::ClaimBootstrap {
         number: 3,
         previous: None,
         mode: ClaimMode::Bootstrap,
@@ -290,15 +295,15 @@ fn abandoned_claims_do_not_change_what_is_allowed() {
 fn unlabelled_data_blocks_the_task_and_is_left_untouched() {
     for (joined, collections) in [(true, false), (false, true), (true, true)] {
         let mut scene = Scene::empty();
-        scene.seen.disk.joined = joined;
-        scene.seen.disk.collections = collections;
+        scene.seen.disk.has_joined_raft = joined;
+        scene.seen.disk.has_collections = collections;
         scene.at(2, confirmed(2, formed(1, "one")));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         acts(&decision, &Action::Wait);
-        assert_eq!(decision.phase, Phase::Blocked);
-        assert_eq!(decision.state, NodeState::HoldsData);
+        assert_eq!(decision.phase, Phase::NeedsOperator);
+        assert_eq!(decision.reported_state, NodeState::HoldsData);
         assert!(decision.ready.is_err());
-        assert_eq!(decision.alarms, [Alarm::ForeignData]);
+        assert_eq!(decision.alarms, [Alarm::DataWithoutLabel]);
     }
 }
 
@@ -307,14 +312,14 @@ fn a_claim_is_started_then_led_then_formed_then_settled() {
     let mut scene = Scene::claimant();
     let decision = scene.rounds(3);
     acts(&decision, &Action::StartBootstrap);
-    assert!(decision.renew_lease && decision.ready.is_err());
+    assert!(decision.renew_claim_lease && decision.ready.is_err());
     scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     waits(&scene.round(), "starting");
     scene.seen.qdrant_process = running(qdrant(None));
     waits(&scene.round(), "starting");
     scene.qdrant().is_leader = true;
-    acts(&scene.round(), &Action::FormGeneration);
-    let outcome = ClaimOutcome::Formed(formed(1, "one"));
+    acts(&scene.round(), &Action::RecordGenerationFormed);
+    let outcome = ClaimOutcome::GenerationFormed(formed(1, "one"));
     scene.store().generations.get_mut(&1).unwrap().outcome = Some(outcome);
     acts(&scene.round(), &Action::RecordMembership(formed(1, "one")));
 }
@@ -324,7 +329,7 @@ fn about_to_form() -> Scene {
     let mut scene = Scene::claimant();
     scene.seen.qdrant_process = running(qdrant(None));
     scene.qdrant().is_leader = true;
-    acts(&scene.clone().rounds(3), &Action::FormGeneration);
+    acts(&scene.clone().rounds(3), &Action::RecordGenerationFormed);
     scene.rounds(2);
     scene
 }
@@ -351,7 +356,7 @@ fn the_bootstrap_preconditions_are_rechecked_before_forming() {
         change(&mut scene);
         let decision = scene.round();
         assert_eq!(decision.action, Action::Wait, "{what}");
-        assert_eq!(decision.state, NodeState::Claiming, "{what}");
+        assert_eq!(decision.reported_state, NodeState::Claiming, "{what}");
         assert_eq!(scene.wait(LOSS_TIMEOUT).action, Action::Wait, "{what}");
     }
 }
@@ -361,8 +366,11 @@ fn a_claimant_abandons_its_claim_when_a_live_member_appears() {
     let mut scene = about_to_form();
     scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
-    assert!(matches!(decision.action, Action::Abandon { number: 1, .. }));
-    assert!(matches!(decision.reason, Reason::ClaimOvertaken(_)));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 1, .. }
+    ));
+    assert!(matches!(decision.reason, Reason::ClaimNoLongerAllowed(_)));
 }
 
 #[test]
@@ -370,13 +378,13 @@ fn a_claim_missing_from_the_store_is_repeated_even_if_no_longer_allowed() {
     let mut scene = about_to_form();
     scene.store().generations.clear();
     let decision = scene.round();
-    acts(&decision, &Action::RepeatClaim);
-    assert_eq!(decision.reason, Reason::ClaimUnseen);
-    assert!(!decision.renew_lease);
+    acts(&decision, &Action::RetryClaimWrite);
+    assert_eq!(decision.reason, Reason::ClaimNotInStore);
+    assert!(!decision.renew_claim_lease);
     scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
-    acts(&decision, &Action::RepeatClaim);
-    assert!(matches!(decision.reason, Reason::ClaimOvertaken(_)));
+    acts(&decision, &Action::RetryClaimWrite);
+    assert!(matches!(decision.reason, Reason::ClaimNoLongerAllowed(_)));
 }
 
 #[test]
@@ -390,7 +398,7 @@ fn an_abandoned_claim_kills_qdrant_before_wiping_the_disk() {
     );
     let theirs = (
         entry("theirs", None),
-        DiscardReason::ClaimLost { generation },
+        DiscardReason::LostClaimRace { generation },
     );
     for (there, ground) in [ours, theirs] {
         let mut scene = about_to_form();
@@ -407,7 +415,7 @@ fn an_abandoned_claim_kills_qdrant_before_wiping_the_disk() {
             QdrantProcess::Backoff("back-off".to_owned()),
         ] {
             scene.seen.qdrant_process = rest;
-            acts(&scene.round(), &Action::Discard(ground.clone()));
+            acts(&scene.round(), &Action::DeleteLocalData(ground.clone()));
         }
     }
 }
@@ -421,7 +429,7 @@ fn without_the_store_a_claimant_neither_starts_nor_forms() {
     scene.forget_store();
     let decision = scene.round();
     waits(&decision, "store cannot be read");
-    assert!(!decision.renew_lease);
+    assert!(!decision.renew_claim_lease);
 }
 
 #[test]
@@ -430,7 +438,7 @@ fn qdrant_is_not_restarted_during_its_backoff() {
     let mut joiner = Scene::member().disk(Stage::Joining, &formed(1, "one"));
     joiner.seen.qdrant_process = resting.clone();
     let mut fresh = joiner.clone();
-    fresh.seen.disk.joined = false;
+    fresh.seen.disk.has_joined_raft = false;
     fresh.at(2, confirmed(2, formed(1, "one")));
     for mut scene in [Scene::claimant(), Scene::member(), joiner, fresh] {
         scene.seen.qdrant_process = resting.clone();
@@ -447,7 +455,7 @@ fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
     let almost = CLAIM_TIMEOUT.as_secs() / 5;
     let resets: [(&str, fn(&mut Scene)); 3] = [
         ("the lease is renewed", |s| {
-            s.store().generations.get_mut(&1).unwrap().lease = Some(2);
+            s.store().generations.get_mut(&1).unwrap().lease_heartbeat = Some(2);
             s.round();
         }),
         ("the store is unreadable for one iteration", |s| {
@@ -469,14 +477,14 @@ fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
         assert_eq!(decision.action, Action::Wait, "{what}");
         let decision = scene.round();
         assert!(
-            matches!(decision.action, Action::Abandon { number: 1, .. }),
+            matches!(decision.action, Action::AbandonClaim { number: 1, .. }),
             "{what}"
         );
     }
     waits(&scene.rounds(almost), "is bringing up generation 1");
     assert!(matches!(
         scene.round().reason,
-        Reason::BootstrapperUnreachable(_, 1)
+        Reason::ClaimLeaseExpired(_, 1)
     ));
 }
 
@@ -484,12 +492,15 @@ fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
 fn a_foreign_store_is_not_used() {
     for adopt in [false, true] {
         let mut scene = Scene::empty();
-        scene.settings.adopt_fresh = adopt;
+        scene.settings.take_over_foreign_store = adopt;
         scene.identity("store", "other", None);
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         acts(&decision, &Action::Wait);
-        assert_eq!(decision.phase, Phase::Blocked);
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
+        assert_eq!(decision.phase, Phase::NeedsOperator);
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::StoreOfOtherCluster(_)
+        )));
     }
 }
 
@@ -503,10 +514,10 @@ fn a_store_of_another_stack_is_taken_over_only_when_configured() {
     ] {
         let mut scene = Scene::empty();
         scene.settings.stack = Some("green".to_owned());
-        scene.settings.adopt_fresh = adopt;
+        scene.settings.take_over_foreign_store = adopt;
         scene.identity("store", "vectors", its);
         let decision = scene.rounds(3);
         assert_eq!(claims(&decision), allowed, "{its:?} {adopt}");
-        assert_eq!(decision.phase == Phase::Blocked, !allowed);
+        assert_eq!(decision.phase == Phase::NeedsOperator, !allowed);
     }
 }

@@ -2,7 +2,7 @@
 //! the wrong reason, and a generation that is not higher.
 
 use planner::decision::{DiscardReason, QuarantineReason};
-use planner::destruction::{may_discard, may_quarantine};
+use planner::destruction::{may_delete_local_data, may_quarantine};
 use planner::observation::{Disk, Store};
 use planner::observed::Observed;
 use planner::records::{ClaimOutcome, Stage};
@@ -12,18 +12,18 @@ use crate::scene::{Scene, abandoned, entry, formed, id, unknown};
 fn grounds() -> [DiscardReason; 3] {
     let generation = id(1, "one");
     [
-        DiscardReason::Dataless,
+        DiscardReason::NoCollections,
         DiscardReason::ClaimAbandoned {
             generation: generation.clone(),
         },
-        DiscardReason::ClaimLost { generation },
+        DiscardReason::LostClaimRace { generation },
     ]
 }
 
 fn stores() -> Vec<Observed<Store>> {
     let mut all = vec![unknown(), Observed::Known(Store::default())];
     for token in ["one", "uno"] {
-        let formed = ClaimOutcome::Formed(formed(1, token));
+        let formed = ClaimOutcome::GenerationFormed(formed(1, token));
         for outcome in [None, Some(abandoned()), Some(formed)] {
             let mut store = Store::default();
             store.generations.insert(1, entry(token, outcome));
@@ -38,7 +38,7 @@ fn disks() -> Vec<Disk> {
     for stage in [Stage::Founding, Stage::Joining, Stage::Member] {
         for collections in [false, true] {
             let mut disk = Scene::empty().disk(stage, &formed(1, "one")).seen.disk;
-            disk.collections = collections;
+            disk.has_collections = collections;
             all.push(disk);
         }
     }
@@ -46,7 +46,7 @@ fn disks() -> Vec<Disk> {
 }
 
 fn over(newer: &planner::ids::GenerationId) -> QuarantineReason {
-    QuarantineReason::Superseded {
+    QuarantineReason::GenerationSuperseded {
         newer: newer.clone(),
     }
 }
@@ -54,19 +54,19 @@ fn over(newer: &planner::ids::GenerationId) -> QuarantineReason {
 #[test]
 fn nothing_is_touched_while_qdrant_runs_or_without_our_label() {
     let unstamped = Disk {
-        joined: true,
-        collections: true,
+        has_joined_raft: true,
+        has_collections: true,
         ..Disk::EMPTY
     };
     for store in stores() {
         for ground in grounds() {
             for disk in disks() {
-                assert!(may_discard(&ground, &disk, true, &store).is_err());
+                assert!(may_delete_local_data(&ground, &disk, true, &store).is_err());
                 let newer = id(2, "two");
                 assert!(may_quarantine(&over(&newer), &disk, true, Some(&newer), None).is_err());
             }
             for disk in [&unstamped, &Disk::EMPTY] {
-                assert!(may_discard(&ground, disk, false, &store).is_err());
+                assert!(may_delete_local_data(&ground, disk, false, &store).is_err());
             }
         }
     }
@@ -78,11 +78,11 @@ fn nothing_is_touched_while_qdrant_runs_or_without_our_label() {
 fn exactly_these_combinations_are_allowed() {
     let mut allowed = Vec::new();
     for disk in disks() {
-        let stage = disk.label.as_ref().unwrap().stage;
+        let stage = disk.label.as_ref().unwrap().membership_stage;
         for ground in grounds() {
             for (at, store) in stores().iter().enumerate() {
-                if may_discard(&ground, &disk, false, store).is_ok() {
-                    allowed.push((ground.clone(), stage, disk.collections, at));
+                if may_delete_local_data(&ground, &disk, false, store).is_ok() {
+                    allowed.push((ground.clone(), stage, disk.has_collections, at));
                 }
             }
         }
@@ -115,9 +115,9 @@ fn a_discard_reason_applies_to_one_claim_only() {
         let abandoned = DiscardReason::ClaimAbandoned {
             generation: generation.clone(),
         };
-        assert!(may_discard(&abandoned, &disk, false, &store).is_err());
-        let lost = DiscardReason::ClaimLost { generation };
-        assert!(may_discard(&lost, &disk, false, &store).is_err());
+        assert!(may_delete_local_data(&abandoned, &disk, false, &store).is_err());
+        let lost = DiscardReason::LostClaimRace { generation };
+        assert!(may_delete_local_data(&lost, &disk, false, &store).is_err());
     }
 }
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision, NotReady};
 use planner::ids::PeerId;
-use planner::membership::health::{Fault, HealthMemory, Inspection};
+use planner::membership::health::{Fault, QdrantHealthDetails, QdrantHealthTracker};
 use planner::membership::memory::ElapsedTime;
 use planner::observation::QdrantProcess;
 use planner::observed::Observed;
 use planner::records::{
-    Admission, AdmissionKind, ControllerOrders, DesiredService, Layout, NodeReport,
+    Admission, AdmissionAndDrain, AdmissionKind, DesiredServiceState, Layout, NodeReport,
 };
 
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
@@ -22,8 +22,8 @@ const COMMIT: u64 = 20;
 /// Peer 1, a follower among three healthy members. Peer 2 is the leader.
 struct Node {
     scene: Scene,
-    health: HealthMemory,
-    own: Inspection,
+    health: QdrantHealthTracker,
+    own: QdrantHealthDetails,
 }
 
 fn layout(commit: u64, digest: &str) -> Option<Layout> {
@@ -43,10 +43,10 @@ impl Node {
         (qdrant.peers, qdrant.commit_index, qdrant.is_leader) = (peers(1..=3), COMMIT, false);
         let mut node = Self {
             scene,
-            health: HealthMemory::new(DEAD_TIMEOUT),
-            own: Inspection {
+            health: QdrantHealthTracker::new(DEAD_TIMEOUT),
+            own: QdrantHealthDetails {
                 layout: layout(COMMIT, "same"),
-                ..Inspection::default()
+                ..QdrantHealthDetails::default()
             },
         };
         node.others(|_| {});
@@ -56,7 +56,7 @@ impl Node {
     fn others(&mut self, change: impl Fn(&mut NodeReport)) {
         for n in [2, 3] {
             survivor(&mut self.scene, n, |report| {
-                (report.peers, report.is_leader) = (peers(1..=3), n == 2);
+                (report.raft_peers, report.is_leader) = (peers(1..=3), n == 2);
                 report.details.quorum_lost = false;
                 report.details.commit_index = Some(COMMIT);
                 report.details.health.layout = layout(COMMIT, "same");
@@ -67,8 +67,8 @@ impl Node {
 
     fn round(&mut self) -> Decision {
         let passed = ElapsedTime {
-            time: ROUND,
-            frozen_for: Duration::ZERO,
+            total: ROUND,
+            longest_freeze: Duration::ZERO,
         };
         let Scene {
             settings,
@@ -116,7 +116,10 @@ fn a_healthy_node_is_left_alone() {
 fn recovery_mode_is_a_fault_at_once_and_ends_with_a_restart_that_backs_off() {
     let mut node = Node::new();
     node.own.recovery_mode = true;
-    assert_eq!(node.round().alarms, [Alarm::Unhealthy(Fault::RecoveryMode)]);
+    assert_eq!(
+        node.round().alarms,
+        [Alarm::QdrantNotServing(Fault::RecoveryMode)]
+    );
     assert_eq!(node.remedies(), [(5, Action::KillQdrant)]);
     node.restart();
     assert_eq!(node.remedies(), [(20, Action::KillQdrant)]);
@@ -130,13 +133,13 @@ fn recovery_mode_stays_for_the_operator_while_the_others_do_not_serve() {
     assert_eq!(node.remedies(), []);
     assert!(alarmed(&node.round(), |alarm| matches!(
         alarm,
-        Alarm::CannotRun(_)
+        Alarm::QdrantCannotRunWithData(_)
     )));
 }
 
 #[test]
 fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
-    let pending = |node: &mut Node| node.own.pending = 1;
+    let pending = |node: &mut Node| node.own.unapplied_raft_entries = 1;
     let behind =
         |node: &mut Node| node.others(|report| report.details.commit_index = Some(COMMIT + 1));
     for stall in [pending as fn(&mut Node), behind] {
@@ -145,7 +148,10 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
         for _ in 0..5 {
             node.round();
         }
-        assert!(matches!(node.health.fault(), Some(Fault::Stalled(_))));
+        assert!(matches!(
+            node.health.fault(),
+            Some(Fault::RaftApplyStalled(_))
+        ));
         assert_eq!(node.remedies(), [(15, Action::KillQdrant)]);
     }
 }
@@ -154,11 +160,11 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
 fn a_stall_that_restarts_do_not_end_is_rebuilt_only_while_the_others_serve() {
     for others_serve in [true, false] {
         let mut node = Node::new();
-        node.own.pending = 1;
+        node.own.unapplied_raft_entries = 1;
         node.others(|report| report.is_serving = others_serve);
         for restarts in 0..3 {
             assert!((0..1000).any(|_| node.round().action == Action::KillQdrant));
-            let rebuilt = node.scene.memory.must_not_run.is_some();
+            let rebuilt = node.scene.memory.must_not_run_reason.is_some();
             assert_eq!(rebuilt, others_serve && restarts == 2, "{restarts}");
             if !rebuilt {
                 node.restart();
@@ -172,9 +178,9 @@ fn restarts_for_recovery_mode_do_not_hasten_the_rebuild_of_a_stall() {
     let mut node = Node::new();
     for recovery_mode in [true, true, false] {
         node.own.recovery_mode = recovery_mode;
-        node.own.pending = u64::from(!recovery_mode);
+        node.own.unapplied_raft_entries = u64::from(!recovery_mode);
         assert!((0..1000).any(|_| node.round().action == Action::KillQdrant));
-        assert!(node.scene.memory.must_not_run.is_none());
+        assert!(node.scene.memory.must_not_run_reason.is_none());
         node.restart();
     }
 }
@@ -182,7 +188,7 @@ fn restarts_for_recovery_mode_do_not_hasten_the_rebuild_of_a_stall() {
 #[test]
 fn a_stall_of_all_nodes_gets_more_time() {
     let mut node = Node::new();
-    node.own.pending = 1;
+    node.own.unapplied_raft_entries = 1;
     node.others(|report| report.is_serving = false);
     assert_eq!(node.remedies(), [(80, Action::KillQdrant)]);
 }
@@ -190,7 +196,7 @@ fn a_stall_of_all_nodes_gets_more_time() {
 #[test]
 fn a_slow_node_that_makes_progress_is_healthy() {
     let mut node = Node::new();
-    node.own.pending = 5;
+    node.own.unapplied_raft_entries = 5;
     for _ in 0..100 {
         node.scene.qdrant().commit_index += 1;
         acts(&node.round(), &Action::Wait);
@@ -211,7 +217,7 @@ fn an_outvoted_layout_gets_raft_snapshots_and_then_asks_for_a_rebuild() {
     node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     let stopped = node.round();
     acts(&stopped, &Action::Wait);
-    assert!(stopped.recovery.cannot_run.is_some());
+    assert!(stopped.recovery_status.qdrant_cannot_run_reason.is_some());
 }
 
 #[test]
@@ -260,15 +266,15 @@ fn a_newcomer_becomes_ready_only_with_the_leaders_layout() {
     let mut identity = formed(1, "one");
     identity.reached_initial_size = true;
     qdrant.cluster_identity = Observed::Known(Some(identity));
-    qdrant.orders = Observed::Known(ControllerOrders {
+    qdrant.admission_and_drain = Observed::Known(AdmissionAndDrain {
         admission: Some(Admission {
             kind: AdmissionKind::Serve,
             task: task(1),
         }),
-        ..ControllerOrders::default()
+        ..AdmissionAndDrain::default()
     });
-    for probe in node.scene.seen.peers.values_mut() {
-        if let planner::observation::Probe::Task {
+    for probe in node.scene.seen.probes.values_mut() {
+        if let planner::observation::Probe::Reported {
             cluster_identity, ..
         } = probe
         {
@@ -276,10 +282,10 @@ fn a_newcomer_becomes_ready_only_with_the_leaders_layout() {
         }
     }
     node.own.layout = None;
-    assert_eq!(node.round().ready, Err(NotReady::Unconfirmed));
+    assert_eq!(node.round().ready, Err(NotReady::HealthUnconfirmed));
     node.own.layout = layout(COMMIT, "other");
     for _ in 0..5 {
-        assert_eq!(node.round().ready, Err(NotReady::Unconfirmed));
+        assert_eq!(node.round().ready, Err(NotReady::HealthUnconfirmed));
     }
     node.own.layout = layout(COMMIT, "same");
     assert_eq!(node.round().ready, Ok(()));
@@ -292,7 +298,7 @@ fn qdrant_does_not_start_on_a_damaged_raft_state_and_the_data_waits_for_permissi
     acts(&node.round(), &Action::Wait);
     node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     assert_eq!(node.remedies(), []);
-    let cannot_run = node.round().recovery.cannot_run;
+    let cannot_run = node.round().recovery_status.qdrant_cannot_run_reason;
     assert_eq!(cannot_run.as_deref(), Some("raft_state.json is missing"));
 }
 
@@ -300,7 +306,7 @@ fn qdrant_does_not_start_on_a_damaged_raft_state_and_the_data_waits_for_permissi
 fn members_that_have_moved_recover_the_quorum_only_if_the_others_are_no_majority() {
     for (others_moved, recovers) in [(vec![2, 3], true), (vec![3], true), (vec![], false)] {
         let mut node = Node::new();
-        node.scene.seen.disk.address = Some(address(9));
+        node.scene.seen.disk.own_address_in_raft = Some(address(9));
         node.scene.seen.qdrant_process = QdrantProcess::Running(unknown());
         node.others(|report| {
             let moved = others_moved
@@ -321,7 +327,7 @@ fn a_member_with_a_damaged_raft_state_does_not_count_as_a_voter() {
     node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     node.scene.at(3, planner::observation::Probe::Unreachable);
     let last = (0..COMPLETE).map(|_| node.round()).last().unwrap();
-    assert!(last.recovery.cannot_vote && last.quorum_lost);
+    assert!(last.recovery_status.cannot_vote && last.quorum_lost);
 }
 
 #[test]
@@ -329,7 +335,8 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
     let mut node = Node::new();
     let refuses = |node: &mut Node| {
         node.round();
-        node.health.refuses_traffic(&node.scene.seen, false, None)
+        node.health
+            .fails_readiness_check(&node.scene.seen, false, None)
     };
     assert!(!refuses(&mut node));
     let running = std::mem::replace(
@@ -342,15 +349,15 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
     );
 
     let on_ecs = |keeps: Option<bool>| {
-        let service = keeps.map(|keeps_unready_tasks| DesiredService {
+        let service = keeps.map(|keeps_unready_tasks| DesiredServiceState {
             revision: "qdrant:1".to_owned(),
-            tasks: 3,
-            is_at_capacity: false,
+            task_count: 3,
+            is_blocked_by_maximum_percent: false,
             keeps_unready_tasks,
             deployments: None,
         });
         node.health
-            .refuses_traffic(&node.scene.seen, true, service.as_ref())
+            .fails_readiness_check(&node.scene.seen, true, service.as_ref())
     };
     assert_eq!(
         [None, Some(false), Some(true)].map(on_ecs),
@@ -360,6 +367,6 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
     node.scene.seen.qdrant_process = running;
     assert!(!refuses(&mut node));
     node.scene.seen.qdrant_process = QdrantProcess::Stopped;
-    node.scene.seen.crash_loop = Some("exit code 101".to_owned());
+    node.scene.seen.crash_loop_last_exit = Some("exit code 101".to_owned());
     assert!(refuses(&mut node));
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use planner::decision::{Action, Decision, DiscardReason};
-use planner::destruction::{may_discard, may_quarantine, member_that_permits};
+use planner::destruction::{leader_permitting_quarantine, may_delete_local_data, may_quarantine};
 use planner::observation::{Dns, Observation, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{ClaimMode, ClaimOutcome, ClusterIdentity, NodeState, Stage};
@@ -24,9 +24,9 @@ fn a_formed() -> impl Strategy<Value = ClusterIdentity> {
             let mut formed = formed(number, token);
             formed.store_id = store.into();
             formed.reached_initial_size = complete;
-            formed.restore = restore;
+            formed.has_unfinished_restore = restore;
             if !chained {
-                formed.previous = None;
+                formed.previous_generation = None;
             }
             formed
         },
@@ -59,11 +59,11 @@ fn a_probe(n: u8) -> impl Strategy<Value = Probe> {
                 let generation = cluster_identity.as_ref().map(|p| p.generation.clone());
                 let mut report = report(n, state, generation);
                 report.is_leader = leads;
-                report.quarantined = quarantined;
+                report.has_quarantined_data = quarantined;
                 if foreign {
                     report.service = "other".to_owned();
                 }
-                report.peers = [planner::ids::PeerId(if lists_us { 1 } else { 9 })].into();
+                report.raft_peers = [planner::ids::PeerId(if lists_us { 1 } else { 9 })].into();
                 probe(
                     report,
                     cluster_identity.filter(|_| state == NodeState::Member),
@@ -81,7 +81,7 @@ fn a_store() -> impl Strategy<Value = Observed<Store>> {
     let outcome = prop_oneof![
         1 => Just(None),
         1 => Just(Some(abandoned())),
-        2 => a_formed().prop_map(|f| Some(ClaimOutcome::Formed(f))),
+        2 => a_formed().prop_map(|f| Some(ClaimOutcome::GenerationFormed(f))),
     ];
     let generations =
         prop::collection::btree_map(1..4_u64, (select(vec!["one", "uno"]), outcome), 0..4);
@@ -113,12 +113,12 @@ fn a_store() -> impl Strategy<Value = Observed<Store>> {
                 }
                 let store = scene.store();
                 store.own_heartbeat_seen = own_heartbeat_seen;
-                store.backups = backups;
+                store.has_backups = backups;
                 for (number, (token, outcome)) in generations {
                     let outcome = outcome.map(|outcome| match outcome {
-                        ClaimOutcome::Formed(mut formed) => {
+                        ClaimOutcome::GenerationFormed(mut formed) => {
                             formed.generation = id(number, token);
-                            ClaimOutcome::Formed(formed)
+                            ClaimOutcome::GenerationFormed(formed)
                         }
                         other => other,
                     });
@@ -126,8 +126,8 @@ fn a_store() -> impl Strategy<Value = Observed<Store>> {
                 }
                 for (n, (state, heartbeat)) in members {
                     let mut member = record(n, state, Some(id(1, "one")));
-                    member.heartbeat = heartbeat;
-                    store.members.insert(task(n), member);
+                    member.counter = heartbeat;
+                    store.heartbeat_records.insert(task(n), member);
                 }
                 scene.seen.store
             },
@@ -195,10 +195,10 @@ fn an_observation() -> impl Strategy<Value = Observation> {
             let mut scene = Scene::empty();
             if let Some((stage, of)) = label {
                 scene = scene.disk(stage, &of);
-                scene.seen.disk.collections = collections;
-                scene.seen.disk.joined = joined;
+                scene.seen.disk.has_collections = collections;
+                scene.seen.disk.has_joined_raft = joined;
             }
-            scene.seen.disk.quarantined = quarantined;
+            scene.seen.disk.has_quarantined_data = quarantined;
             for (n, there) in [(2, two), (3, three), (4, four)] {
                 if let Some(there) = there {
                     scene.at(n, there);
@@ -208,9 +208,9 @@ fn an_observation() -> impl Strategy<Value = Observation> {
                 disk: scene.seen.disk,
                 store,
                 dns,
-                peers: scene.seen.peers,
+                probes: scene.seen.probes,
                 qdrant_process,
-                crash_loop: None,
+                crash_loop_last_exit: None,
             }
         },
     )
@@ -218,13 +218,13 @@ fn an_observation() -> impl Strategy<Value = Observation> {
 
 /// The highest formed generation according to the store or the peers.
 fn proven(seen: &Observation) -> Option<&ClusterIdentity> {
-    let peers = seen.peers.values().filter_map(|probe| match probe {
-        Probe::Task {
+    let peers = seen.probes.values().filter_map(|probe| match probe {
+        Probe::Reported {
             cluster_identity, ..
         } => cluster_identity.as_ref(),
         _ => None,
     });
-    let store = seen.store.known().and_then(Store::formed);
+    let store = seen.store.known().and_then(Store::current_cluster_identity);
     store
         .into_iter()
         .chain(peers)
@@ -233,12 +233,12 @@ fn proven(seen: &Observation) -> Option<&ClusterIdentity> {
 
 fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
     let runs = matches!(seen.qdrant_process, QdrantProcess::Running(_));
-    let founding = seen.disk.label.as_ref().map(|s| s.stage) == Some(Stage::Founding);
+    let founding = seen.disk.label.as_ref().map(|s| s.membership_stage) == Some(Stage::Founding);
     match &decision.action {
-        Action::Discard(ground) => {
-            prop_assert!(!runs && (founding || !seen.disk.collections));
-            prop_assert!(founding || *ground == DiscardReason::Dataless);
-            let may = may_discard(ground, &seen.disk, runs, &seen.store);
+        Action::DeleteLocalData(ground) => {
+            prop_assert!(!runs && (founding || !seen.disk.has_collections));
+            prop_assert!(founding || *ground == DiscardReason::NoCollections);
+            let may = may_delete_local_data(ground, &seen.disk, runs, &seen.store);
             prop_assert_eq!(may, Ok(()), "a proposed action passes its precondition");
         }
         Action::Quarantine(ground) => {
@@ -246,32 +246,37 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             let by = proven(seen).map(|f| &f.generation);
             let label = seen.disk.label.as_ref();
             let us = task(1);
-            let word =
-                label.and_then(|label| member_that_permits(ground, "vectors", &us, seen, label));
+            let word = label.and_then(|label| {
+                leader_permitting_quarantine(ground, "vectors", &us, seen, label)
+            });
             let may = may_quarantine(ground, &seen.disk, runs, by, word);
             prop_assert_eq!(may, Ok(()), "a proposed action passes its precondition");
         }
-        Action::Claim { .. } | Action::FormGeneration => {
+        Action::ClaimBootstrap { .. } | Action::RecordGenerationFormed => {
             prop_assert!(seen.store.known().is_some_and(|s| s.own_heartbeat_seen));
             prop_assert!(!matches!(seen.dns, Dns::Failed(_)));
-            prop_assert!(!seen.disk.collections || founding);
+            prop_assert!(!seen.disk.has_collections || founding);
             let restore = match &decision.action {
-                Action::Claim { mode, .. } => *mode == ClaimMode::Restore,
-                _ => seen.disk.label.as_ref().is_some_and(|s| s.restore),
+                Action::ClaimBootstrap { mode, .. } => *mode == ClaimMode::Restore,
+                _ => seen
+                    .disk
+                    .label
+                    .as_ref()
+                    .is_some_and(|s| s.has_unfinished_restore),
             };
-            let backups = seen.store.known().and_then(|s| s.backups);
+            let backups = seen.store.known().and_then(|s| s.has_backups);
             prop_assert_eq!(
                 backups,
                 Some(restore),
                 "the mode is restore exactly when backups exist"
             );
-            for probe in seen.peers.values() {
+            for probe in seen.probes.values() {
                 match probe {
                     Probe::Inconclusive(_) => {
                         prop_assert!(false, "something is alive at an address")
                     }
-                    Probe::Task { report, .. } if report.service == "vectors" => prop_assert!(
-                        !report.quarantined
+                    Probe::Reported { report, .. } if report.service == "vectors" => prop_assert!(
+                        !report.has_quarantined_data
                             && !matches!(report.state, NodeState::Member | NodeState::HoldsData)
                     ),
                     _ => {}
@@ -286,7 +291,13 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
     }
     let finished = matches!(&seen.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant))
         if qdrant.is_restore_finished == Observed::Known(true));
-    if seen.disk.label.as_ref().is_some_and(|s| s.restore) && !finished {
+    if seen
+        .disk
+        .label
+        .as_ref()
+        .is_some_and(|s| s.has_unfinished_restore)
+        && !finished
+    {
         prop_assert!(
             decision.ready.is_err(),
             "no task serves before the restore is finished"
@@ -329,12 +340,12 @@ proptest! {
         scene.seen = seen;
         scene.forget_store();
         scene.dns_fails();
-        scene.seen.peers.clear();
+        scene.seen.probes.clear();
         for _ in 0..LOSS_TIMEOUT.as_secs() / 5 + 5 {
             let action = scene.round().action;
             prop_assert!(
                 matches!(action, Action::Wait | Action::KillQdrant | Action::StartMember
-                    | Action::RecordMembership(_) | Action::PublishIdentity(_) | Action::FinishRestore),
+                    | Action::RecordMembership(_) | Action::PublishClusterIdentity(_) | Action::ClearRestoreFlag),
                 "{action:?}"
             );
         }

@@ -14,7 +14,7 @@ use crate::scene::{
 const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
 
 fn second() -> Action {
-    Action::Claim {
+    Action::ClaimBootstrap {
         number: 2,
         previous: Some(id(1, "one")),
         mode: ClaimMode::Bootstrap,
@@ -25,7 +25,7 @@ fn second() -> Action {
 fn with_a_dead_member() -> Scene {
     let mut scene = Scene::lost();
     let dead = record(2, NodeState::Member, Some(id(1, "one")));
-    scene.store().members.insert(task(2), dead);
+    scene.store().heartbeat_records.insert(task(2), dead);
     scene.at(2, Probe::Unreachable);
     scene
 }
@@ -58,17 +58,23 @@ fn any_sign_of_life_resets_the_loss_timer() {
     let data = |s: &mut Scene| s.at(2, probe(report(2, NodeState::HoldsData, None), None));
     let quarantined = |s: &mut Scene| {
         let mut report = report(2, NodeState::Empty, None);
-        report.quarantined = true;
+        report.has_quarantined_data = true;
         s.at(2, probe(report, None));
     };
     let joins_another = |s: &mut Scene| {
         let there = probe(report(2, NodeState::Joining, Some(id(1, "uno"))), None);
         s.at(2, there);
     };
-    let heartbeats = |s: &mut Scene| s.store().members.get_mut(&task(2)).unwrap().heartbeat += 1;
+    let heartbeats = |s: &mut Scene| {
+        s.store()
+            .heartbeat_records
+            .get_mut(&task(2))
+            .unwrap()
+            .counter += 1
+    };
     let appears = |s: &mut Scene| {
         let other = record(3, NodeState::HoldsData, None);
-        s.store().members.insert(task(3), other);
+        s.store().heartbeat_records.insert(task(3), other);
     };
     let listed = |s: &mut Scene| s.listed([2]);
     let unreadable = |s: &mut Scene| s.at(3, Probe::Inconclusive("401".to_owned()));
@@ -106,7 +112,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     // The pause also resets the DNS history, so the task first reports that it is waiting for DNS.
     waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 DNS responses");
     assert_eq!(
-        scene.memory.all_unreachable.reset_reason(),
+        scene.memory.total_loss_timer.reset_reason(),
         Some("this task was paused")
     );
     waits(&scene.rounds(COMPLETE - 2), "is reachable (no activity");
@@ -123,7 +129,12 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
 fn a_generation_is_never_lost_while_a_sign_of_life_persists() {
     let mut scene = with_a_dead_member();
     for heartbeat in 0..200 {
-        scene.store().members.get_mut(&task(2)).unwrap().heartbeat = heartbeat;
+        scene
+            .store()
+            .heartbeat_records
+            .get_mut(&task(2))
+            .unwrap()
+            .counter = heartbeat;
         acts(&scene.round(), &Action::Wait);
     }
     let mut listed = with_a_dead_member();
@@ -147,8 +158,8 @@ fn tasks_that_yield_do_not_reset_the_loss_timer() {
         scene.at(2, probe(report(2, state, generation.clone()), None));
         for heartbeat in 0..COMPLETE {
             let mut record = record(2, state, generation.clone());
-            record.heartbeat = heartbeat;
-            scene.store().members.insert(task(2), record);
+            record.counter = heartbeat;
+            scene.store().heartbeat_records.insert(task(2), record);
             scene.round();
         }
         acts(&scene.round(), &second());
@@ -158,41 +169,44 @@ fn tasks_that_yield_do_not_reset_the_loss_timer() {
 #[test]
 fn manual_restore_mode_raises_an_alarm_instead_of_claiming() {
     let mut scene = Scene::lost();
-    scene.settings.restore = false;
-    scene.store().backups = Some(true);
+    scene.settings.auto_restore = false;
+    scene.store().has_backups = Some(true);
     let decision = scene.rounds(COMPLETE * 3);
     acts(&decision, &Action::Wait);
-    assert_eq!(decision.phase, Phase::Blocked);
+    assert_eq!(decision.phase, Phase::NeedsOperator);
     assert!(matches!(
         &decision.alarms[..],
-        [Alarm::RestoreNeeded { lost: Some(lost), .. }] if *lost == id(1, "one")
+        [Alarm::RestoreNeedsOperator { lost: Some(lost), .. }] if *lost == id(1, "one")
     ));
     // `adopt_fresh` applies only to another stack's cluster, so leaving it enabled never replaces this stack's cluster.
-    scene.settings.adopt_fresh = true;
+    scene.settings.take_over_foreign_store = true;
     acts(&scene.round(), &Action::Wait);
     scene.settings.stack = Some("green".to_owned());
     scene.stack_of(1, "green");
     acts(&scene.round(), &Action::Wait);
     scene.stack_of(1, "blue");
     acts(&scene.round(), &second());
-    scene.settings.adopt_fresh = false;
+    scene.settings.take_over_foreign_store = false;
     let decision = scene.round();
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::StoreOfOtherCluster(_)
+    )));
 }
 
 #[test]
 fn quarantined_data_on_any_task_prevents_bootstrapping() {
     let mut scene = Scene::lost();
-    scene.seen.disk.quarantined = true;
+    scene.seen.disk.has_quarantined_data = true;
     let decision = scene.rounds(COMPLETE * 3);
     acts(&decision, &Action::Wait);
-    assert_eq!(decision.alarms, [Alarm::QuarantinedDataBlocks]);
+    assert_eq!(decision.alarms, [Alarm::QuarantineBlocksBootstrap]);
 }
 
 #[test]
 fn adopting_a_store_does_not_shorten_the_loss_timeout() {
     let mut scene = with_a_dead_member();
-    scene.settings.adopt_fresh = true;
+    scene.settings.take_over_foreign_store = true;
     scene.settings.stack = Some("green".to_owned());
     scene.identity("store", "vectors", Some("blue"));
     scene.stack_of(1, "blue");
@@ -203,7 +217,7 @@ fn adopting_a_store_does_not_shorten_the_loss_timeout() {
 /// A member of generation 1 that has no collections and whose Qdrant has lost its leader.
 fn leaderless() -> Scene {
     let mut scene = Scene::member();
-    scene.seen.disk.collections = false;
+    scene.seen.disk.has_collections = false;
     scene.qdrant().has_leader = false;
     scene
 }
@@ -212,10 +226,10 @@ fn leaderless() -> Scene {
 fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
     let mut scene = leaderless();
     let decision = scene.rounds(COMPLETE - 1);
-    assert!(decision.probe_commit);
-    assert_eq!(decision.state, NodeState::Member);
+    assert!(decision.make_probe_write);
+    assert_eq!(decision.reported_state, NodeState::Member);
     let decision = scene.round();
-    assert_eq!(decision.state, NodeState::Stuck);
+    assert_eq!(decision.reported_state, NodeState::Stuck);
     acts(&decision, &Action::KillQdrant);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let mut alive = scene.clone();
@@ -226,8 +240,11 @@ fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
     // Another task has appeared. Qdrant is restarted, and the task still reports `Stuck`.
     let decision = alive.round();
     acts(&decision, &Action::StartMember);
-    assert_eq!(decision.state, NodeState::Stuck);
-    acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
+    assert_eq!(decision.reported_state, NodeState::Stuck);
+    acts(
+        &scene.round(),
+        &Action::DeleteLocalData(DiscardReason::NoCollections),
+    );
     scene.seen.disk = planner::observation::Disk::EMPTY;
     acts(&scene.round(), &second());
 }
@@ -235,11 +252,11 @@ fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
 #[test]
 fn a_node_with_collections_never_reports_stuck_and_raises_an_alarm() {
     let mut scene = leaderless();
-    scene.seen.disk.collections = true;
+    scene.seen.disk.has_collections = true;
     let decision = scene.rounds(COMPLETE * 3);
-    assert_eq!(decision.state, NodeState::Member);
+    assert_eq!(decision.reported_state, NodeState::Member);
     acts(&decision, &Action::Wait);
-    assert!(decision.probe_commit);
+    assert!(decision.make_probe_write);
     assert!(alarmed(&decision, |a| matches!(
         a,
         Alarm::QuorumLost {
@@ -253,22 +270,22 @@ fn a_node_with_collections_never_reports_stuck_and_raises_an_alarm() {
 #[test]
 fn empty_replacements_do_not_count_as_voters() {
     let mut scene = Scene::member();
-    scene.seen.disk.collections = false;
+    scene.seen.disk.has_collections = false;
     scene.qdrant().peers = [PeerId(1), PeerId(2)].into();
     scene.at(
         2,
         probe(report(2, NodeState::Member, Some(id(1, "one"))), None),
     );
-    assert!(!scene.round().probe_commit);
+    assert!(!scene.round().make_probe_write);
     for state in [NodeState::Empty, NodeState::Joining, NodeState::Claiming] {
         scene.at(2, probe(report(2, state, Some(id(1, "one"))), None));
-        assert!(scene.round().probe_commit, "{state:?}");
+        assert!(scene.round().make_probe_write, "{state:?}");
     }
     scene.at(
         2,
         probe(report(2, NodeState::Member, Some(id(2, "two"))), None),
     );
-    assert!(scene.round().probe_commit);
+    assert!(scene.round().make_probe_write);
 }
 
 #[test]
@@ -278,8 +295,8 @@ fn a_commit_ends_the_doubt() {
     scene.qdrant().can_commit = Some(true);
     scene.round();
     scene.qdrant().can_commit = Some(false);
-    assert_eq!(scene.rounds(COMPLETE - 2).state, NodeState::Member);
-    assert_eq!(scene.rounds(2).state, NodeState::Stuck);
+    assert_eq!(scene.rounds(COMPLETE - 2).reported_state, NodeState::Member);
+    assert_eq!(scene.rounds(2).reported_state, NodeState::Stuck);
 }
 
 #[test]
@@ -288,9 +305,9 @@ fn a_stuck_node_stays_while_a_member_lives() {
     let alive = probe(report(2, NodeState::Member, Some(id(1, "one"))), None);
     scene.at(2, alive);
     let decision = scene.rounds(COMPLETE * 3);
-    assert_eq!(decision.state, NodeState::Stuck);
+    assert_eq!(decision.reported_state, NodeState::Stuck);
     acts(&decision, &Action::Wait);
-    assert!(scene.seen.peers.contains_key(&address(2)));
+    assert!(scene.seen.probes.contains_key(&address(2)));
 }
 
 #[test]
@@ -302,20 +319,20 @@ fn a_learner_of_a_lost_generation_yields() {
     waits(&scene.rounds(COMPLETE - 1), "is not a voter yet");
     let decision = scene.round();
     acts(&decision, &Action::KillQdrant);
-    assert_eq!(decision.state, NodeState::Stuck);
+    assert_eq!(decision.reported_state, NodeState::Stuck);
 }
 
 #[test]
 fn a_joiner_that_has_received_collections_reports_holding_data() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
-    assert_eq!(scene.round().state, NodeState::Joining);
-    scene.seen.disk.collections = true;
+    assert_eq!(scene.round().reported_state, NodeState::Joining);
+    scene.seen.disk.has_collections = true;
     for child in [
         QdrantProcess::Stopped,
         QdrantProcess::Backoff("it ended".to_owned()),
     ] {
         scene.seen.qdrant_process = child;
-        assert_eq!(scene.round().state, NodeState::HoldsData);
+        assert_eq!(scene.round().reported_state, NodeState::HoldsData);
     }
 }
 
@@ -326,22 +343,25 @@ fn a_joiner_without_data_switches_to_the_live_generation() {
         ..formed(1, "uno")
     };
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.disk.joined = false;
+    scene.seen.disk.has_joined_raft = false;
     scene.at(2, confirmed(2, other));
-    acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
+    acts(
+        &scene.round(),
+        &Action::DeleteLocalData(DiscardReason::NoCollections),
+    );
     let mut in_it = scene.clone();
-    in_it.seen.disk.joined = true;
+    in_it.seen.disk.has_joined_raft = true;
     acts(&in_it.round(), &Action::StartMember);
     scene.at(3, confirmed(3, formed(1, "one")));
-    assert!(!matches!(scene.round().action, Action::Discard(_)));
+    assert!(!matches!(scene.round().action, Action::DeleteLocalData(_)));
 }
 
 #[test]
 fn quarantined_data_on_a_joiner_of_a_lost_generation_raises_an_alarm() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.disk.joined = false;
-    scene.seen.disk.quarantined = true;
+    scene.seen.disk.has_joined_raft = false;
+    scene.seen.disk.has_quarantined_data = true;
     let decision = scene.wait(LOSS_TIMEOUT * 2);
     waits(&decision, "is reachable (no activity");
-    assert!(alarmed(&decision, |a| *a == Alarm::QuarantinedDataBlocks));
+    assert!(alarmed(&decision, |a| *a == Alarm::QuarantineBlocksBootstrap));
 }

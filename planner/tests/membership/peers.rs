@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision, Phase, Reason};
-use planner::membership::mixed_tls::unreachable_peer;
+use planner::membership::mixed_tls::tls_incompatible_peer;
 use planner::observation::{Probe, QdrantProcess};
 use planner::records::{NodeState, Stage};
-use planner::settings::ELECTION_TIME;
+use planner::settings::LEADER_WAIT_BEFORE_JOIN;
 
 use crate::scene::{
     CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, acts, address, alarmed, confirmed, formed, id, joins,
@@ -34,7 +34,7 @@ fn a_confirmed_member_is_joined_regardless_of_the_store() {
             s.store().generations.insert(1, entry);
         }),
         ("a foreign store", |s| s.identity("x", "other", None)),
-        ("sets", |s| s.store().backups = Some(true)),
+        ("sets", |s| s.store().has_backups = Some(true)),
     ];
     for (what, change) in changes {
         let mut scene = Scene::empty();
@@ -47,7 +47,7 @@ fn a_confirmed_member_is_joined_regardless_of_the_store() {
             uri: "http://10.0.0.2:6335".to_owned(),
         };
         assert_eq!(decision.action, expected, "{what}");
-        assert_eq!(decision.state, NodeState::Joining);
+        assert_eq!(decision.reported_state, NodeState::Joining);
     }
 }
 
@@ -92,7 +92,10 @@ fn an_inconclusive_probe_always_blocks_the_bootstrap() {
             assert!(decision.alarms.is_empty(), "it may just be starting");
             let decision = scene.wait(CLAIM_TIMEOUT);
             waits(&decision, what);
-            assert!(alarmed(&decision, |a| matches!(a, Alarm::Unreadable(_))));
+            assert!(alarmed(&decision, |a| matches!(
+                a,
+                Alarm::NodeReportUnreadable(_)
+            )));
             acts(&scene.wait(LOSS_TIMEOUT * 2), &Action::Wait);
         }
     }
@@ -127,8 +130,11 @@ fn clusters_that_contradict_each_other_block_without_an_action() {
         scene.at(3, confirmed(3, other));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         assert_eq!(decision.action, Action::Wait, "{what}");
-        assert_eq!(decision.phase, Phase::Blocked, "{what}");
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::Contradiction(_))));
+        assert_eq!(decision.phase, Phase::NeedsOperator, "{what}");
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::ClusterIdentityConflict(_)
+        )));
     }
     for (what, in_store, peer) in [
         ("the store's name", formed(1, "one"), other_store),
@@ -139,7 +145,10 @@ fn clusters_that_contradict_each_other_block_without_an_action() {
         scene.at(2, confirmed(2, peer));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         assert_eq!(decision.action, Action::Wait, "{what}");
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::Contradiction(_))));
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::ClusterIdentityConflict(_)
+        )));
     }
 }
 
@@ -177,7 +186,7 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
     }
     let second = Duration::from_secs(1);
     scene.after(Duration::ZERO);
-    for _ in 1..ELECTION_TIME.as_secs() {
+    for _ in 1..LEADER_WAIT_BEFORE_JOIN.as_secs() {
         let decision = scene.after(second);
         assert_eq!(decision.reason, Reason::NoLeader);
         assert_eq!(decision.action, Action::Wait);
@@ -186,7 +195,7 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
     assert_eq!(tried, [2, 3, 4, 2, 3, 4]);
     scene.at(2, confirmed(2, formed(1, "one")));
     assert_eq!(via(&scene.after(second)), 2);
-    scene.seen.peers.remove(&address(2));
+    scene.seen.probes.remove(&address(2));
     assert_eq!(
         scene.after(second).reason,
         Reason::NoLeader,
@@ -197,13 +206,13 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
 #[test]
 fn a_joiner_keeps_its_disk_between_tries_and_joins_only_its_own_generation() {
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
-    scene.seen.disk.joined = false;
+    scene.seen.disk.has_joined_raft = false;
     scene.record_formed(&formed(1, "one"));
     scene.at(2, confirmed(2, formed(1, "one")));
     assert_eq!(via(&scene.round()), 2);
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     waits(&scene.rounds(3), "is reachable (no activity");
-    scene.seen.disk.joined = true;
+    scene.seen.disk.has_joined_raft = true;
     acts(&scene.round(), &Action::StartMember);
     scene.seen.qdrant_process = crate::scene::running(crate::scene::qdrant(None));
     scene.qdrant().is_voter = false;
@@ -219,7 +228,7 @@ fn a_joiner_of_an_ended_generation_kills_qdrant_before_wiping_its_disk() {
     scene.at(2, confirmed(2, formed(2, "two")));
     acts(&scene.round(), &Action::KillQdrant);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
-    let dataless = Action::Discard(planner::decision::DiscardReason::Dataless);
+    let dataless = Action::DeleteLocalData(planner::decision::DiscardReason::NoCollections);
     acts(&scene.round(), &dataless);
 }
 
@@ -232,11 +241,11 @@ fn peers_may_differ_in_tls_only_if_both_support_mixed_connections() {
         ("https://us", false, true, true),
     ] {
         let (mut scene, mut member) = (Scene::empty(), report(2, NodeState::Member, None));
-        member.details.mixes_tls = they_mix;
+        member.details.supports_mixed_tls_peers = they_mix;
         scene.at(2, probe(member, None));
         scene.neighbour(3);
         assert_eq!(
-            unreachable_peer(&scene.seen, ours, we_mix).is_some(),
+            tls_incompatible_peer(&scene.seen, ours, we_mix).is_some(),
             refused
         );
     }

@@ -2,10 +2,10 @@
 //! permission.
 
 use planner::decision::{Action, Alarm, QuarantineReason, Reason};
-use planner::destruction::{may_quarantine, member_that_permits};
+use planner::destruction::{leader_permitting_quarantine, may_quarantine};
 use planner::ids::{PeerId, TaskId};
 use planner::observation::{Probe, QdrantProcess};
-use planner::records::{Admission, AdmissionKind, ControllerOrders, FORMAT, NodeState};
+use planner::records::{Admission, AdmissionAndDrain, AdmissionKind, FORMAT, NodeState};
 
 use crate::scene::{Scene, acts, address, alarmed, confirmed, formed, task, unknown};
 
@@ -15,11 +15,11 @@ pub fn permit(scene: &mut Scene, n: u8, for_whom: u8) {
 }
 
 fn grant(scene: &mut Scene, n: u8, kind: AdmissionKind, task: TaskId) {
-    let there = scene.seen.peers.get_mut(&address(n)).unwrap();
-    let Probe::Task { orders, .. } = there else {
+    let there = scene.seen.probes.get_mut(&address(n)).unwrap();
+    let Probe::Reported { orders, .. } = there else {
         panic!("no task is at that address");
     };
-    *orders = Some(ControllerOrders {
+    *orders = Some(AdmissionAndDrain {
         format: FORMAT,
         admission: Some(Admission { kind, task }),
         drain: None,
@@ -31,7 +31,7 @@ fn looping() -> Scene {
     let mut scene = Scene::member();
     scene.at(2, confirmed(2, formed(1, "one")));
     scene.seen.qdrant_process = QdrantProcess::Backoff("exit 101".to_owned());
-    scene.seen.crash_loop = Some("exit 101".to_owned());
+    scene.seen.crash_loop_last_exit = Some("exit 101".to_owned());
     scene
 }
 
@@ -43,13 +43,16 @@ fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
     assert!(
         matches!(&decision.reason, Reason::QuarantineNotPermitted(why, None) if why.contains("exit 101"))
     );
-    assert_eq!(decision.state, NodeState::HoldsData);
-    assert!(decision.recovery.cannot_run.is_some());
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::CannotRun(_))));
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
+    assert!(decision.recovery_status.qdrant_cannot_run_reason.is_some());
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::QdrantCannotRunWithData(_)
+    )));
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::StartMember);
-    assert!(decision.recovery.cannot_run.is_some());
+    assert!(decision.recovery_status.qdrant_cannot_run_reason.is_some());
     scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     acts(&scene.round(), &Action::Wait);
     // Qdrant recovers.
@@ -57,7 +60,10 @@ fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
     scene.seen.qdrant_process = well;
     let decision = scene.round();
     assert_eq!(
-        (decision.state, decision.recovery.cannot_run),
+        (
+            decision.reported_state,
+            decision.recovery_status.qdrant_cannot_run_reason
+        ),
         (NodeState::Member, None)
     );
 }
@@ -65,7 +71,7 @@ fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
 #[test]
 fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
     let leader = address(2);
-    let ground = QuarantineReason::Permitted { leader };
+    let ground = QuarantineReason::PermittedByController { leader };
     let mut scene = looping();
     permit(&mut scene, 2, 1);
     acts(&scene.round(), &Action::Quarantine(ground.clone()));
@@ -81,7 +87,7 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
             change(s, |report| report.is_leader = false);
         }),
         ("the leader is unverified", &|s| {
-            change(s, |report| report.verified = false)
+            change(s, |report| report.is_membership_verified = false)
         }),
         ("of another generation", &|s| {
             s.at(2, confirmed(2, formed(1, "uno")));
@@ -91,9 +97,9 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
             change(s, |report| report.service = "others".to_owned());
         }),
         ("without a cluster identity", &|s| {
-            if let Some(Probe::Task {
+            if let Some(Probe::Reported {
                 cluster_identity, ..
-            }) = s.seen.peers.get_mut(&address(2))
+            }) = s.seen.probes.get_mut(&address(2))
             {
                 *cluster_identity = None;
             }
@@ -108,19 +114,19 @@ fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
         let decision = scene.round();
         assert!(!matches!(decision.action, Action::Quarantine(_)), "{what}");
         let label = scene.seen.disk.label.as_ref().unwrap();
-        let word = member_that_permits(&ground, "vectors", &task(1), &scene.seen, label);
+        let word = leader_permitting_quarantine(&ground, "vectors", &task(1), &scene.seen, label);
         let runs = matches!(scene.seen.qdrant_process, QdrantProcess::Running(_));
         let may = may_quarantine(&ground, &scene.seen.disk, runs, None, word);
         assert!(may.is_err(), "{what}");
     }
     // Without a crash loop, the task does not quarantine its data even if the controller permits it.
-    scene.seen.crash_loop = None;
+    scene.seen.crash_loop_last_exit = None;
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     acts(&scene.round(), &Action::StartMember);
 }
 
 fn change(scene: &mut Scene, how: impl FnOnce(&mut planner::records::NodeReport)) {
-    if let Some(Probe::Task { report, .. }) = scene.seen.peers.get_mut(&address(2)) {
+    if let Some(Probe::Reported { report, .. }) = scene.seen.probes.get_mut(&address(2)) {
         how(report);
     }
 }
@@ -145,18 +151,18 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     let leader = address(2);
     acts(
         &scene.round(),
-        &Action::Quarantine(QuarantineReason::Permitted { leader }),
+        &Action::Quarantine(QuarantineReason::PermittedByController { leader }),
     );
     // If the peer was in fact removed and the cluster is fully replicated, the controller's permission is not needed.
     let mut complete = confirmed(2, formed(1, "one"));
-    if let Probe::Task { report, .. } = &mut complete {
+    if let Probe::Reported { report, .. } = &mut complete {
         report.is_fully_replicated = true;
-        report.peers = [PeerId(2)].into();
+        report.raft_peers = [PeerId(2)].into();
     }
     scene.at(2, complete);
     acts(
         &scene.round(),
-        &Action::Quarantine(QuarantineReason::Removed { leader }),
+        &Action::Quarantine(QuarantineReason::PeerRemoved { leader }),
     );
 }
 
@@ -169,7 +175,7 @@ fn readiness_ends_when_the_data_is_quarantined() {
     permit(&mut scene, 2, 1);
     assert_eq!(scene.round().ready, Ok(()));
     scene.seen.disk = planner::observation::Disk {
-        quarantined: true,
+        has_quarantined_data: true,
         was_ready: true,
         ..planner::observation::Disk::EMPTY
     };

@@ -5,8 +5,8 @@ use planner::ids::PeerId;
 use planner::observation::{Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    ClaimMode, ClaimOutcome, ClusterIdentity, NodeState, OwnRecoveryClaim, PendingRejoin, Stage,
-    StoppedForClaim,
+    ClaimMode, ClaimOutcome, ClusterIdentity, NodeState, OwnRecoveryClaim,
+    RejoinAfterQuorumRecovery, Stage, StoppedForRecoveryClaim,
 };
 
 use crate::scene::{
@@ -36,7 +36,7 @@ pub fn half_lost() -> Scene {
     for n in 2..=6 {
         let mut member = record(n, NodeState::Member, Some(id(1, "one")));
         member.peer_id = Some(PeerId(n.into()));
-        scene.store().members.insert(task(n), member);
+        scene.store().heartbeat_records.insert(task(n), member);
     }
     for n in 4..=6 {
         scene.at(n, Probe::Unreachable);
@@ -48,7 +48,7 @@ pub fn half_lost() -> Scene {
 pub fn survivor(scene: &mut Scene, n: u8, change: impl FnOnce(&mut planner::records::NodeReport)) {
     let mut report = report(n, NodeState::Member, Some(id(1, "one")));
     report.peer_id = Some(PeerId(n.into()));
-    report.peers = peers(1..=6);
+    report.raft_peers = peers(1..=6);
     report.is_serving = true;
     report.details.quorum_lost = true;
     report.details.commit_index = Some(20 - u64::from(n));
@@ -61,12 +61,12 @@ pub fn stops_for_claim(scene: &mut Scene, n: u8) {
     survivor(scene, n, |report| {
         report.state = NodeState::HoldsData;
         report.is_serving = false;
-        report.details.recovery.stopped_for_claim = Some("two".into());
+        report.details.recovery.stopped_for_recovery_claim = Some("two".into());
     });
 }
 
 pub fn claims_recovery(decision: &Decision) -> bool {
-    matches!(decision.action, Action::ClaimRecovery { .. })
+    matches!(decision.action, Action::ClaimQuorumRecovery { .. })
 }
 
 pub fn survivors() -> std::collections::BTreeMap<PeerId, planner::ids::TaskId> {
@@ -78,19 +78,19 @@ pub fn claimant(raft_was_reset: bool) -> Scene {
     let mut scene = half_lost();
     let label = scene.seen.disk.label.as_mut().unwrap();
     label.recovery_claim = Some(OwnRecoveryClaim {
-        claim: id(2, "two"),
-        previous: id(1, "one"),
+        claimed_generation: id(2, "two"),
+        previous_generation: id(1, "one"),
         survivors: survivors(),
-        missing: peers(4..=6),
-        stale_peers: Default::default(),
-        commit_index: 20,
+        unreachable_peers: peers(4..=6),
+        outdated_survivors: Default::default(),
+        commit_index_before_reset: 20,
         raft_was_reset,
     });
     let mut claim = entry("two", None);
     claim.claim.mode = ClaimMode::QuorumRecovery;
     claim.claim.task = task(1);
     claim.claim.survivors = survivors();
-    claim.claim.previous = Some(id(1, "one"));
+    claim.claim.previous_generation = Some(id(1, "one"));
     scene.store().generations.insert(2, claim);
     scene
 }
@@ -105,10 +105,10 @@ pub fn held() -> Scene {
 }
 
 /// The record that a peer writes to its disk when it stops Qdrant for task 3's quorum recovery.
-pub fn hold() -> StoppedForClaim {
-    StoppedForClaim {
-        task: task(3),
-        claim: id(2, "two"),
+pub fn hold() -> StoppedForRecoveryClaim {
+    StoppedForRecoveryClaim {
+        claimant: task(3),
+        claimed_generation: id(2, "two"),
     }
 }
 
@@ -116,8 +116,8 @@ pub fn hold() -> StoppedForClaim {
 pub fn second() -> ClusterIdentity {
     ClusterIdentity {
         bootstrapper: PeerId(3),
-        survivors: peers(1..=3),
-        stale_peers: Default::default(),
+        quorum_loss_survivors: peers(1..=3),
+        outdated_survivors: Default::default(),
         ..formed(2, "two")
     }
 }
@@ -135,7 +135,7 @@ fn the_most_advanced_survivor_claims_once_the_missing_peers_time_out() {
     }
     acts(
         &claim,
-        &Action::ClaimRecovery {
+        &Action::ClaimQuorumRecovery {
             number: 2,
             previous: id(1, "one"),
             survivors: survivors(),
@@ -145,7 +145,7 @@ fn the_most_advanced_survivor_claims_once_the_missing_peers_time_out() {
         },
     );
     assert_eq!(
-        (claim.phase, claim.state),
+        (claim.phase, claim.reported_state),
         (Phase::RecoveringQuorum, NodeState::HoldsData)
     );
     assert!(claim.quorum_lost);
@@ -155,7 +155,7 @@ fn the_most_advanced_survivor_claims_once_the_missing_peers_time_out() {
 fn one_of_two_voters_recovers_and_a_single_node_never_does() {
     let mut scene = half_lost();
     for n in 2..=6 {
-        scene.seen.peers.remove(&address(n));
+        scene.seen.probes.remove(&address(n));
     }
     scene.listed([]);
     scene.qdrant().peers = peers([1, 2]);
@@ -163,7 +163,7 @@ fn one_of_two_voters_recovers_and_a_single_node_never_does() {
     scene.qdrant().peers = peers([1]);
     let mut alone = half_lost();
     alone.qdrant().peers = peers([1]);
-    alone.seen.peers.clear();
+    alone.seen.probes.clear();
     alone.listed([]);
     assert!(!claims_recovery(&alone.rounds(COMPLETE * 2)));
 }
@@ -173,11 +173,11 @@ fn one_of_two_voters_recovers_and_a_single_node_never_does() {
 fn every_unmet_precondition_blocks_the_claim() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 22] = [
         ("automatic recovery is disabled", &|s| {
-            s.settings.quorum_recovery = false
+            s.settings.auto_quorum_recovery = false
         }),
         ("our writes commit", &|s| s.qdrant().can_commit = Some(true)),
         ("nothing is stored here", &|s| {
-            s.seen.disk.collections = false
+            s.seen.disk.has_collections = false
         }),
         ("a survivor does not report the quorum loss", &|s| {
             survivor(s, 2, |h| h.details.quorum_lost = false)
@@ -259,7 +259,12 @@ fn every_unmet_precondition_blocks_the_claim() {
 fn an_advancing_heartbeat_blocks_the_claim() {
     let mut scene = half_lost();
     for heartbeat in 0..COMPLETE * 2 {
-        scene.store().members.get_mut(&task(5)).unwrap().heartbeat = heartbeat;
+        scene
+            .store()
+            .heartbeat_records
+            .get_mut(&task(5))
+            .unwrap()
+            .counter = heartbeat;
         assert!(!claims_recovery(&scene.round()));
     }
     assert!(claims_recovery(&scene.rounds(COMPLETE)));
@@ -269,14 +274,19 @@ fn an_advancing_heartbeat_blocks_the_claim() {
 fn heartbeats_of_survivors_and_empty_tasks_do_not_block_the_claim() {
     let mut scene = half_lost();
     let empty = record(7, NodeState::Empty, None);
-    scene.store().members.insert(task(7), empty);
+    scene.store().heartbeat_records.insert(task(7), empty);
     let mut there = report(7, NodeState::Empty, None);
-    there.quarantined = true;
+    there.has_quarantined_data = true;
     scene.at(7, probe(there, None));
     scene.listed([2, 3, 7]);
     let claims = (0..COMPLETE + 2).any(|heartbeat| {
         for n in [2, 7] {
-            scene.store().members.get_mut(&task(n)).unwrap().heartbeat = heartbeat;
+            scene
+                .store()
+                .heartbeat_records
+                .get_mut(&task(n))
+                .unwrap()
+                .counter = heartbeat;
         }
         claims_recovery(&scene.round())
     });
@@ -301,7 +311,7 @@ fn a_local_pause_or_a_newly_unreachable_survivor_resets_the_timer() {
 #[test]
 fn the_alarm_names_what_blocks_the_recovery() {
     let mut scene = half_lost();
-    scene.settings.quorum_recovery = false;
+    scene.settings.auto_quorum_recovery = false;
     let decision = scene.rounds(COMPLETE);
     acts(&decision, &Action::Wait);
     assert!(decision.alarms.iter().any(|alarm| matches!(alarm,
@@ -317,7 +327,7 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
         &decision,
         "waiting for the other survivors to stop Qdrant: task-2 task-3",
     );
-    assert!(decision.renew_lease);
+    assert!(decision.renew_claim_lease);
     assert!(alarmed(&decision, |a| matches!(
         a,
         Alarm::QuorumRecovery { missing: 3, .. }
@@ -328,7 +338,7 @@ fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
     scene.at(2, Probe::Unreachable);
     acts(&scene.round(), &Action::KillQdrant);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
-    acts(&scene.round(), &Action::StartReinit);
+    acts(&scene.round(), &Action::ReinitAsSoleVoter);
 }
 
 #[test]
@@ -339,7 +349,7 @@ fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
     scene.rounds(COMPLETE);
     acts(&scene.round(), &Action::Wait);
     scene.qdrant().is_leader = true;
-    acts(&scene.round(), &Action::FormGeneration);
+    acts(&scene.round(), &Action::RecordGenerationFormed);
     for back in [NodeState::Member, NodeState::HoldsData] {
         let mut scene = scene.clone();
         survivor(&mut scene, 4, |report| report.state = back);
@@ -348,10 +358,10 @@ fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
     let mut heartbeats = scene.clone();
     heartbeats
         .store()
-        .members
+        .heartbeat_records
         .get_mut(&task(4))
         .unwrap()
-        .heartbeat += 1;
+        .counter += 1;
     hindered(&heartbeats.round(), "is still writing heartbeats");
     let mut commits = scene.clone();
     survivor(&mut commits, 2, |report| report.details.quorum_lost = false);
@@ -379,11 +389,11 @@ fn a_formed_recovery_is_settled_and_replaces_the_old_cluster_identity() {
         ..second()
     };
     scene.store().generations.get_mut(&2).unwrap().outcome =
-        Some(ClaimOutcome::Formed(formed.clone()));
+        Some(ClaimOutcome::GenerationFormed(formed.clone()));
     acts(&scene.round(), &Action::RecordMembership(formed.clone()));
     let generations = scene.store().generations.clone();
     let mut scene = Scene::member().disk(Stage::Member, &formed);
-    scene.seen.disk.collections = true;
+    scene.seen.disk.has_collections = true;
     scene.store().generations = generations;
     let qdrant = scene.qdrant();
     qdrant.is_leader = true;
@@ -391,7 +401,10 @@ fn a_formed_recovery_is_settled_and_replaces_the_old_cluster_identity() {
         reached_initial_size: true,
         ..formed
     };
-    acts(&scene.round(), &Action::PublishIdentity(complete.clone()));
+    acts(
+        &scene.round(),
+        &Action::PublishClusterIdentity(complete.clone()),
+    );
     scene.qdrant().cluster_identity = Observed::Known(Some(complete));
     acts(&scene.round(), &Action::Wait);
 }
@@ -405,7 +418,7 @@ fn a_claim_that_fails_before_raft_is_reset_leaves_no_trace() {
             Some(outcome) => there.outcome = Some(outcome),
             None => there.claim.token = "uno".into(),
         }
-        acts(&scene.round(), &Action::Resume);
+        acts(&scene.round(), &Action::ClearFailedRecoveryClaim);
     }
 }
 
@@ -422,7 +435,11 @@ fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
         Alarm::QuorumRecoveryFails(_)
     )));
     assert_eq!(
-        (decision.state, decision.quorum_lost, decision.commit_index),
+        (
+            decision.reported_state,
+            decision.quorum_lost,
+            decision.commit_index
+        ),
         (NodeState::HoldsData, true, Some(20))
     );
     let again = (0..COMPLETE + 4)
@@ -431,7 +448,7 @@ fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
         .unwrap();
     assert!(matches!(
         again.action,
-        Action::ClaimRecovery { number: 3, .. }
+        Action::ClaimQuorumRecovery { number: 3, .. }
     ));
     // Four of six peers are reachable, but one of them can no longer vote.
     survivor(&mut scene, 4, |_| {});
@@ -449,7 +466,7 @@ fn a_claim_that_cannot_proceed_is_abandoned() {
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let last = scene.rounds(COMPLETE * 3);
     assert!(
-        matches!(last.action, Action::Abandon { number: 2, .. }),
+        matches!(last.action, Action::AbandonClaim { number: 2, .. }),
         "{}",
         last.reason
     );
@@ -459,7 +476,10 @@ fn a_claim_that_cannot_proceed_is_abandoned() {
         .generations
         .insert(3, entry("three", None));
     let decision = overtaken.round();
-    assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
 }
 
 #[test]
@@ -472,16 +492,25 @@ fn survivors_stop_in_turn_for_the_claim_of_another() {
         (Phase::Member, Action::Wait)
     );
     stops_for_claim(&mut scene, 2);
-    acts(&scene.round(), &Action::StopForClaim(hold()));
+    acts(&scene.round(), &Action::StopForQuorumRecovery(hold()));
     scene.seen.qdrant_process = QdrantProcess::Stopped;
-    scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(hold());
+    scene
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .stopped_for_recovery_claim = Some(hold());
     let decision = scene.round();
     waits(
         &decision,
         "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
-    assert_eq!(decision.state, NodeState::HoldsData);
-    assert_eq!(decision.recovery.stopped_for_claim, Some("two".into()));
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
+    assert_eq!(
+        decision.recovery_status.stopped_for_recovery_claim,
+        Some("two".into())
+    );
     // While the store is unreadable, the quorum recovery may have succeeded unnoticed, so Qdrant stays stopped.
     let store = std::mem::replace(&mut scene.seen.store, unknown());
     waits(
@@ -500,12 +529,15 @@ fn a_survivor_whose_writes_commit_abandons_the_claim() {
     stops_for_claim(&mut scene, 2);
     scene.qdrant().can_commit = Some(true);
     let decision = scene.round();
-    assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
     assert!(matches!(decision.reason, Reason::OwnGenerationRunning(..)));
     // A leader that has not yet confirmed that it can commit may be isolated, so it does not abandon the claim.
     scene.qdrant().can_commit = None;
     scene.qdrant().is_leader = true;
-    acts(&scene.round(), &Action::StopForClaim(hold()));
+    acts(&scene.round(), &Action::StopForQuorumRecovery(hold()));
 }
 
 #[test]
@@ -515,7 +547,10 @@ fn a_claimant_that_dies_is_not_waited_for() {
     scene.at(3, Probe::Unreachable);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.wait(CLAIM_TIMEOUT);
-    assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
 }
 
 /// Peer 3 has formed generation 2 by quorum recovery. This peer rejoins first, and then peer 2.
@@ -524,7 +559,7 @@ pub fn rejoining() -> Scene {
     scene.record_formed(&second());
     stops_for_claim(&mut scene, 2);
     let mut there = confirmed(3, second());
-    if let Probe::Task { report, .. } = &mut there {
+    if let Probe::Reported { report, .. } = &mut there {
         report.peer_id = Some(PeerId(3));
     }
     scene.at(3, there);
@@ -543,7 +578,7 @@ fn a_listed_survivor_rejoins_with_its_data() {
     };
     let decision = scene.round();
     acts(&decision, &expected);
-    assert_eq!(decision.state, NodeState::HoldsData);
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
     // If only the store shows the new generation, the task waits until it can rejoin through a member.
     scene.at(3, Probe::Unreachable);
     waits(&scene.round(), "none of its members is reachable");
@@ -562,25 +597,25 @@ fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
     let newer = id(2, "two");
     acts(
         &scene.round(),
-        &Action::Quarantine(QuarantineReason::Superseded { newer }),
+        &Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }),
     );
     scene.seen.disk.peer_id = Some(PeerId(1));
-    scene.seen.disk.collections = false;
-    assert!(matches!(scene.round().action, Action::Discard(_)));
+    scene.seen.disk.has_collections = false;
+    assert!(matches!(scene.round().action, Action::DeleteLocalData(_)));
 }
 
 /// A rejoining task whose on-disk Raft state lists these voters. `joined` is whether that state shows a join.
 pub fn rejoiner(voters: impl IntoIterator<Item = u64>, joined: bool) -> Scene {
     let mut scene = rejoining();
     scene.seen.qdrant_process = QdrantProcess::Stopped;
-    let mut label = planner::records::DataLabel::of(&second(), Stage::Joining);
-    label.rejoin = Some(PendingRejoin {
+    let mut label = planner::records::DataLabel::for_generation(&second(), Stage::Joining);
+    label.pending_rejoin = Some(RejoinAfterQuorumRecovery {
         departed_voters: peers(4..=6),
-        commit_index: Some(20),
+        old_generation_commit_index: Some(20),
     });
     scene.seen.disk.label = Some(label);
     scene.seen.disk.voters = peers(voters);
-    scene.seen.disk.joined = joined;
+    scene.seen.disk.has_joined_raft = joined;
     scene
 }
 
@@ -601,7 +636,12 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
     acts(&inside.round(), &Action::StartMember);
     // If no peer was left out of the new generation, the old Raft state cannot be distinguished from the new one.
     let label = inside.seen.disk.label.as_mut().unwrap();
-    label.rejoin.as_mut().unwrap().departed_voters.clear();
+    label
+        .pending_rejoin
+        .as_mut()
+        .unwrap()
+        .departed_voters
+        .clear();
     assert!(matches!(inside.round().action, Action::StartRejoin { .. }));
 }
 
@@ -638,7 +678,7 @@ fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     });
     waits(&scene.round(), "task-2 to rejoin first");
     let mut inside = confirmed(2, second());
-    if let Probe::Task { report, .. } = &mut inside {
+    if let Probe::Reported { report, .. } = &mut inside {
         report.peer_id = Some(PeerId(1));
         report.is_leader = false;
     }

@@ -1,10 +1,13 @@
 //! Tests which tasks get an operator's remedy, and when it is refused.
 
-use planner::membership::memory::{MembershipState, MustNotRun};
-use planner::membership::rescue::{may_apply, may_quarantine_collection, may_release, targets};
+use planner::membership::memory::{MembershipState, QdrantMustNotRun};
+use planner::membership::rescue::{
+    is_still_rescue_target, may_quarantine_collection, may_stop_waiting_for_claim,
+    select_target_tasks,
+};
 use planner::observation::Probe;
 use planner::records::{
-    CrashCause, NodeReport, NodeState, RaftEntry, RaftEntryId, Remedy, StoppedForClaim,
+    CrashCause, NodeReport, NodeState, RaftEntry, RaftEntryId, Remedy, StoppedForRecoveryClaim,
 };
 
 use crate::scene::{Scene, entry, id, probe, record, report, task};
@@ -22,22 +25,22 @@ fn exited(n: u8, entry: Option<RaftEntryId>) -> NodeReport {
     let mut report = serving(n, ENTRY.index);
     let operation = "update_collection".to_owned();
     report.is_serving = false;
-    report.details.rescue.cause = Some(CrashCause {
+    report.details.rescue.crash_cause = Some(CrashCause {
         collection: Some("c".into()),
-        entry: entry.map(|id| RaftEntry { id, operation }),
+        raft_entry: entry.map(|id| RaftEntry { id, operation }),
     });
     report
 }
 
 fn failing(n: u8, entry: Option<RaftEntryId>) -> NodeReport {
     let mut report = exited(n, entry);
-    report.details.rescue.failing = true;
+    report.details.rescue.is_failing_despite_restarts = true;
     report
 }
 
 /// The numbers of the tasks that get the order, or `refused`.
 fn ordered(remedy: &Remedy, tasks: &[NodeReport]) -> String {
-    match targets(remedy, &Vec::from_iter(tasks)) {
+    match select_target_tasks(remedy, &Vec::from_iter(tasks)) {
         Ok(tasks) => tasks
             .iter()
             .map(|it| it.task.0.replace("task-", ""))
@@ -48,7 +51,7 @@ fn ordered(remedy: &Remedy, tasks: &[NodeReport]) -> String {
 
 #[test]
 fn a_collection_is_set_aside_only_where_qdrant_fails() {
-    let remedy = Remedy::SetAside("c".into());
+    let remedy = Remedy::SetCollectionAside("c".into());
     let mut of_another_cluster = exited(4, None);
     of_another_cluster.generation = Some(id(1, "other"));
     let tasks = [
@@ -58,9 +61,15 @@ fn a_collection_is_set_aside_only_where_qdrant_fails() {
         of_another_cluster,
     ];
     assert_eq!(ordered(&remedy, &tasks), "12");
-    assert_eq!(ordered(&Remedy::SetAside("other".into()), &tasks), "1");
+    assert_eq!(
+        ordered(&Remedy::SetCollectionAside("other".into()), &tasks),
+        "1"
+    );
     assert_eq!(ordered(&remedy, &tasks[1..]), "refused");
-    assert_eq!(ordered(&Remedy::Load("c".into()), &tasks), "refused");
+    assert_eq!(
+        ordered(&Remedy::LoadSetAsideCollection("c".into()), &tasks),
+        "refused"
+    );
 }
 
 #[test]
@@ -70,10 +79,13 @@ fn only_an_entry_that_qdrant_keeps_failing_on_is_skipped() {
         exited(2, Some(ENTRY)),
         failing(3, None),
     ];
-    assert_eq!(ordered(&Remedy::SkipEntry(ENTRY), &tasks), "12");
-    assert_eq!(ordered(&Remedy::SkipEntry(ENTRY), &tasks[1..]), "refused");
+    assert_eq!(ordered(&Remedy::SkipRaftEntry(ENTRY), &tasks), "12");
+    assert_eq!(
+        ordered(&Remedy::SkipRaftEntry(ENTRY), &tasks[1..]),
+        "refused"
+    );
     for (index, term) in [(21, 3), (20, 4)] {
-        let other = Remedy::SkipEntry(RaftEntryId { index, term });
+        let other = Remedy::SkipRaftEntry(RaftEntryId { index, term });
         assert_eq!(ordered(&other, &tasks), "refused");
     }
 }
@@ -81,8 +93,8 @@ fn only_an_entry_that_qdrant_keeps_failing_on_is_skipped() {
 #[test]
 fn a_task_that_is_behind_skips_the_entry_only_if_no_task_has_survived_it() {
     let tasks = [failing(1, Some(ENTRY)), serving(2, 19), serving(3, 20)];
-    assert_eq!(ordered(&Remedy::SkipEntry(ENTRY), &tasks[..2]), "12");
-    assert_eq!(ordered(&Remedy::SkipEntry(ENTRY), &tasks), "1");
+    assert_eq!(ordered(&Remedy::SkipRaftEntry(ENTRY), &tasks[..2]), "12");
+    assert_eq!(ordered(&Remedy::SkipRaftEntry(ENTRY), &tasks), "1");
 }
 
 #[test]
@@ -90,7 +102,7 @@ fn a_task_that_is_behind_refuses_the_order_if_it_sees_a_survivor_itself() {
     let accepts_beside = |other| {
         let mut scene = Scene::member();
         scene.at(3, probe(other, None));
-        may_apply(&Remedy::SkipEntry(ENTRY), &serving(1, 19), &scene.seen)
+        is_still_rescue_target(&Remedy::SkipRaftEntry(ENTRY), &serving(1, 19), &scene.seen)
     };
     assert!(accepts_beside(failing(3, Some(ENTRY))));
     assert!(!accepts_beside(serving(3, 20)));
@@ -109,29 +121,37 @@ fn a_collection_is_quarantined_only_if_it_fails_to_load_without_its_replicas() {
 
 #[test]
 fn a_remedy_does_not_restart_a_fenced_peer() {
-    let restarts = |verdict: fn(String) -> MustNotRun| {
+    let restarts = |verdict: fn(String) -> QdrantMustNotRun| {
         let mut memory = MembershipState::default();
-        memory.must_not_run = Some(verdict(String::new()));
-        memory.allow_restart();
-        memory.must_not_run.is_none()
+        memory.must_not_run_reason = Some(verdict(String::new()));
+        memory.allow_restart_after_rescue();
+        memory.must_not_run_reason.is_none()
     };
-    assert!(restarts(MustNotRun::Stopped));
-    assert!(!restarts(MustNotRun::Removed) && !restarts(MustNotRun::Broken));
+    assert!(restarts(QdrantMustNotRun::ConsensusBroken));
+    assert!(
+        !restarts(QdrantMustNotRun::PeerRemoved) && !restarts(QdrantMustNotRun::GenerationMismatch)
+    );
 }
 
 #[test]
 fn a_task_is_not_released_while_the_claimed_generation_may_exist() {
     let refusal = |change: fn(&mut Scene)| {
         let mut scene = Scene::member();
-        scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(StoppedForClaim {
-            task: task(2),
-            claim: id(2, "two"),
+        scene
+            .seen
+            .disk
+            .label
+            .as_mut()
+            .unwrap()
+            .stopped_for_recovery_claim = Some(StoppedForRecoveryClaim {
+            claimant: task(2),
+            claimed_generation: id(2, "two"),
         });
         scene.listed([3]);
         scene.neighbour(3);
         scene.at(2, Probe::Unreachable);
         change(&mut scene);
-        may_release(&scene.settings, &scene.seen).err()
+        may_stop_waiting_for_claim(&scene.settings, &scene.seen).err()
     };
     assert_eq!(refusal(|_| {}), None);
     let refused = |why: &str, change| assert!(refusal(change).unwrap().0.contains(why), "{why}");
@@ -152,6 +172,6 @@ fn a_task_is_not_released_while_the_claimed_generation_may_exist() {
     });
     refused("task-2 runs", |scene| {
         let heartbeat = record(2, NodeState::Member, Some(id(2, "two")));
-        scene.store().members.insert(task(2), heartbeat);
+        scene.store().heartbeat_records.insert(task(2), heartbeat);
     });
 }

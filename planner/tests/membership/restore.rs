@@ -5,7 +5,7 @@ use planner::ids::PeerId;
 use planner::observation::{Disk, Probe, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{
-    Admission, AdmissionKind, ClaimMode, ClaimOutcome, ClusterIdentity, ControllerOrders,
+    Admission, AdmissionAndDrain, AdmissionKind, ClaimMode, ClaimOutcome, ClusterIdentity,
     DataLabel, FORMAT, NodeState, OwnRecoveryClaim, Stage,
 };
 
@@ -20,7 +20,7 @@ const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
 /// Generation 2, which began with a restore.
 fn second() -> ClusterIdentity {
     ClusterIdentity {
-        restore: true,
+        has_unfinished_restore: true,
         ..formed(2, "two")
     }
 }
@@ -28,7 +28,7 @@ fn second() -> ClusterIdentity {
 /// An empty task that finds the records and backups of generation 1, but no live member.
 fn lost() -> Scene {
     let mut scene = Scene::lost();
-    scene.store().backups = Some(true);
+    scene.store().has_backups = Some(true);
     scene
 }
 
@@ -50,11 +50,11 @@ fn member() -> Scene {
         ..second()
     };
     let mut scene = Scene::empty().disk(Stage::Member, &cluster_identity);
-    scene.seen.disk.collections = true;
+    scene.seen.disk.has_collections = true;
     scene.record_formed(&formed(1, "one"));
     scene.record_formed(&cluster_identity);
     scene.seen.qdrant_process = running(qdrant(Some(cluster_identity)));
-    scene.qdrant().orders = Observed::Known(ControllerOrders {
+    scene.qdrant().admission_and_drain = Observed::Known(AdmissionAndDrain {
         format: FORMAT,
         admission: Some(Admission {
             kind: AdmissionKind::Serve,
@@ -66,8 +66,8 @@ fn member() -> Scene {
 }
 
 fn abandons(decision: &planner::decision::Decision, claim: u64) -> bool {
-    matches!(&decision.action, Action::Abandon { number, .. } if *number == claim)
-        && matches!(decision.reason, Reason::ClaimOvertaken(_))
+    matches!(&decision.action, Action::AbandonClaim { number, .. } if *number == claim)
+        && matches!(decision.reason, Reason::ClaimNoLongerAllowed(_))
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_lost_generation_with_backups_is_followed_by_one_that_restores_them() {
     let mut scene = lost();
     waits(&scene.rounds(COMPLETE - 1), "is reachable (no activity");
     let decision = scene.round();
-    let claim = Action::Claim {
+    let claim = Action::ClaimBootstrap {
         number: 2,
         previous: Some(id(1, "one")),
         mode: ClaimMode::Restore,
@@ -90,13 +90,13 @@ fn a_lost_generation_with_backups_is_followed_by_one_that_restores_them() {
 #[test]
 fn whether_there_are_backups_must_be_known() {
     for mut scene in [Scene::lost(), Scene::empty()] {
-        scene.store().backups = None;
+        scene.store().has_backups = None;
         let decision = scene.rounds(COMPLETE * 2);
         waits(&decision, "the store has not been checked for backups yet");
     }
     let mut scene = claimant();
     scene.rounds(COMPLETE);
-    scene.store().backups = None;
+    scene.store().has_backups = None;
     waits(&scene.rounds(3), "not been checked for backups");
 }
 
@@ -104,13 +104,13 @@ fn whether_there_are_backups_must_be_known() {
 /// the backups belong to this service.
 #[test]
 fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_timeout() {
-    let first = Action::Claim {
+    let first = Action::ClaimBootstrap {
         number: 1,
         previous: None,
         mode: ClaimMode::Restore,
     };
     let mut scene = Scene::empty();
-    scene.store().backups = Some(true);
+    scene.store().has_backups = Some(true);
     let nameless = scene.clone().rounds(COMPLETE * 2);
     waits(&nameless, "see the alarm");
     assert!(alarmed(&nameless, |a| a
@@ -119,10 +119,10 @@ fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_time
     scene.identity("store", SERVICE, None);
 
     let mut asked = scene.clone();
-    asked.settings.restore = false;
+    asked.settings.auto_restore = false;
     let decision = asked.rounds(COMPLETE * 2);
     waits(&decision, "see the alarm");
-    assert_eq!(decision.phase, Phase::Blocked);
+    assert_eq!(decision.phase, Phase::NeedsOperator);
     assert!(alarmed(&decision, |a| a.to_string().contains("=wait")));
 
     waits(
@@ -136,7 +136,7 @@ fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_time
     assert_eq!(decision.alarms, [Alarm::ClusterLost { lost: None, mode }]);
 
     let alive = record(2, NodeState::Member, Some(id(1, "one")));
-    heartbeats.store().members.insert(task(2), alive);
+    heartbeats.store().heartbeat_records.insert(task(2), alive);
     heartbeats.at(2, Probe::Unreachable);
     waits(&heartbeats.rounds(COMPLETE - 1), "lists cluster members");
     heartbeats.at(3, Probe::Inconclusive("401".to_owned()));
@@ -146,14 +146,14 @@ fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_time
 #[test]
 fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     let mut restores = claimant();
-    acts(&restores.rounds(COMPLETE), &Action::FormGeneration);
+    acts(&restores.rounds(COMPLETE), &Action::RecordGenerationFormed);
     let mut gone = restores.clone();
-    gone.store().backups = Some(false);
+    gone.store().has_backups = Some(false);
     assert!(abandons(&gone.round(), 2));
 
     // An empty cluster may not be bootstrapped once backups exist, so the claim is abandoned even while DNS is failing.
     let mut founds = Scene::claimant();
-    founds.store().backups = Some(true);
+    founds.store().has_backups = Some(true);
     founds.dns_fails();
     assert!(abandons(&founds.round(), 1));
 
@@ -161,7 +161,7 @@ fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     gone.seen.qdrant_process = QdrantProcess::Stopped;
     let there = gone.store().generations.get_mut(&2).unwrap();
     there.outcome = Some(abandoned());
-    let claim = Action::Claim {
+    let claim = Action::ClaimBootstrap {
         number: 3,
         previous: Some(id(1, "one")),
         mode: ClaimMode::Bootstrap,
@@ -172,12 +172,12 @@ fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
 #[test]
 fn a_restore_claim_is_not_formed_in_manual_restore_mode() {
     let mut scene = claimant();
-    scene.settings.restore = false;
+    scene.settings.auto_restore = false;
     let decision = scene.rounds(COMPLETE);
     waits(&decision, "see the alarm");
     assert!(alarmed(&decision, |a| matches!(
         a,
-        Alarm::RestoreNeeded { .. }
+        Alarm::RestoreNeedsOperator { .. }
     )));
 }
 
@@ -194,7 +194,7 @@ fn no_task_serves_until_the_restore_is_recorded_as_finished() {
     scene.qdrant().is_restore_finished = Observed::Known(true);
     let decision = scene.round();
     assert_eq!(decision.ready, Ok(()));
-    acts(&decision, &Action::FinishRestore);
+    acts(&decision, &Action::ClearRestoreFlag);
     let why = NotReady::Restoring.to_string();
     assert!(why.starts_with("restoring"), "{why}");
 }
@@ -202,23 +202,38 @@ fn no_task_serves_until_the_restore_is_recorded_as_finished() {
 #[test]
 fn a_bootstrapped_generation_does_not_check_for_a_restore() {
     let mut scene = member();
-    scene.seen.disk.label.as_mut().unwrap().restore = false;
+    scene
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .has_unfinished_restore = false;
     assert_eq!(scene.round().ready, Ok(()));
 }
 
 #[test]
 fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     let mut scene = member();
-    scene.seen.disk.label.as_mut().unwrap().restore = false;
+    scene
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .has_unfinished_restore = false;
     acts(&scene.round(), &Action::Wait);
     scene.qdrant().is_leader = true;
     // The task is alone, but the cluster already reached its initial size in the past.
     let told = ClusterIdentity {
         reached_initial_size: true,
-        restore: false,
+        has_unfinished_restore: false,
         ..second()
     };
-    acts(&scene.round(), &Action::PublishIdentity(told.clone()));
+    acts(
+        &scene.round(),
+        &Action::PublishClusterIdentity(told.clone()),
+    );
     scene.qdrant().cluster_identity = Observed::Known(Some(told));
     acts(&scene.round(), &Action::Wait);
 }
@@ -228,8 +243,14 @@ fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
 fn a_finished_restore_stays_finished() {
     let mut scene = member();
     scene.qdrant().is_restore_finished = Observed::Known(true);
-    acts(&scene.round(), &Action::FinishRestore);
-    scene.seen.disk.label.as_mut().unwrap().restore = false;
+    acts(&scene.round(), &Action::ClearRestoreFlag);
+    scene
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .has_unfinished_restore = false;
     scene.seen.disk.was_ready = true;
     scene.qdrant().is_restore_finished = unknown();
     assert_eq!(scene.round().ready, Ok(()));
@@ -249,16 +270,16 @@ fn readiness_from_an_earlier_generation_does_not_apply_during_a_restore() {
     ];
     for child in children {
         let mut scene = member();
-        scene.memory.ready = true;
+        scene.memory.has_become_ready = true;
         scene.seen.disk.was_ready = true;
         scene.seen.qdrant_process = child;
         assert_eq!(scene.round().ready, Err(NotReady::Restoring));
-        scene.seen.disk.label = Some(DataLabel::of(&second(), Stage::Joining));
+        scene.seen.disk.label = Some(DataLabel::for_generation(&second(), Stage::Joining));
         assert_eq!(scene.round().ready, Err(NotReady::Restoring));
     }
     let mut scene = Scene::empty();
-    scene.memory.ready = true;
-    scene.seen.disk.quarantined = true;
+    scene.memory.has_become_ready = true;
+    scene.seen.disk.has_quarantined_data = true;
     assert_eq!(scene.round().ready, Ok(()));
     scene.at(2, confirmed(2, second()));
     let decision = scene.round();
@@ -285,37 +306,37 @@ fn a_joiner_records_the_unfinished_restore_in_its_data_label() {
 fn a_formed_restore_is_settled_and_published_with_its_restore_flag() {
     let mut scene = claimant();
     scene.rounds(COMPLETE);
-    let outcome = ClaimOutcome::Formed(second());
+    let outcome = ClaimOutcome::GenerationFormed(second());
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(outcome);
     acts(&scene.round(), &Action::RecordMembership(second()));
     let mut scene = scene.disk(Stage::Member, &second());
-    scene.memory.verified = true;
-    acts(&scene.round(), &Action::PublishIdentity(second()));
+    scene.memory.is_membership_verified = true;
+    acts(&scene.round(), &Action::PublishClusterIdentity(second()));
 }
 
 #[test]
 fn survivors_inherit_an_unfinished_restore_but_not_a_finished_one() {
-    for restore in [true, false] {
+    for has_unfinished_restore in [true, false] {
         let label = DataLabel {
-            restore,
+            has_unfinished_restore,
             recovery_claim: Some(OwnRecoveryClaim {
-                claim: id(3, "three"),
-                previous: id(2, "two"),
+                claimed_generation: id(3, "three"),
+                previous_generation: id(2, "two"),
                 survivors: [(PeerId(1), task(1))].into(),
-                missing: Default::default(),
-                commit_index: 9,
+                unreachable_peers: Default::default(),
+                commit_index_before_reset: 9,
                 raft_was_reset: true,
-                stale_peers: Default::default(),
+                outdated_survivors: Default::default(),
             }),
-            ..DataLabel::of(&second(), Stage::Member)
+            ..DataLabel::for_generation(&second(), Stage::Member)
         };
-        assert_eq!(label.mode(), ClaimMode::QuorumRecovery);
-        let third = label.claimed(SERVICE, PeerId(1)).unwrap();
-        assert_eq!(third.restore, restore);
-        let next = DataLabel::of(&third, Stage::Joining);
+        assert_eq!(label.claim_mode(), ClaimMode::QuorumRecovery);
+        let third = label.claimed_cluster_identity(SERVICE, PeerId(1)).unwrap();
+        assert_eq!(third.has_unfinished_restore, has_unfinished_restore);
+        let next = DataLabel::for_generation(&third, Stage::Joining);
         assert_eq!(
-            (next.restore, next.mode()),
-            (restore, ClaimMode::QuorumRecovery)
+            (next.has_unfinished_restore, next.claim_mode()),
+            (has_unfinished_restore, ClaimMode::QuorumRecovery)
         );
     }
 }

@@ -12,8 +12,8 @@ use planner::observation::{
 };
 use planner::observed::Observed;
 use planner::records::{
-    Claim, ClaimMode, ClaimOutcome, ClusterIdentity, ControllerOrders, DataLabel, FORMAT,
-    MemberRecord, NodeDetails, NodeReport, NodeState, Stage, StoreIdentity,
+    AdmissionAndDrain, Claim, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT,
+    HeartbeatRecord, NodeDetails, NodeReport, NodeState, Stage, StoreIdentity,
 };
 use planner::settings::Settings;
 
@@ -37,7 +37,7 @@ pub fn task(n: u8) -> TaskId {
 pub fn id(number: u64, token: &str) -> GenerationId {
     GenerationId {
         number,
-        token: token.into(),
+        claim_token: token.into(),
     }
 }
 
@@ -52,12 +52,12 @@ pub fn formed(number: u64, token: &str) -> ClusterIdentity {
         service: SERVICE.to_owned(),
         store_id: "store".into(),
         generation: id(number, token),
-        previous: (number > 1).then(|| id(number - 1, "one")),
+        previous_generation: (number > 1).then(|| id(number - 1, "one")),
         bootstrapper: PeerId(1),
         reached_initial_size: false,
-        survivors: Default::default(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: Default::default(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     }
 }
 
@@ -76,26 +76,26 @@ pub fn entry(token: &str, outcome: Option<ClaimOutcome>) -> Generation {
             token: token.into(),
             mode: ClaimMode::Bootstrap,
             task: task(9),
-            uri: "http://10.0.0.9:6335".to_owned(),
-            previous: None,
-            stack: None,
+            claimant_peer_uri: "http://10.0.0.9:6335".to_owned(),
+            previous_generation: None,
+            deployment_stack: None,
             survivors: Default::default(),
-            missing: Default::default(),
-            stale_peers: Default::default(),
+            unreachable_peers: Default::default(),
+            outdated_survivors: Default::default(),
         },
-        lease: Some(1),
+        lease_heartbeat: Some(1),
         outcome,
     }
 }
 
-pub fn record(n: u8, state: NodeState, generation: Option<GenerationId>) -> MemberRecord {
-    MemberRecord {
+pub fn record(n: u8, state: NodeState, generation: Option<GenerationId>) -> HeartbeatRecord {
+    HeartbeatRecord {
         format: FORMAT,
-        heartbeat: 1,
+        counter: 1,
         state,
         address: address(n),
         generation,
-        quarantined: false,
+        has_quarantined_data: false,
         peer_id: None,
         zone: None,
         revision: None,
@@ -110,11 +110,11 @@ pub fn report(n: u8, state: NodeState, generation: Option<GenerationId>) -> Node
         task: task(n),
         state,
         generation,
-        quarantined: false,
-        uri: format!("http://10.0.0.{n}:6335"),
+        has_quarantined_data: false,
+        peer_uri: format!("http://10.0.0.{n}:6335"),
         is_leader: false,
-        verified: state == NodeState::Member,
-        peers: BTreeSet::new(),
+        is_membership_verified: state == NodeState::Member,
+        raft_peers: BTreeSet::new(),
         peer_id: None,
         is_serving: false,
         zone: None,
@@ -126,7 +126,7 @@ pub fn report(n: u8, state: NodeState, generation: Option<GenerationId>) -> Node
 }
 
 pub fn probe(report: NodeReport, cluster_identity: Option<ClusterIdentity>) -> Probe {
-    Probe::Task {
+    Probe::Reported {
         report: Box::new(report),
         cluster_identity,
         orders: None,
@@ -157,7 +157,7 @@ pub fn qdrant(cluster_identity: Option<ClusterIdentity>) -> Qdrant {
         cluster_identity: Observed::Known(cluster_identity),
         can_commit: None,
         commit_index: 2,
-        orders: Observed::Known(ControllerOrders::default()),
+        admission_and_drain: Observed::Known(AdmissionAndDrain::default()),
         is_restore_finished: Observed::Unknown("not asked for".to_owned()),
     }
 }
@@ -184,29 +184,29 @@ impl Scene {
                 address: address(1),
                 service: SERVICE.to_owned(),
                 stack: None,
-                adopt_fresh: false,
-                ready_peers: 3,
-                heartbeat: Duration::from_secs(5),
+                take_over_foreign_store: false,
+                initial_cluster_size: 3,
+                heartbeat_interval: Duration::from_secs(5),
                 max_iteration_gap: Duration::from_secs(20),
-                freeze_threshold: SLEEP,
+                suspect_removal_after_freeze: SLEEP,
                 claim_timeout: CLAIM_TIMEOUT,
-                loss_timeout: LOSS_TIMEOUT,
-                dns_settle: SETTLE,
-                quorum_recovery: true,
-                restore: true,
+                generation_loss_timeout: LOSS_TIMEOUT,
+                dns_settle_time: SETTLE,
+                auto_quorum_recovery: true,
+                auto_restore: true,
             },
             memory: MembershipState::default(),
             seen: Observation {
                 disk: Disk::EMPTY,
                 store: Observed::Known(Store {
                     own_heartbeat_seen: true,
-                    backups: Some(false),
+                    has_backups: Some(false),
                     ..Store::default()
                 }),
                 dns: Dns::Resolved([address(1)].into()),
-                peers: [].into(),
+                probes: [].into(),
                 qdrant_process: QdrantProcess::Stopped,
-                crash_loop: None,
+                crash_loop_last_exit: None,
             },
             begun: false,
         }
@@ -215,7 +215,7 @@ impl Scene {
     /// A task with an open claim to generation 1 and a stopped Qdrant.
     pub fn claimant() -> Self {
         let mut scene = Self::empty().disk(Stage::Founding, &formed(1, "one"));
-        scene.seen.disk.joined = false;
+        scene.seen.disk.has_joined_raft = false;
         scene.identity("store", SERVICE, None);
         scene.store().generations.insert(1, entry("one", None));
         scene
@@ -225,7 +225,7 @@ impl Scene {
     pub fn member() -> Self {
         let cluster_identity = formed(1, "one");
         let mut scene = Self::empty().disk(Stage::Member, &cluster_identity);
-        scene.seen.disk.collections = true;
+        scene.seen.disk.has_collections = true;
         scene.record_formed(&cluster_identity);
         scene.seen.qdrant_process = running(qdrant(Some(cluster_identity)));
         scene
@@ -241,10 +241,10 @@ impl Scene {
     /// Gives the task a disk that belongs to generation `of` and has no collections.
     pub fn disk(mut self, stage: Stage, of: &ClusterIdentity) -> Self {
         self.seen.disk = Disk {
-            label: Some(DataLabel::of(of, stage)),
-            joined: true,
-            collections: false,
-            quarantined: false,
+            label: Some(DataLabel::for_generation(of, stage)),
+            has_joined_raft: true,
+            has_collections: false,
+            has_quarantined_data: false,
             peer_id: Some(PeerId(1)),
             ..Disk::EMPTY
         };
@@ -263,14 +263,14 @@ impl Scene {
             format: FORMAT,
             store_id: store_id.into(),
             service: service.to_owned(),
-            stack: stack.map(str::to_owned),
+            deployment_stack: stack.map(str::to_owned),
         });
     }
 
     pub fn record_formed(&mut self, formed: &ClusterIdentity) {
         self.identity("store", SERVICE, None);
-        let token = formed.generation.token.0.clone();
-        let outcome = Some(ClaimOutcome::Formed(formed.clone()));
+        let token = formed.generation.claim_token.0.clone();
+        let outcome = Some(ClaimOutcome::GenerationFormed(formed.clone()));
         self.store()
             .generations
             .insert(formed.generation.number, entry(&token, outcome));
@@ -279,7 +279,10 @@ impl Scene {
     /// Sets the stack that made this generation's claim.
     pub fn stack_of(&mut self, number: u64, stack: &str) {
         let generation = self.store().generations.get_mut(&number);
-        generation.expect("the generation exists").claim.stack = Some(stack.to_owned());
+        generation
+            .expect("the generation exists")
+            .claim
+            .deployment_stack = Some(stack.to_owned());
     }
 
     pub fn forget_store(&mut self) {
@@ -297,14 +300,14 @@ impl Scene {
     }
 
     pub fn at(&mut self, n: u8, probe: Probe) {
-        self.seen.peers.insert(address(n), probe);
+        self.seen.probes.insert(address(n), probe);
     }
 
     /// Adds an empty task that is listed in DNS and has a heartbeat in the store.
     pub fn neighbour(&mut self, n: u8) {
         self.at(n, probe(report(n, NodeState::Empty, None), None));
         self.store()
-            .members
+            .heartbeat_records
             .insert(task(n), record(n, NodeState::Empty, None));
         self.listed([n]);
     }
@@ -316,20 +319,20 @@ impl Scene {
         }
     }
 
-    /// Runs one iteration after the process was paused for `frozen_for`.
-    pub fn after(&mut self, frozen_for: Duration) -> Decision {
+    /// Runs one iteration after the process was paused for `longest_freeze`.
+    pub fn after(&mut self, longest_freeze: Duration) -> Decision {
         let passed = ElapsedTime {
-            time: frozen_for,
-            frozen_for,
+            total: longest_freeze,
+            longest_freeze,
         };
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }
 
-    /// Runs one iteration that was delayed for `time` by slow I/O, without a pause.
-    pub fn held_up(&mut self, time: Duration) -> Decision {
+    /// Runs one iteration that was delayed for `total` by slow I/O, without a pause.
+    pub fn held_up(&mut self, total: Duration) -> Decision {
         let passed = ElapsedTime {
-            time,
-            frozen_for: Duration::ZERO,
+            total,
+            longest_freeze: Duration::ZERO,
         };
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }
@@ -356,7 +359,7 @@ impl Scene {
 }
 
 pub fn claims(decision: &Decision) -> bool {
-    matches!(decision.action, Action::Claim { .. })
+    matches!(decision.action, Action::ClaimBootstrap { .. })
 }
 
 pub fn joins(decision: &Decision) -> bool {

@@ -7,14 +7,15 @@ use std::time::Duration;
 use planner::destruction::Refused;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::membership::stale_records::{
-    GRACE_PERIOD, HeartbeatWatch, RemovalEvidence, may_remove_record, may_stop_task,
+    DeadTaskEvidence, HeartbeatAgeTracker, RETENTION_IN_LOSS_TIMEOUTS, may_remove_record,
+    may_stop_task,
 };
 use planner::names::{ShardId, ShardRef};
 use planner::observation::{Generation, Probe, Store};
 use planner::observed::Observed;
 use planner::records::{
-    Claim, ClaimMode, ClaimOutcome, ClusterIdentity, FORMAT, MemberRecord, NodeReport, NodeState,
-    StoreIdentity,
+    Claim, ClaimMode, ClaimOutcome, ClusterIdentity, FORMAT, HeartbeatRecord, NodeReport,
+    NodeState, StoreIdentity,
 };
 
 const LOSS: Duration = Duration::from_secs(240);
@@ -27,7 +28,7 @@ fn task() -> TaskId {
 fn generation(number: u64) -> GenerationId {
     GenerationId {
         number,
-        token: "one".into(),
+        claim_token: "one".into(),
     }
 }
 
@@ -37,23 +38,23 @@ fn formed() -> ClusterIdentity {
         service: "vectors".to_owned(),
         store_id: "store".into(),
         generation: generation(1),
-        previous: None,
+        previous_generation: None,
         bootstrapper: PeerId(1),
         reached_initial_size: true,
-        survivors: BTreeSet::new(),
-        stale_peers: Default::default(),
-        restore: false,
+        quorum_loss_survivors: BTreeSet::new(),
+        outdated_survivors: Default::default(),
+        has_unfinished_restore: false,
     }
 }
 
-fn member(heartbeat: u64) -> MemberRecord {
-    MemberRecord {
+fn member(counter: u64) -> HeartbeatRecord {
+    HeartbeatRecord {
         format: FORMAT,
-        heartbeat,
+        counter,
         state: NodeState::Member,
         address: "10.0.0.9".parse().unwrap(),
         generation: Some(generation(1)),
-        quarantined: false,
+        has_quarantined_data: false,
         peer_id: Some(PeerId(9)),
         zone: None,
         revision: None,
@@ -66,29 +67,29 @@ fn store(heartbeat: u64) -> Store {
         token: "one".into(),
         mode: ClaimMode::Bootstrap,
         task: "founder".into(),
-        uri: "http://10.0.0.1:6335".to_owned(),
-        previous: None,
-        stack: None,
+        claimant_peer_uri: "http://10.0.0.1:6335".to_owned(),
+        previous_generation: None,
+        deployment_stack: None,
         survivors: Default::default(),
-        missing: Default::default(),
-        stale_peers: Default::default(),
+        unreachable_peers: Default::default(),
+        outdated_survivors: Default::default(),
     };
     let generation = Generation {
         claim,
-        lease: None,
-        outcome: Some(ClaimOutcome::Formed(formed())),
+        lease_heartbeat: None,
+        outcome: Some(ClaimOutcome::GenerationFormed(formed())),
     };
     Store {
         identity: Some(StoreIdentity {
             format: FORMAT,
             store_id: "store".into(),
             service: "vectors".to_owned(),
-            stack: None,
+            deployment_stack: None,
         }),
         generations: [(1, generation)].into(),
-        members: [(task(), member(heartbeat))].into(),
+        heartbeat_records: [(task(), member(heartbeat))].into(),
         own_heartbeat_seen: true,
-        backups: Some(false),
+        has_backups: Some(false),
         clean_shutdown: None,
     }
 }
@@ -101,11 +102,11 @@ fn answering(as_task: &str) -> Probe {
         task: as_task.into(),
         state: NodeState::Empty,
         generation: None,
-        quarantined: false,
-        uri: "http://10.0.0.9:6335".to_owned(),
+        has_quarantined_data: false,
+        peer_uri: "http://10.0.0.9:6335".to_owned(),
         is_leader: false,
-        verified: false,
-        peers: BTreeSet::new(),
+        is_membership_verified: false,
+        raft_peers: BTreeSet::new(),
         peer_id: None,
         is_serving: false,
         zone: None,
@@ -114,7 +115,7 @@ fn answering(as_task: &str) -> Probe {
         running_backup: None,
         details: Default::default(),
     };
-    Probe::Task {
+    Probe::Reported {
         report: Box::new(report),
         cluster_identity: None,
         orders: None,
@@ -123,7 +124,7 @@ fn answering(as_task: &str) -> Probe {
 
 /// A case in which all preconditions hold. The tests break them one at a time.
 struct Case {
-    record: MemberRecord,
+    record: HeartbeatRecord,
     still: Duration,
     store: Observed<Store>,
     cluster_identity: Observed<Option<ClusterIdentity>>,
@@ -136,7 +137,7 @@ impl Case {
     fn good() -> Self {
         Self {
             record: member(7),
-            still: LOSS * GRACE_PERIOD,
+            still: LOSS * RETENTION_IN_LOSS_TIMEOUTS,
             store: Observed::Known(store(7)),
             cluster_identity: Observed::Known(Some(formed())),
             listed: Observed::Known([PeerId(1), PeerId(2)].into()),
@@ -145,9 +146,9 @@ impl Case {
         }
     }
 
-    fn evidence(&self) -> RemovalEvidence<'_> {
-        RemovalEvidence {
-            record: &self.record,
+    fn evidence(&self) -> DeadTaskEvidence<'_> {
+        DeadTaskEvidence {
+            heartbeat_record: &self.record,
             unchanged_for: self.still,
             store: &self.store,
             cluster_identity: &self.cluster_identity,
@@ -202,7 +203,7 @@ fn any_doubt_keeps_the_record() {
     });
     refused("already been removed", |case| {
         let mut store = store(7);
-        store.members.clear();
+        store.heartbeat_records.clear();
         case.store = Observed::Known(store);
     });
     refused("it is reachable", |case| case.there = answering("dead"));
@@ -227,22 +228,24 @@ fn another_clusters_store_and_newer_generations_are_left_alone() {
     refused("newer generation", |case| {
         let mut store = store(7);
         case.record.generation = Some(generation(2));
-        store.members.insert(task(), case.record.clone());
+        store.heartbeat_records.insert(task(), case.record.clone());
         case.store = Observed::Known(store);
     });
 }
 
 #[test]
 fn a_record_ages_only_while_store_reads_are_fresh() {
-    let mut heartbeats = HeartbeatWatch::default();
+    let mut heartbeats = HeartbeatAgeTracker::default();
     let patience = STEP * 3;
     let mut own = 0;
-    let mut sweep =
-        |heartbeats: &mut HeartbeatWatch, heartbeat: u64, moves: bool, step: Option<Duration>| {
-            own += u64::from(moves);
-            heartbeats.observe(step, &Observed::Known(store(heartbeat)), Some(own));
-            heartbeats.unchanged_for(patience, 4).len()
-        };
+    let mut sweep = |heartbeats: &mut HeartbeatAgeTracker,
+                     heartbeat: u64,
+                     moves: bool,
+                     step: Option<Duration>| {
+        own += u64::from(moves);
+        heartbeats.observe(step, &Observed::Known(store(heartbeat)), Some(own));
+        heartbeats.oldest_unchanged_records(patience, 4).len()
+    };
     assert_eq!(sweep(&mut heartbeats, 7, true, None), 0);
     for expected in [0, 0, 0, 1] {
         assert_eq!(sweep(&mut heartbeats, 7, true, Some(STEP)), expected);
@@ -266,24 +269,24 @@ fn a_record_ages_only_while_store_reads_are_fresh() {
         assert_eq!(sweep(&mut heartbeats, 8, true, Some(STEP)), expected);
     }
     heartbeats.observe(Some(STEP), &unknown(), None);
-    assert_eq!(heartbeats.unchanged_for(patience, 4), []);
+    assert_eq!(heartbeats.oldest_unchanged_records(patience, 4), []);
 }
 
 #[test]
 fn records_are_removed_in_small_batches_oldest_first() {
-    let mut heartbeats = HeartbeatWatch::default();
+    let mut heartbeats = HeartbeatAgeTracker::default();
     let mut all = store(7);
-    let look = |heartbeats: &mut HeartbeatWatch, all: &Store, own: u64| {
+    let look = |heartbeats: &mut HeartbeatAgeTracker, all: &Store, own: u64| {
         heartbeats.observe(Some(STEP), &Observed::Known(all.clone()), Some(own));
     };
     look(&mut heartbeats, &all, 1);
     look(&mut heartbeats, &all, 2);
     for name in ["a", "b", "c"] {
-        all.members.insert(name.into(), member(1));
+        all.heartbeat_records.insert(name.into(), member(1));
     }
     (3..6).for_each(|own| look(&mut heartbeats, &all, own));
     let first: Vec<TaskId> = heartbeats
-        .unchanged_for(STEP, 2)
+        .oldest_unchanged_records(STEP, 2)
         .into_iter()
         .map(|(task, ..)| task)
         .collect();
@@ -297,7 +300,7 @@ fn an_unreachable_task_is_stopped_only_if_its_disk_holds_no_needed_data() {
         case.still = LOSS;
         change(&mut case);
         if let Observed::Known(store) = &mut case.store {
-            store.members.insert(task(), case.record.clone());
+            store.heartbeat_records.insert(task(), case.record.clone());
         }
         may_stop_task(LOSS, &task(), case.evidence(), &losses).is_ok()
     };
@@ -305,7 +308,7 @@ fn an_unreachable_task_is_stopped_only_if_its_disk_holds_no_needed_data() {
     assert!(stops(|_| (), none()));
     let refusals: [fn(&mut Case); 6] = [
         |case| case.still = LOSS - STEP,
-        |case| case.record.quarantined = true,
+        |case| case.record.has_quarantined_data = true,
         |case| case.record.generation = Some(generation(0)),
         |case| case.record.peer_id = Some(PeerId(2)),
         |case| case.there = answering("dead"),

@@ -1,7 +1,7 @@
 //! Tests stores that were wiped or replaced, or that received a late write from before a wipe.
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
-use planner::destruction::{may_discard, may_form_generation};
+use planner::destruction::{may_delete_local_data, may_form_generation};
 use planner::observation::QdrantProcess;
 use planner::records::{ClaimOutcome, NodeState, Stage};
 
@@ -22,8 +22,11 @@ fn data_does_not_start_with_the_store_of_another_cluster() {
     scene.identity("elsewhere", "vectors", None);
     let decision = scene.wait(LOSS_TIMEOUT * 2);
     waits(&decision, "this disk belongs to cluster store");
-    assert_eq!(decision.state, NodeState::HoldsData);
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::StoreOfOtherCluster(_)
+    )));
     // A reachable member of the cluster that the disk belongs to takes precedence over the store.
     scene.at(2, confirmed(2, formed(1, "one")));
     acts(&scene.round(), &Action::StartMember);
@@ -39,13 +42,16 @@ fn data_does_not_start_beside_a_generation_that_it_does_not_follow() {
         formed(1, "uno"),
     ] {
         let mut scene = Scene::empty().disk(Stage::Member, &formed(2, "two"));
-        scene.seen.disk.collections = true;
+        scene.seen.disk.has_collections = true;
         scene.forget_store();
         let mut follows = scene.clone();
         scene.at(2, confirmed(2, other));
         let decision = scene.round();
         acts(&decision, &Action::Wait);
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::Contradiction(_))));
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::ClusterIdentityConflict(_)
+        )));
         follows.at(2, confirmed(2, formed(1, "one")));
         acts(&follows.rounds(3), &Action::StartMember);
     }
@@ -55,7 +61,10 @@ fn data_does_not_start_beside_a_generation_that_it_does_not_follow() {
 fn a_partly_recreated_record_of_our_own_is_completed_not_abandoned() {
     let mut scene = Scene::member();
     scene.store().generations.insert(1, entry("one", None));
-    acts(&scene.round(), &Action::RecreateRecords(formed(1, "one")));
+    acts(
+        &scene.round(),
+        &Action::RecreateStoreRecords(formed(1, "one")),
+    );
     scene.qdrant().has_leader = false;
     acts(&scene.round(), &Action::Wait);
 }
@@ -70,16 +79,19 @@ fn a_conflicting_generation_record_raises_an_alarm() {
         scene.store().generations.insert(1, there);
         let decision = scene.round();
         waits(&decision, "in the cluster");
-        assert!(alarmed(&decision, |a| matches!(a, Alarm::Unrecorded(_))));
+        assert!(alarmed(&decision, |a| matches!(
+            a,
+            Alarm::GenerationRecordsLost(_)
+        )));
     }
 }
 
 #[test]
 fn an_outcome_that_names_another_claim_forms_nothing() {
-    let orphan = Some(ClaimOutcome::Formed(formed(1, "uno")));
+    let orphan = Some(ClaimOutcome::GenerationFormed(formed(1, "uno")));
     let mut scene = Scene::claimant();
     scene.store().generations.insert(1, entry("one", orphan));
-    assert!(scene.store().formed().is_none());
+    assert!(scene.store().current_cluster_identity().is_none());
     assert!(scene.store().open_claim().is_none());
     scene.seen.qdrant_process = running(qdrant(None));
     acts(&scene.round(), &Action::KillQdrant);
@@ -87,19 +99,19 @@ fn an_outcome_that_names_another_claim_forms_nothing() {
     let ground = DiscardReason::ClaimAbandoned {
         generation: id(1, "one"),
     };
-    acts(&scene.round(), &Action::Discard(ground.clone()));
+    acts(&scene.round(), &Action::DeleteLocalData(ground.clone()));
     assert_eq!(
-        may_discard(&ground, &scene.seen.disk, false, &scene.seen.store),
+        may_delete_local_data(&ground, &scene.seen.disk, false, &scene.seen.store),
         Ok(())
     );
     // Collections that a client created by connecting directly are kept.
-    scene.seen.disk.collections = true;
+    scene.seen.disk.has_collections = true;
     let decision = scene.round();
     acts(&decision, &Action::Wait);
-    assert_eq!(decision.state, NodeState::HoldsData);
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
     assert!(alarmed(&decision, |a| *a == Alarm::ClaimFailedWithData));
     assert!(!alarmed(&decision, |a| *a == Alarm::RemovedWithData));
-    assert!(may_discard(&ground, &scene.seen.disk, false, &scene.seen.store).is_err());
+    assert!(may_delete_local_data(&ground, &scene.seen.disk, false, &scene.seen.store).is_err());
 }
 
 #[test]
@@ -110,7 +122,7 @@ fn a_claim_in_a_store_without_an_identity_is_repeated() {
         if let Some(other) = identity {
             scene.identity(other, "vectors", None);
         }
-        acts(&scene.rounds(4), &Action::RepeatClaim);
+        acts(&scene.rounds(4), &Action::RetryClaimWrite);
     }
 }
 
@@ -119,7 +131,10 @@ fn a_claim_below_a_higher_one_is_abandoned() {
     let mut scene = Scene::claimant();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.rounds(4);
-    assert!(matches!(decision.action, Action::Abandon { number: 1, .. }));
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 1, .. }
+    ));
 }
 
 #[test]
@@ -128,10 +143,13 @@ fn a_claimant_that_never_leads_lets_others_try() {
     scene.seen.qdrant_process = QdrantProcess::Running(unknown());
     let decision = scene.wait(LOSS_TIMEOUT - std::time::Duration::from_secs(5));
     acts(&decision, &Action::Wait);
-    assert!(decision.renew_lease);
+    assert!(decision.renew_claim_lease);
     let decision = scene.rounds(5);
-    assert!(matches!(decision.action, Action::Abandon { number: 1, .. }));
-    assert!(!decision.renew_lease);
+    assert!(matches!(
+        decision.action,
+        Action::AbandonClaim { number: 1, .. }
+    ));
+    assert!(!decision.renew_claim_lease);
     assert!(alarmed(&decision, |a| matches!(
         a,
         Alarm::BootstrapFails(_)
@@ -167,7 +185,7 @@ fn formed_is_written_only_for_the_open_claim_of_the_same_store() {
         );
     }
     let second = planner::records::DataLabel {
-        previous: Some(id(1, "one")),
+        previous_generation: Some(id(1, "one")),
         ..label
     };
     assert!(may_form_generation(&second, &scene.seen.store).is_err());
@@ -187,7 +205,7 @@ fn a_stuck_member_does_not_write_to_the_store_for_the_cluster() {
 #[test]
 fn a_stuck_member_of_a_wiped_store_is_waited_for_then_freed() {
     let mut scene = Scene::member();
-    scene.seen.disk.collections = false;
+    scene.seen.disk.has_collections = false;
     scene.qdrant().has_leader = false;
     scene.store().generations.clear();
     scene.store().identity = None;
@@ -196,16 +214,19 @@ fn a_stuck_member_of_a_wiped_store_is_waited_for_then_freed() {
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     assert_eq!(
-        (decision.phase, decision.state),
+        (decision.phase, decision.reported_state),
         (Phase::Fenced, NodeState::Stuck)
     );
-    acts(&decision, &Action::Discard(DiscardReason::Dataless));
+    acts(
+        &decision,
+        &Action::DeleteLocalData(DiscardReason::NoCollections),
+    );
 }
 
 #[test]
 fn another_live_generation_frees_a_stuck_member_without_data() {
     let mut scene = Scene::member();
-    scene.seen.disk.collections = false;
+    scene.seen.disk.has_collections = false;
     scene.qdrant().has_leader = false;
     scene.identity("elsewhere", "vectors", None);
     scene.at(
@@ -218,12 +239,12 @@ fn another_live_generation_frees_a_stuck_member_without_data() {
             },
         ),
     );
-    scene.memory.verified = true;
+    scene.memory.is_membership_verified = true;
     let decision = scene.wait(LOSS_TIMEOUT + std::time::Duration::from_secs(5));
     acts(&decision, &Action::KillQdrant);
-    scene.seen.disk.collections = true;
+    scene.seen.disk.has_collections = true;
     assert_ne!(
         scene.round().action,
-        Action::Discard(DiscardReason::Dataless)
+        Action::DeleteLocalData(DiscardReason::NoCollections)
     );
 }

@@ -2,12 +2,12 @@
 //! handled.
 
 use planner::decision::{Action, Alarm, Phase};
-use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_claim};
+use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_failed_claim};
 use planner::ids::PeerId;
 use planner::observation::{Dns, Probe, QdrantProcess};
 use planner::records::{
-    ClaimOutcome, ClusterIdentity, DataLabel, NodeReport, NodeState, PendingRejoin, RecoveryClaim,
-    Stage,
+    ClaimOutcome, ClusterIdentity, DataLabel, NodeReport, NodeState, RecoveryClaim,
+    RejoinAfterQuorumRecovery, Stage,
 };
 
 use crate::quorum_recovery::{
@@ -43,7 +43,7 @@ fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim(
         .map(|_| scene.round())
         .find(claims_recovery)
         .unwrap();
-    let Action::ClaimRecovery { behind, .. } = claim.action else {
+    let Action::ClaimQuorumRecovery { behind, .. } = claim.action else {
         unreachable!()
     };
     assert_eq!(behind, peers([1]), "its replicas have missed writes");
@@ -76,7 +76,7 @@ fn entries_committed_after_its_own_reinit_do_not_raise_a_claimants_rank() {
 fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterIdentity {
     ClusterIdentity {
         bootstrapper: PeerId(founder),
-        stale_peers: peers(behind),
+        outdated_survivors: peers(behind),
         ..second()
     }
 }
@@ -86,20 +86,20 @@ fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<Peer
     let mut scene = rejoiner([1, 2, 3], true);
     scene.record_formed(formed);
     scene.seen.disk.label = Some(DataLabel {
-        rejoin: Some(PendingRejoin {
+        pending_rejoin: Some(RejoinAfterQuorumRecovery {
             departed_voters: peers(4..=6),
-            commit_index: Some(20),
+            old_generation_commit_index: Some(20),
         }),
-        ..DataLabel::of(formed, Stage::Joining)
+        ..DataLabel::for_generation(formed, Stage::Joining)
     });
     scene.seen.disk.peer_id = Some(PeerId(us));
     let mut qdrant = crate::scene::qdrant(Some(formed.clone()));
     qdrant.peers = peers(1..=3);
     scene.seen.qdrant_process = crate::scene::running(qdrant);
-    scene.seen.peers.clear();
+    scene.seen.probes.clear();
     for (n, peer) in (2..).zip((1..=3).filter(|peer| *peer != us)) {
         let mut there = confirmed(n, formed.clone());
-        if let Probe::Task { report, .. } = &mut there {
+        if let Probe::Reported { report, .. } = &mut there {
             report.peer_id = Some(PeerId(peer));
         }
         scene.at(n, there);
@@ -137,7 +137,7 @@ fn replicas_are_dropped_only_in_favour_of_members_stable_for_two_heartbeats() {
     let mut inside = crate::scene::qdrant(Some(second()));
     inside.peers = peers([1, 3]);
     scene.seen.qdrant_process = crate::scene::running(inside);
-    let founder = scene.seen.peers.get(&address(3)).cloned().unwrap();
+    let founder = scene.seen.probes.get(&address(3)).cloned().unwrap();
     for _ in 0..8 {
         scene.at(3, Probe::Unreachable);
         acts(&scene.round(), &Action::Wait);
@@ -187,7 +187,7 @@ fn survivors_claim_again_if_the_claimant_dies_before_they_rejoin() {
     let claim = (0..8).map(|_| scene.round()).find(claims_recovery).unwrap();
     acts(
         &claim,
-        &Action::ClaimRecovery {
+        &Action::ClaimQuorumRecovery {
             number: 3,
             previous: id(2, "two"),
             survivors: [(PeerId(1), task(1)), (PeerId(2), task(2))].into(),
@@ -196,20 +196,24 @@ fn survivors_claim_again_if_the_claimant_dies_before_they_rejoin() {
             behind: peers([]),
         },
     );
-    assert_eq!(claim.state, NodeState::HoldsData);
+    assert_eq!(claim.reported_state, NodeState::HoldsData);
 }
 
 #[test]
 fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 6] = [
         ("the claimant heartbeats", &|s| {
-            s.store().members.get_mut(&task(3)).unwrap().heartbeat += 1;
+            s.store()
+                .heartbeat_records
+                .get_mut(&task(3))
+                .unwrap()
+                .counter += 1;
         }),
         ("DNS lists the claimant", &|s| s.listed([2, 3])),
         ("the claimant is reachable", &|s| {
             let there = Scene::clone(&rejoining())
                 .seen
-                .peers
+                .probes
                 .get(&address(3))
                 .cloned();
             s.at(3, there.unwrap());
@@ -223,15 +227,15 @@ fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
         }),
         ("we have tried to rejoin", &|s| {
             s.seen.disk.label = Some(DataLabel {
-                rejoin: Some(PendingRejoin {
+                pending_rejoin: Some(RejoinAfterQuorumRecovery {
                     departed_voters: peers(4..=6),
-                    commit_index: Some(20),
+                    old_generation_commit_index: Some(20),
                 }),
-                ..DataLabel::of(&second(), Stage::Joining)
+                ..DataLabel::for_generation(&second(), Stage::Joining)
             });
         }),
         ("automatic recovery is disabled", &|s| {
-            s.settings.quorum_recovery = false
+            s.settings.auto_quorum_recovery = false
         }),
     ];
     for (what, refuse) in refusals {
@@ -248,7 +252,7 @@ fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
 fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet() {
     // Generation 2 had peers 1 and 3 and has lost peer 3. Peer 2 has not rejoined yet.
     let mut scene = claimant_lost();
-    scene.seen.disk.label = Some(DataLabel::of(&second(), Stage::Member));
+    scene.seen.disk.label = Some(DataLabel::for_generation(&second(), Stage::Member));
     let mut qdrant = crate::scene::qdrant(Some(second()));
     qdrant.peers = peers([1, 3]);
     qdrant.can_commit = Some(false);
@@ -258,7 +262,7 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
         .map(|_| scene.round())
         .find(claims_recovery)
         .unwrap();
-    let Action::ClaimRecovery {
+    let Action::ClaimQuorumRecovery {
         number,
         survivors,
         missing,
@@ -280,7 +284,7 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
 fn cannot(scene: &mut Scene, why: Option<&str>) {
     survivor(scene, 2, |report| {
         report.details.commit_index = Some(21);
-        report.details.recovery.cannot_claim = why.map(str::to_owned);
+        report.details.recovery.cannot_claim_reason = why.map(str::to_owned);
     });
 }
 
@@ -296,7 +300,7 @@ fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout(
         Alarm::QuorumLost { next, .. } if next.contains("task-2") && next.contains("its store hangs"))));
     let claim = (0..8).map(|_| scene.round()).find(claims_recovery).unwrap();
     assert!(
-        matches!(claim.action, Action::ClaimRecovery { survivors: all, .. } if all == survivors())
+        matches!(claim.action, Action::ClaimQuorumRecovery { survivors: all, .. } if all == survivors())
     );
 }
 
@@ -336,7 +340,7 @@ fn a_survivor_reports_why_it_cannot_claim() {
         trouble(&mut scene);
         let decision = scene.round();
         assert!(decision.quorum_lost, "{what}");
-        let said = decision.recovery.cannot_claim.unwrap();
+        let said = decision.recovery_status.cannot_claim_reason.unwrap();
         assert!(said.contains(what), "{said}");
     }
     // `cannot_claim` reports only obstacles that are specific to this task. A missing peer that turns out to be alive
@@ -344,7 +348,7 @@ fn a_survivor_reports_why_it_cannot_claim() {
     let mut scene = half_lost();
     scene.rounds(COMPLETE + 2);
     survivor(&mut scene, 4, |_| {});
-    assert_eq!(scene.round().recovery.cannot_claim, None);
+    assert_eq!(scene.round().recovery_status.cannot_claim_reason, None);
 }
 
 #[test]
@@ -354,15 +358,18 @@ fn after_a_failed_claim_the_task_lets_other_survivors_try() {
     acts(&scene.round(), &Action::KillQdrant);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let last = scene.rounds(COMPLETE * 3);
-    assert!(matches!(last.action, Action::Abandon { number: 2, .. }));
+    assert!(matches!(
+        last.action,
+        Action::AbandonClaim { number: 2, .. }
+    ));
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.at(4, Probe::Unreachable);
     let decision = scene.round();
     assert!(
         decision
-            .recovery
-            .cannot_claim
+            .recovery_status
+            .cannot_claim_reason
             .unwrap()
             .contains("previous claim failed")
     );
@@ -388,7 +395,7 @@ fn a_survivor_with_a_hung_qdrant_reports_it_and_takes_part() {
     survivor(&mut scene, 2, |report| {
         report.is_serving = false;
         report.details.commit_index = Some(21);
-        report.details.recovery.cannot_claim =
+        report.details.recovery.cannot_claim_reason =
             Some("the local Qdrant does not report its peers".to_owned());
     });
     assert!(claims_within(&mut scene, COMPLETE + 6));
@@ -402,7 +409,7 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
     survivor(&mut scene, 7, |report| {
         report.state = NodeState::HoldsData;
         report.details.commit_index = Some(10);
-        report.details.recovery.cannot_claim =
+        report.details.recovery.cannot_claim_reason =
             Some("this peer is not a member of the generation".to_owned());
     });
     let claim = (0..COMPLETE + 6)
@@ -410,18 +417,18 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
         .find(claims_recovery)
         .unwrap();
     assert!(
-        matches!(claim.action, Action::ClaimRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)))
+        matches!(claim.action, Action::ClaimQuorumRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)))
     );
     // The learner itself reports the quorum loss, stops its Qdrant for the recovery, and rejoins.
     let mut learner = held();
-    learner.seen.disk.label.as_mut().unwrap().stage = Stage::Joining;
+    learner.seen.disk.label.as_mut().unwrap().membership_stage = Stage::Joining;
     learner.qdrant().is_voter = false;
     let claim = learner.store().generations.remove(&2).unwrap();
     let decision = learner.rounds(COMPLETE + 2);
-    assert!(decision.quorum_lost && decision.recovery.cannot_claim.is_some());
+    assert!(decision.quorum_lost && decision.recovery_status.cannot_claim_reason.is_some());
     stops_for_claim(&mut learner, 2);
     learner.store().generations.insert(2, claim);
-    acts(&learner.round(), &Action::StopForClaim(hold()));
+    acts(&learner.round(), &Action::StopForQuorumRecovery(hold()));
 }
 
 #[test]
@@ -429,16 +436,19 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
     let mut scene = held();
     stops_for_claim(&mut scene, 2);
     scene.forget_store();
-    assert!(!matches!(scene.round().action, Action::StopForClaim(_)));
+    assert!(!matches!(
+        scene.round().action,
+        Action::StopForQuorumRecovery(_)
+    ));
     let claims = RecoveryClaim {
-        claim: id(2, "two"),
-        previous: id(1, "one"),
+        claimed_generation: id(2, "two"),
+        previous_generation: id(1, "one"),
         survivors: survivors(),
     };
     survivor(&mut scene, 3, |report| {
         report.details.recovery.open_claim = Some(claims.clone())
     });
-    acts(&scene.round(), &Action::StopForClaim(hold()));
+    acts(&scene.round(), &Action::StopForQuorumRecovery(hold()));
     // A claim is ignored if its predecessor is a different generation, or if it does not list this peer.
     let others = RecoveryClaim {
         survivors: [(PeerId(3), task(3))].into(),
@@ -447,21 +457,30 @@ fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
     for word in [
         others,
         RecoveryClaim {
-            previous: id(1, "uno"),
+            previous_generation: id(1, "uno"),
             ..claims
         },
     ] {
         survivor(&mut scene, 3, |report| {
             report.details.recovery.open_claim = Some(word.clone())
         });
-        assert!(!matches!(scene.round().action, Action::StopForClaim(_)));
+        assert!(!matches!(
+            scene.round().action,
+            Action::StopForQuorumRecovery(_)
+        ));
     }
 }
 
 #[test]
 fn being_stopped_for_a_claim_survives_a_restart() {
     let mut scene = held();
-    scene.seen.disk.label.as_mut().unwrap().stopped_for_claim = Some(hold());
+    scene
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .stopped_for_recovery_claim = Some(hold());
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.forget_store();
     // Without the store, DNS alone normally lets a restarted member start Qdrant, but not during a quorum recovery.
@@ -470,35 +489,35 @@ fn being_stopped_for_a_claim_survives_a_restart() {
         &decision,
         "Qdrant stays stopped until that generation is formed or the claim is abandoned",
     );
-    assert_eq!(decision.state, NodeState::HoldsData);
+    assert_eq!(decision.reported_state, NodeState::HoldsData);
 }
 
 #[test]
 fn a_stopped_survivor_resumes_only_when_the_claim_can_never_be_formed() {
     let label = |scene: &Scene| {
         let mut label = scene.seen.disk.label.clone().unwrap();
-        label.stopped_for_claim = Some(hold());
+        label.stopped_for_recovery_claim = Some(hold());
         label
     };
     let scene = held();
     assert!(
-        may_restart_after_claim(&label(&scene), &scene.seen.store).is_err(),
+        may_restart_after_failed_claim(&label(&scene), &scene.seen.store).is_err(),
         "open"
     );
-    assert!(may_restart_after_claim(&label(&scene), &unknown()).is_err());
+    assert!(may_restart_after_failed_claim(&label(&scene), &unknown()).is_err());
     let mut formed = held();
-    let outcome = Some(ClaimOutcome::Formed(second()));
+    let outcome = Some(ClaimOutcome::GenerationFormed(second()));
     formed.store().generations.get_mut(&2).unwrap().outcome = outcome;
-    assert!(may_restart_after_claim(&label(&formed), &formed.seen.store).is_err());
+    assert!(may_restart_after_failed_claim(&label(&formed), &formed.seen.store).is_err());
     let mut emptied = held();
     emptied.store().generations.clear();
-    assert!(may_restart_after_claim(&label(&emptied), &emptied.seen.store).is_err());
+    assert!(may_restart_after_failed_claim(&label(&emptied), &emptied.seen.store).is_err());
     let mut over = held();
     over.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
-    assert!(may_restart_after_claim(&label(&over), &over.seen.store).is_ok());
+    assert!(may_restart_after_failed_claim(&label(&over), &over.seen.store).is_ok());
     let mut taken = held();
     taken.store().generations.get_mut(&2).unwrap().claim.token = "uno".into();
-    assert!(may_restart_after_claim(&label(&taken), &taken.seen.store).is_ok());
+    assert!(may_restart_after_failed_claim(&label(&taken), &taken.seen.store).is_ok());
 }
 
 /// A task whose claim failed after it had reset its Raft state.
@@ -519,16 +538,19 @@ fn after_raft_is_reset_a_returning_majority_is_joined_empty_only_with_permission
         "waiting for the controller's permission to quarantine it",
     );
     assert_eq!(
-        (decision.phase, decision.state),
+        (decision.phase, decision.reported_state),
         (Phase::Fenced, NodeState::HoldsData)
     );
-    assert!(decision.recovery.cannot_run.is_some());
-    assert!(alarmed(&decision, |a| matches!(a, Alarm::CannotRun(_))));
+    assert!(decision.recovery_status.qdrant_cannot_run_reason.is_some());
+    assert!(alarmed(&decision, |a| matches!(
+        a,
+        Alarm::QdrantCannotRunWithData(_)
+    )));
     crate::quarantine::permit(&mut scene, 4, 1);
     let leader = address(4);
     acts(
         &scene.round(),
-        &Action::Quarantine(planner::decision::QuarantineReason::Permitted { leader }),
+        &Action::Quarantine(planner::decision::QuarantineReason::PermittedByController { leader }),
     );
 }
 
@@ -541,7 +563,7 @@ fn after_raft_is_reset_a_wiped_store_keeps_the_data_and_reports_what_is_missing(
         let decision = scene.round();
         match &decision.action {
             // The task writes its claim again and then abandons it, so that this generation can never be formed.
-            Action::RepeatClaim => {
+            Action::RetryClaimWrite => {
                 scene.identity("store", "vectors", None);
                 let mut claim = crate::scene::entry("two", Some(abandoned()));
                 claim.claim.task = task(1);
@@ -553,19 +575,26 @@ fn after_raft_is_reset_a_wiped_store_keeps_the_data_and_reports_what_is_missing(
             })),
             other => panic!("{other:?}"),
         }
-        assert_eq!(decision.state, NodeState::HoldsData);
+        assert_eq!(decision.reported_state, NodeState::HoldsData);
     }
 }
 
 #[test]
 fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
     let mut nobody = rejoiner([], false);
-    nobody.seen.disk.label.as_mut().unwrap().survivors.clear();
+    nobody
+        .seen
+        .disk
+        .label
+        .as_mut()
+        .unwrap()
+        .quorum_loss_survivors
+        .clear();
     let decision = nobody.rounds(5);
     acts(&decision, &Action::Wait);
     assert!(alarmed(
         &decision,
-        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("does not list the peer on this disk as a survivor"))
+        |a| matches!(a, Alarm::DiskGenerationNotAncestor(what) if what.contains("does not list the peer on this disk as a survivor"))
     ));
     let mut mark = claimant(false);
     let label = mark.seen.disk.label.as_mut().unwrap();
@@ -576,7 +605,7 @@ fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
     acts(&decision, &Action::Wait);
     assert!(alarmed(
         &decision,
-        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("claim to generation 2 (two) does not list"))
+        |a| matches!(a, Alarm::DiskGenerationNotAncestor(what) if what.contains("claim to generation 2 (two) does not list"))
     ));
 }
 
@@ -584,10 +613,15 @@ fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
 fn raft_is_not_reset_if_its_term_shows_that_the_peer_was_admitted() {
     let mut scene = rejoiner([1, 3], true);
     let label = scene.seen.disk.label.as_mut().unwrap();
-    label.rejoin.as_mut().unwrap().departed_voters.clear();
-    let mark = label.rejoin.clone().unwrap();
+    label
+        .pending_rejoin
+        .as_mut()
+        .unwrap()
+        .departed_voters
+        .clear();
+    let mark = label.pending_rejoin.clone().unwrap();
     assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
-    scene.seen.disk.term = id(2, "two").first_term();
+    scene.seen.disk.term = id(2, "two").first_raft_term();
     assert!(has_rejoined(&scene.seen.disk, &id(2, "two"), &mark));
     acts(&scene.round(), &Action::StartMember);
     let proven = second().generation;

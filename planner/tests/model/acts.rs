@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use planner::observation::Disk;
 use planner::records::{
     Claim, ClaimMode, ClaimOutcome, ClusterIdentity, DataLabel, FORMAT, OwnRecoveryClaim,
-    PendingRejoin, Stage,
+    RejoinAfterQuorumRecovery, Stage,
 };
 
 use crate::steps::How;
@@ -23,19 +23,22 @@ impl World {
         };
         match intent.action.clone() {
             Action::Wait => {}
-            Action::Claim {
+            Action::ClaimBootstrap {
                 number,
                 previous,
                 mode,
             } => {
                 let store_id = self.token('s').as_str().into();
-                let token = Token(self.token('t'));
-                let generation = GenerationId { number, token };
+                let claim_token = Token(self.token('t'));
+                let generation = GenerationId {
+                    number,
+                    claim_token,
+                };
                 let restore = mode == ClaimMode::Restore;
                 let label = DataLabel::bootstrapping(store_id, generation, previous, restore);
                 self.claim(i, label, how);
             }
-            Action::ClaimRecovery {
+            Action::ClaimQuorumRecovery {
                 number,
                 previous,
                 survivors,
@@ -43,15 +46,18 @@ impl World {
                 commit,
                 behind,
             } => {
-                let token = Token(self.token('t'));
+                let claim_token = Token(self.token('t'));
                 if let Some(label) = self.tasks[i].disk.label.clone() {
                     let mark = OwnRecoveryClaim {
-                        claim: GenerationId { number, token },
-                        previous,
+                        claimed_generation: GenerationId {
+                            number,
+                            claim_token,
+                        },
+                        previous_generation: previous,
                         survivors,
-                        missing,
-                        commit_index: commit,
-                        stale_peers: behind,
+                        unreachable_peers: missing,
+                        commit_index_before_reset: commit,
+                        outdated_survivors: behind,
                         raft_was_reset: label
                             .recovery_claim
                             .as_ref()
@@ -68,17 +74,17 @@ impl World {
                     self.claim(i, label, how);
                 }
             }
-            Action::StartReinit => self.start_reinit(i),
-            Action::StopForClaim(held) => {
+            Action::ReinitAsSoleVoter => self.start_reinit(i),
+            Action::StopForQuorumRecovery(held) => {
                 if let Some(label) = &mut self.tasks[i].disk.label {
-                    label.stopped_for_claim = Some(held);
+                    label.stopped_for_recovery_claim = Some(held);
                 }
                 self.tasks[i].stop();
             }
-            Action::Resume => {
+            Action::ClearFailedRecoveryClaim => {
                 let store = self.store_view(&self.tasks[i]);
                 let disk = &mut self.tasks[i].disk;
-                if destruction::may_resume(disk, &store).is_ok()
+                if destruction::may_clear_recovery_claim(disk, &store).is_ok()
                     && let Some(label) = &mut disk.label
                 {
                     label.recovery_claim = None;
@@ -89,12 +95,12 @@ impl World {
             }
             // The model has no replicas to drop.
             Action::FinishRejoin { formed, .. } => self.settle(i, &formed),
-            Action::RepeatClaim => {
+            Action::RetryClaimWrite => {
                 if let Some(label) = self.tasks[i].disk.label.clone() {
                     self.claim(i, label, how);
                 }
             }
-            Action::Abandon { number, .. } => {
+            Action::AbandonClaim { number, .. } => {
                 let outcome = ClaimOutcome::Abandoned {
                     format: FORMAT,
                     by: "somebody".into(),
@@ -102,23 +108,27 @@ impl World {
                 };
                 self.write(i, Write::Outcome(number, outcome), how);
             }
-            Action::FormGeneration => self.form(i, how),
+            Action::RecordGenerationFormed => self.form(i, how),
             Action::RecordMembership(formed) => self.settle(i, &formed),
             Action::StartBootstrap => self.start(i),
             Action::StartMember => self.start_member(i),
             Action::StartJoiner { formed, via, .. } => self.join(i, &formed, host(via)),
-            Action::PublishIdentity(formed) => {
+            Action::PublishClusterIdentity(formed) => {
                 let group = self.tasks[i].group.filter(|_| self.commits(i));
                 if let Some(group) = group {
                     self.groups[group].cluster_identity = Some(formed);
                     self.groups[group].commit += 1;
                 }
             }
-            Action::RecreateRecords(formed) => {
+            Action::RecreateStoreRecords(formed) => {
                 // Recreating a generation's records takes two writes, and any other step may happen between them.
                 if !intent.half {
                     if self.identify(i, &formed.store_id).as_ref() == Some(&formed.store_id) {
-                        let claim = self.claim_of(i, &formed.generation, formed.previous.as_ref());
+                        let claim = self.claim_of(
+                            i,
+                            &formed.generation,
+                            formed.previous_generation.as_ref(),
+                        );
                         let number = formed.generation.number;
                         self.write(i, Write::Claim(number, claim), How::Answered);
                         intent.half = true;
@@ -126,30 +136,31 @@ impl World {
                     }
                 } else {
                     let number = formed.generation.number;
-                    let outcome = ClaimOutcome::Formed(ClusterIdentity {
+                    let outcome = ClaimOutcome::GenerationFormed(ClusterIdentity {
                         reached_initial_size: false,
                         ..formed
                     });
                     self.write(i, Write::Outcome(number, outcome), how);
                 }
             }
-            Action::FinishRestore => {
+            Action::ClearRestoreFlag => {
                 if let Some(label) = &mut self.tasks[i].disk.label {
-                    label.restore = false;
+                    label.has_unfinished_restore = false;
                 }
             }
             Action::RequestRaftSnapshot => panic!("only the health check requests one"),
             Action::KillQdrant => self.tasks[i].stop(),
-            Action::Discard(ground) => {
+            Action::DeleteLocalData(ground) => {
                 let store = self.store_view(&self.tasks[i]);
                 let task = &mut self.tasks[i];
-                if destruction::may_discard(&ground, &task.disk, task.up, &store).is_ok() {
-                    if task.disk.collections {
+                if destruction::may_delete_local_data(&ground, &task.disk, task.up, &store).is_ok()
+                {
+                    if task.disk.has_collections {
                         self.broken = Some("a disk with collections was wiped");
                     }
                     let task = &mut self.tasks[i];
                     task.disk = Disk {
-                        quarantined: task.disk.quarantined,
+                        has_quarantined_data: task.disk.has_quarantined_data,
                         ..Disk::EMPTY
                     };
                     task.group = None;
@@ -163,7 +174,7 @@ impl World {
     fn start_reinit(&mut self, i: usize) {
         let store = self.store_view(&self.tasks[i]);
         let task = &mut self.tasks[i];
-        if destruction::may_reinit(&task.disk, task.up, &store).is_err() {
+        if destruction::may_reinit_as_sole_voter(&task.disk, task.up, &store).is_err() {
             return;
         }
         if let Some(mark) = task
@@ -203,7 +214,7 @@ impl World {
         proven: Option<&GenerationId>,
     ) {
         let store = self.store_view(&self.tasks[i]);
-        let in_store = store.known().and_then(|s| s.formed());
+        let in_store = store.known().and_then(|s| s.current_cluster_identity());
         let proven = in_store
             .map(|f| &f.generation)
             .into_iter()
@@ -217,26 +228,34 @@ impl World {
         let again = disk
             .label
             .as_ref()
-            .is_some_and(|s| s.rejoin.is_some() && s.generation == formed.generation);
+            .is_some_and(|s| s.pending_rejoin.is_some() && s.generation == formed.generation);
         if !again {
             task.disk.label = Some(DataLabel {
-                rejoin: Some(PendingRejoin {
-                    departed_voters: disk.voters.difference(&formed.survivors).copied().collect(),
-                    commit_index: disk.commit_index,
+                pending_rejoin: Some(RejoinAfterQuorumRecovery {
+                    departed_voters: disk
+                        .voters
+                        .difference(&formed.quorum_loss_survivors)
+                        .copied()
+                        .collect(),
+                    old_generation_commit_index: disk.commit_index,
                 }),
-                restore: formed.restore && disk.label.as_ref().is_some_and(|s| s.restore),
-                ..DataLabel::of(formed, Stage::Joining)
+                has_unfinished_restore: formed.has_unfinished_restore
+                    && disk
+                        .label
+                        .as_ref()
+                        .is_some_and(|s| s.has_unfinished_restore),
+                ..DataLabel::for_generation(formed, Stage::Joining)
             });
         }
         task.group = None;
-        task.disk.joined = false;
+        task.disk.has_joined_raft = false;
         if let (Some(group), Some(peer)) = (self.join_group(i, via), self.tasks[i].disk.peer_id) {
             let address = self.tasks[i].address;
             self.groups[group].voters.insert(peer, address);
             let task = &mut self.tasks[i];
             task.group = Some(group);
             task.up = true;
-            task.disk.joined = true;
+            task.disk.has_joined_raft = true;
         }
     }
 
@@ -244,7 +263,7 @@ impl World {
         let store = self.store_view(&self.tasks[i]);
         let in_store = store
             .known()
-            .and_then(|s| s.formed())
+            .and_then(|s| s.current_cluster_identity())
             .map(|f| &f.generation);
         let proven = in_store
             .into_iter()
@@ -254,18 +273,19 @@ impl World {
         let task = &self.tasks[i];
         let label = task.disk.label.as_ref();
         let word = label.and_then(|label| {
-            destruction::member_that_permits(ground, SERVICE, &task.id(), &seen, label)
+            destruction::leader_permitting_quarantine(ground, SERVICE, &task.id(), &seen, label)
         });
         if destruction::may_quarantine(ground, &task.disk, task.up, proven, word).is_err() {
             return;
         }
         let own = label.map(|label| &label.generation);
         let needless = match ground {
-            QuarantineReason::Superseded { newer } => {
+            QuarantineReason::GenerationSuperseded { newer } => {
                 self.history.iter().any(|f| f.generation == *newer)
                     && own.is_some_and(|own| own.number < newer.number)
             }
-            QuarantineReason::Removed { .. } | QuarantineReason::Permitted { .. } => self
+            QuarantineReason::PeerRemoved { .. }
+            | QuarantineReason::PermittedByController { .. } => self
                 .served()
                 .is_some_and(|group| !self.is_voter_of(i, group)),
         };
@@ -274,7 +294,7 @@ impl World {
         }
         let task = &mut self.tasks[i];
         task.disk = Disk {
-            quarantined: true,
+            has_quarantined_data: true,
             ..Disk::EMPTY
         };
         task.group = None;
@@ -300,19 +320,23 @@ impl World {
         let label = self.tasks[i].disk.label.as_ref();
         let mark = label
             .and_then(|label| label.recovery_claim.as_ref())
-            .filter(|mark| mark.claim == *id);
+            .filter(|mark| mark.claimed_generation == *id);
         let survivors = mark.map(|m| m.survivors.clone()).unwrap_or_default();
         Claim {
             format: FORMAT,
-            token: id.token.clone(),
-            mode: label.map_or(ClaimMode::Bootstrap, DataLabel::mode),
+            token: id.claim_token.clone(),
+            mode: label.map_or(ClaimMode::Bootstrap, DataLabel::claim_mode),
             task: self.tasks[i].id(),
-            uri: self.tasks[i].uri(),
-            previous: previous.cloned(),
-            stack: None,
+            claimant_peer_uri: self.tasks[i].uri(),
+            previous_generation: previous.cloned(),
+            deployment_stack: None,
             survivors,
-            missing: mark.map(|m| m.missing.clone()).unwrap_or_default(),
-            stale_peers: mark.map(|m| m.stale_peers.clone()).unwrap_or_default(),
+            unreachable_peers: mark
+                .map(|m| m.unreachable_peers.clone())
+                .unwrap_or_default(),
+            outdated_survivors: mark
+                .map(|m| m.outdated_survivors.clone())
+                .unwrap_or_default(),
         }
     }
 
@@ -341,11 +365,11 @@ impl World {
         if destruction::may_form_generation(label, &store).is_err() {
             return;
         }
-        let Some(formed) = label.claimed(SERVICE, peer_id) else {
+        let Some(formed) = label.claimed_cluster_identity(SERVICE, peer_id) else {
             return;
         };
         let number = formed.generation.number;
-        let outcome = ClaimOutcome::Formed(formed.clone());
+        let outcome = ClaimOutcome::GenerationFormed(formed.clone());
         self.write(i, Write::Outcome(number, outcome.clone()), how);
         let ours = self.store.outcomes.get(&number) == Some(&outcome);
         if how == How::Answered && self.may_write(i) && ours {
@@ -354,16 +378,21 @@ impl World {
     }
 
     fn settle(&mut self, i: usize, formed: &ClusterIdentity) {
-        self.tasks[i].disk.label = Some(DataLabel::of(formed, Stage::Member));
+        self.tasks[i].disk.label = Some(DataLabel::for_generation(formed, Stage::Member));
     }
 
     /// Starts Qdrant on its existing data, after clearing any on-disk record that it was stopped for a quorum recovery.
     fn start_member(&mut self, i: usize) {
         let store = self.store_view(&self.tasks[i]);
         let label = self.tasks[i].disk.label.as_mut();
-        match label.map(|label| (destruction::may_restart_after_claim(label, &store), label)) {
+        match label.map(|label| {
+            (
+                destruction::may_restart_after_failed_claim(label, &store),
+                label,
+            )
+        }) {
             Some((Err(_), _)) => return,
-            Some((Ok(()), label)) => label.stopped_for_claim = None,
+            Some((Ok(()), label)) => label.stopped_for_recovery_claim = None,
             None => {}
         }
         // The other tasks have not yet observed this task serving.
@@ -381,7 +410,7 @@ impl World {
                 voters: [(peer, address)].into(),
                 cluster_identity: None,
                 data: false,
-                restore: match label.filter(|label| label.restore) {
+                restore: match label.filter(|label| label.has_unfinished_restore) {
                     Some(label) => Restore::Due(label.generation.clone()),
                     None => Restore::Nothing,
                 },
@@ -390,7 +419,7 @@ impl World {
             });
             let task = &mut self.tasks[i];
             task.group = Some(self.groups.len() - 1);
-            task.disk.joined = true;
+            task.disk.has_joined_raft = true;
             task.disk.peer_id = Some(peer);
         }
         self.tasks[i].up = true;
@@ -398,7 +427,7 @@ impl World {
 
     /// Joins whichever cluster the Qdrant at `via` belongs to (docs/qdrant.md), provided that it can commit.
     fn join(&mut self, i: usize, formed: &ClusterIdentity, via: u8) {
-        self.tasks[i].disk.label = Some(DataLabel::of(formed, Stage::Joining));
+        self.tasks[i].disk.label = Some(DataLabel::for_generation(formed, Stage::Joining));
         let Some(group) = self.join_group(i, via) else {
             return;
         };
@@ -409,9 +438,9 @@ impl World {
         let task = &mut self.tasks[i];
         task.group = Some(group);
         task.up = true;
-        task.disk.joined = true;
+        task.disk.has_joined_raft = true;
         task.disk.peer_id = Some(peer);
-        task.disk.collections = data;
+        task.disk.has_collections = data;
     }
 
     /// The group that a join through this address would enter, if the join can succeed.
@@ -449,7 +478,7 @@ impl World {
                 if there && self.sabotage != Sabotage::Overwrite {
                     return;
                 }
-                if let ClaimOutcome::Formed(formed) = &outcome {
+                if let ClaimOutcome::GenerationFormed(formed) = &outcome {
                     self.formed(formed, late);
                 }
                 self.store.outcomes.insert(number, outcome);
@@ -470,17 +499,17 @@ impl World {
             .store
             .claims
             .get(&formed.generation.number)
-            .is_some_and(|claim| claim.token == formed.generation.token);
+            .is_some_and(|claim| claim.token == formed.generation.claim_token);
         if !new {
             return;
         }
         self.history.push(formed.clone());
         // Tasks ignore a generation whose claim is not in the store, so only a `claimed` one can violate an invariant.
-        let overlooked_member = match formed.survivors.is_empty() {
+        let overlooked_member = match formed.quorum_loss_survivors.is_empty() {
             true => self.alive_elsewhere(&formed.generation),
             false => self.left_out(formed, late),
         };
-        let empty = formed.survivors.is_empty() && !formed.restore;
+        let empty = formed.quorum_loss_survivors.is_empty() && !formed.has_unfinished_restore;
         if claimed && empty && self.store.backups {
             self.broken = Some("an empty cluster was bootstrapped although backups exist");
         }
@@ -502,18 +531,19 @@ impl World {
         let late = late || founder.is_none_or(|task| task.steady < STEADY);
         self.tasks.iter().enumerate().any(|(i, task)| {
             let label = task.disk.label.as_ref();
-            let of_it = label.is_some_and(|s| Some(&s.generation) == formed.previous.as_ref());
+            let of_it =
+                label.is_some_and(|s| Some(&s.generation) == formed.previous_generation.as_ref());
             let counted = task
                 .disk
                 .peer_id
-                .is_some_and(|peer| formed.survivors.contains(&peer));
+                .is_some_and(|peer| formed.quorum_loss_survivors.contains(&peer));
             let regroups = label.is_some_and(|s| s.recovery_claim.is_some());
             let noticed = match task.paused {
                 Some(ticks) => ticks < LOSS_TIMEOUT - 1 && task.steady >= STEADY,
                 None => task.steady >= STEADY && task.store,
             };
             let commits = task.runs() && self.commits(i) && !regroups;
-            of_it && noticed && (commits || (!late && task.disk.collections && !counted))
+            of_it && noticed && (commits || (!late && task.disk.has_collections && !counted))
         })
     }
 
@@ -523,15 +553,15 @@ impl World {
         let waited = self.tasks[i].memory.others_cannot_claim_for >= TICK * u32::from(LOSS_TIMEOUT);
         let further = |task: &crate::world::Task| {
             let label = task.disk.label.as_ref();
-            let of_it = label.is_some_and(|s| s.generation == mark.previous);
+            let of_it = label.is_some_and(|s| s.generation == mark.previous_generation);
             let begun = label
                 .and_then(|s| s.recovery_claim.as_ref())
-                .map(|mark| mark.commit_index);
+                .map(|mark| mark.commit_index_before_reset);
             let named = task
                 .disk
                 .peer_id
                 .is_some_and(|peer| mark.survivors.contains_key(&peer));
-            of_it && named && begun.unwrap_or(task.commit) > mark.commit_index
+            of_it && named && begun.unwrap_or(task.commit) > mark.commit_index_before_reset
         };
         let mut others = self
             .tasks
@@ -555,18 +585,19 @@ impl World {
             })
         };
         self.tasks.iter().enumerate().any(|(i, task)| {
-            let member = (task.is_member() || task.disk.collections || task.disk.quarantined)
-                && task
-                    .disk
-                    .label
-                    .as_ref()
-                    .is_none_or(|s| s.generation != *formed);
+            let member =
+                (task.is_member() || task.disk.has_collections || task.disk.has_quarantined_data)
+                    && task
+                        .disk
+                        .label
+                        .as_ref()
+                        .is_none_or(|s| s.generation != *formed);
             let noticed = match task.paused {
                 Some(ticks) => ticks < LOSS_TIMEOUT - 1 && task.steady >= STEADY,
                 None => task.steady >= STEADY && (task.store || reaches(task)),
             };
-            let holds = task.disk.collections
-                || task.disk.quarantined
+            let holds = task.disk.has_collections
+                || task.disk.has_quarantined_data
                 || (task.runs() && self.commits(i) && !task.cut);
             member && noticed && holds
         })

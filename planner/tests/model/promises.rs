@@ -39,7 +39,7 @@ impl World {
             let ended = label.is_some_and(|label| {
                 let end = self.store.ends.get(&label.generation.number);
                 end.is_some_and(|end| {
-                    end.generation == label.generation && Some(end.peer) == task.disk.peer_id
+                    end.generation == label.generation && Some(end.sole_peer) == task.disk.peer_id
                 })
             });
             if ended && task.runs() && task.is_member() && self.commits(i) {
@@ -58,7 +58,7 @@ impl World {
             let (Some(told), Some(label)) = (told, label) else {
                 continue;
             };
-            if label.generation == told.generation && !label.restore {
+            if label.generation == told.generation && !label.has_unfinished_restore {
                 bail!("a member does not know of the restore");
             }
         }
@@ -221,15 +221,15 @@ impl World {
                 task.state,
                 label.map_or_else(
                     || "empty".to_owned(),
-                    |s| format!("{:?} of {}", s.stage, s.generation)
+                    |s| format!("{:?} of {}", s.membership_stage, s.generation)
                 ),
                 task.group,
                 task.up,
-                task.disk.collections,
-                task.disk.quarantined,
+                task.disk.has_collections,
+                task.disk.has_quarantined_data,
                 task.steady,
-                task.memory.all_unreachable.lasted(),
-                task.memory.all_unreachable.reset_reason(),
+                task.memory.total_loss_timer.unreachable_for(),
+                task.memory.total_loss_timer.reset_reason(),
                 task.memory.without_commit_for,
                 task.alarms.0,
             );
@@ -237,7 +237,9 @@ impl World {
         for (number, claim) in &self.store.claims {
             let outcome = match self.store.outcomes.get(number) {
                 None => "open".to_owned(),
-                Some(ClaimOutcome::Formed(formed)) => format!("formed {}", formed.generation),
+                Some(ClaimOutcome::GenerationFormed(formed)) => {
+                    format!("formed {}", formed.generation)
+                }
                 Some(ClaimOutcome::Abandoned { .. }) => "abandoned".to_owned(),
             };
             text += &format!("\n  claim {number} ({}): {outcome}", claim.token);

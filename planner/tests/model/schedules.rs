@@ -122,21 +122,28 @@ fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::R
             .is_sound()
             .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.describe()))?;
     }
-    let by_survivors = world.history.iter().filter(|f| !f.survivors.is_empty());
+    let by_survivors = world
+        .history
+        .iter()
+        .filter(|f| !f.quorum_loss_survivors.is_empty());
     RECOVERED.fetch_add(u64::from(by_survivors.count() > 0), Ordering::Relaxed);
     let over = world.tasks.iter().filter(|task| {
         let label = task.disk.label.as_ref();
-        label.is_some_and(|s| !s.survivors.is_empty() && s.stage == Stage::Member)
-            && task.disk.collections
+        label.is_some_and(|s| {
+            !s.quorum_loss_survivors.is_empty() && s.membership_stage == Stage::Member
+        }) && task.disk.has_collections
     });
     KEPT_DATA.fetch_add(over.count() as u64, Ordering::Relaxed);
-    let restores = world.history.iter().any(|formed| formed.restore);
+    let restores = world
+        .history
+        .iter()
+        .any(|formed| formed.has_unfinished_restore);
     RESTORES.fetch_add(u64::from(restores), Ordering::Relaxed);
     ENDED.fetch_add(u64::from(!world.store.ends.is_empty()), Ordering::Relaxed);
     let followed = world.history.iter().any(|formed| {
-        let previous = formed.previous.as_ref();
+        let previous = formed.previous_generation.as_ref();
         let end = previous.and_then(|previous| world.store.ends.get(&previous.number));
-        formed.restore && end.map(|end| &end.generation) == previous
+        formed.has_unfinished_restore && end.map(|end| &end.generation) == previous
     });
     FOLLOWED.fetch_add(u64::from(followed), Ordering::Relaxed);
     let finished = |group: &Group| matches!(group.restore, Restore::Finished(_));

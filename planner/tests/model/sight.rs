@@ -8,7 +8,7 @@ use planner::observation::{
 };
 use planner::observed::Observed;
 use planner::records::{
-    Admission, AdmissionKind, ClaimOutcome, ControllerOrders, DataLabel, FORMAT, NodeDetails,
+    Admission, AdmissionAndDrain, AdmissionKind, ClaimOutcome, DataLabel, FORMAT, NodeDetails,
     NodeReport, NodeState,
 };
 
@@ -19,14 +19,16 @@ impl Shared {
     pub fn ended(&self) -> Option<ObservedCleanShutdown> {
         let mut claims = self.claims.iter().rev();
         let number = claims.find_map(|(number, claim)| match self.outcomes.get(number) {
-            Some(ClaimOutcome::Formed(formed)) if formed.generation.token == claim.token => {
+            Some(ClaimOutcome::GenerationFormed(formed))
+                if formed.generation.claim_token == claim.token =>
+            {
                 Some(number)
             }
             _ => None,
         })?;
         Some(ObservedCleanShutdown {
             record: self.ends.get(number)?.clone(),
-            is_newest: self.backups,
+            is_final_backup_newest: self.backups,
         })
     }
 }
@@ -41,14 +43,19 @@ impl World {
             addresses.extend(listed.iter().map(|address| host(*address)));
         }
         if let Observed::Known(store) = &store {
-            addresses.extend(store.members.values().map(|m| host(m.address)));
-            addresses.extend(self.store.claims.values().map(|claim| uri_host(&claim.uri)));
+            addresses.extend(store.heartbeat_records.values().map(|m| host(m.address)));
+            addresses.extend(
+                self.store
+                    .claims
+                    .values()
+                    .map(|claim| uri_host(&claim.claimant_peer_uri)),
+            );
         }
         if let (true, Some(group)) = (task.up, task.group) {
             addresses.extend(self.groups[group].voters.values());
         }
         addresses.remove(&task.address);
-        let peers: BTreeMap<IpAddr, Probe> = addresses
+        let probes: BTreeMap<IpAddr, Probe> = addresses
             .into_iter()
             .map(|address| (ip(address), self.probe(task, address)))
             .collect();
@@ -61,9 +68,9 @@ impl World {
             },
             store,
             dns,
-            peers,
+            probes,
             qdrant_process: self.child(i),
-            crash_loop: None,
+            crash_loop_last_exit: None,
         }
     }
 
@@ -88,23 +95,25 @@ impl World {
             .map(|(number, claim)| {
                 let generation = Generation {
                     claim: claim.clone(),
-                    lease: files.leases.get(number).copied(),
+                    lease_heartbeat: files.leases.get(number).copied(),
                     outcome: files.outcomes.get(number).cloned(),
                 };
                 (*number, generation)
             })
             .collect();
-        let mut members = files.members.clone();
-        let own = members.remove(&task.id());
+        let mut heartbeat_records = files.members.clone();
+        let own = heartbeat_records.remove(&task.id());
         if self.sabotage == Sabotage::NoBeats {
-            members.values_mut().for_each(|member| member.heartbeat = 0);
+            heartbeat_records
+                .values_mut()
+                .for_each(|member| member.counter = 0);
         }
         Observed::Known(Store {
             identity: files.identity.clone(),
             generations,
-            members,
-            own_heartbeat_seen: own.is_some_and(|own| own.heartbeat == task.heartbeat),
-            backups: Some(files.backups && self.sabotage != Sabotage::Blind),
+            heartbeat_records,
+            own_heartbeat_seen: own.is_some_and(|own| own.counter == task.heartbeat),
+            has_backups: Some(files.backups && self.sabotage != Sabotage::Blind),
             clean_shutdown: files.ended(),
         })
     }
@@ -126,11 +135,11 @@ impl World {
             task: task.id(),
             state: task.state,
             generation: task.generation.clone(),
-            quarantined: task.disk.quarantined,
-            uri: task.uri(),
+            has_quarantined_data: task.disk.has_quarantined_data,
+            peer_uri: task.uri(),
             is_leader: task.leads,
-            verified: task.memory.verified,
-            peers: match group {
+            is_membership_verified: task.memory.is_membership_verified,
+            raft_peers: match group {
                 Some(group) if is_member => self.groups[group].voters.keys().copied().collect(),
                 _ => BTreeSet::new(),
             },
@@ -150,7 +159,7 @@ impl World {
                 ..NodeDetails::default()
             },
         };
-        Probe::Task {
+        Probe::Reported {
             report: Box::new(report),
             cluster_identity: group
                 .filter(|_| is_member)
@@ -168,7 +177,11 @@ impl World {
         let group = &self.groups[group];
         let commits = self.commits(i);
         let is_voter = group.voters.contains_key(&peer_id);
-        let label = task.disk.label.as_ref().filter(|label| label.restore);
+        let label = task
+            .disk
+            .label
+            .as_ref()
+            .filter(|label| label.has_unfinished_restore);
         let is_restore_finished = match label {
             Some(label) => Observed::Known(self.restored(group, label)),
             None => Observed::Unknown("not asked for".to_owned()),
@@ -184,7 +197,7 @@ impl World {
             cluster_identity: Observed::Known(group.cluster_identity.clone()),
             can_commit: task.probe_commit.then_some(commits),
             commit_index: task.commit,
-            orders: Observed::Known(allowed(task, AdmissionKind::Serve)),
+            admission_and_drain: Observed::Known(allowed(task, AdmissionKind::Serve)),
             is_restore_finished,
         }))
     }
@@ -204,8 +217,8 @@ impl World {
             collections: BTreeMap::new(),
             fallback_backups: Default::default(),
             corrupt_collections: Default::default(),
-            attempts: 0,
-            abandoned: BTreeSet::new(),
+            times_found_corrupt: 0,
+            abandoned_backups: BTreeSet::new(),
             finished,
             loss_accepted_by: None,
         };
@@ -213,8 +226,8 @@ impl World {
     }
 }
 
-fn allowed(task: &Task, kind: AdmissionKind) -> ControllerOrders {
-    ControllerOrders {
+fn allowed(task: &Task, kind: AdmissionKind) -> AdmissionAndDrain {
+    AdmissionAndDrain {
         format: FORMAT,
         admission: Some(Admission {
             kind,

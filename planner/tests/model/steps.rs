@@ -3,7 +3,7 @@
 use planner::decision::{Action, Alarm};
 use planner::membership::memory::ElapsedTime;
 use planner::observation::{Disk, Probe};
-use planner::records::{CleanShutdown, FORMAT, MemberRecord, NodeState, Stage};
+use planner::records::{CleanShutdown, FORMAT, HeartbeatRecord, NodeState, Stage};
 
 use crate::world::{
     DnsMode, Intent, LOSS_TIMEOUT, LastAlarms, Restore, STEADY, Sabotage, TICK, Task, World, Write,
@@ -228,35 +228,41 @@ impl World {
         let settings = self.settings(&self.tasks[i]);
         let sabotage = self.sabotage;
         let task = &mut self.tasks[i];
-        let time = TICK * u32::from(task.since);
+        let total = TICK * u32::from(task.since);
         // A task that had no iteration in a tick counts as paused for that tick.
         let passed = ElapsedTime {
-            time,
-            frozen_for: time,
+            total,
+            longest_freeze: total,
         };
         task.since = 0;
         let mut decision = planner::decide(&settings, &mut task.memory, passed, &seen);
         if sabotage == Sabotage::NoFence
-            && matches!(decision.reason, planner::decision::Reason::Superseded(_))
+            && matches!(
+                decision.reason,
+                planner::decision::Reason::GenerationSuperseded(_)
+            )
         {
             decision.action = Action::Wait;
         }
         if sabotage == Sabotage::StartsAgain
-            && matches!(decision.reason, planner::decision::Reason::Superseded(_))
+            && matches!(
+                decision.reason,
+                planner::decision::Reason::GenerationSuperseded(_)
+            )
             && !task.up
         {
             decision.action = Action::StartBootstrap;
         }
         task.has_decided = true;
         task.steady = (task.steady + 1).min(STEADY);
-        task.state = match decision.state {
+        task.state = match decision.reported_state {
             NodeState::Stuck if sabotage == Sabotage::NeverStuck => NodeState::Member,
             state => state,
         };
         task.generation.clone_from(&decision.generation);
-        task.probe_commit = decision.probe_commit;
+        task.probe_commit = decision.make_probe_write;
         task.quorum_lost = decision.quorum_lost;
-        task.recovery = decision.recovery.clone();
+        task.recovery = decision.recovery_status.clone();
         task.reported_commit = decision.commit_index;
         task.ready = decision.ready.is_ok();
         // The catch-all alarm would hide the lack of progress that the search is meant to find.
@@ -265,10 +271,10 @@ impl World {
             .retain(|alarm| !matches!(alarm, Alarm::NotAMember { .. }));
         task.alarms = LastAlarms(decision.alarms);
         let proven = seen
-            .peers
+            .probes
             .values()
             .filter_map(|probe| match probe {
-                Probe::Task {
+                Probe::Reported {
                     cluster_identity: Some(formed),
                     ..
                 } => Some(&formed.generation),
@@ -281,7 +287,7 @@ impl World {
             proven,
             half: false,
         });
-        if decision.renew_lease && self.may_write(i) {
+        if decision.renew_claim_lease && self.may_write(i) {
             let task = &mut self.tasks[i];
             task.lease = (task.lease + 1) % 4;
             if let Some((claim, _)) = task
@@ -305,13 +311,13 @@ impl World {
         let task = &mut self.tasks[i];
         // A heartbeat is only compared with its previous value, so a counter modulo 4 is enough.
         task.heartbeat = (task.heartbeat + 1) % 4;
-        let member = MemberRecord {
+        let member = HeartbeatRecord {
             format: FORMAT,
-            heartbeat: task.heartbeat,
+            counter: task.heartbeat,
             state: task.state,
             address: ip(task.address),
             generation: task.generation.clone(),
-            quarantined: task.disk.quarantined,
+            has_quarantined_data: task.disk.has_quarantined_data,
             peer_id: task.disk.peer_id,
             zone: None,
             revision: None,
@@ -397,33 +403,39 @@ impl World {
             return false;
         };
         let undisputed = label.recovery_claim.is_none()
-            && label.rejoin.is_none()
-            && label.stopped_for_claim.is_none();
+            && label.pending_rejoin.is_none()
+            && label.stopped_for_recovery_claim.is_none();
         let store = self.store_view(task);
         let first = store.known().is_some_and(|store| {
             store.open_claim().is_none()
-                && store.formed().map(|formed| &formed.generation) == Some(&label.generation)
+                && store
+                    .current_cluster_identity()
+                    .map(|formed| &formed.generation)
+                    == Some(&label.generation)
         });
         let alone = self.groups[group].voters.len() == 1 && self.commits(i);
-        let serves = task.runs() && task.is_member() && self.is_complete(group) && !label.restore;
-        undisputed && first && alone && serves && task.disk.collections && self.may_write(i)
+        let serves = task.runs()
+            && task.is_member()
+            && self.is_complete(group)
+            && !label.has_unfinished_restore;
+        undisputed && first && alone && serves && task.disk.has_collections && self.may_write(i)
     }
 
     fn final_backup(&mut self, i: usize, back: bool, late: bool) {
         let sabotage = self.sabotage;
         let task = &mut self.tasks[i];
         let id = task.id();
-        let (Some(label), Some(peer)) = (&mut task.disk.label, task.disk.peer_id) else {
+        let (Some(label), Some(sole_peer)) = (&mut task.disk.label, task.disk.peer_id) else {
             return;
         };
         let end = CleanShutdown {
             format: FORMAT,
             generation: label.generation.clone(),
-            backup: "20260228T190001Z".parse().expect("it is a name"),
-            peer,
+            final_backup: "20260228T190001Z".parse().expect("it is a name"),
+            sole_peer,
             task: id.clone(),
         };
-        label.final_backup = (sabotage != Sabotage::Undead).then_some(end.backup);
+        label.final_backup = (sabotage != Sabotage::Undead).then_some(end.final_backup);
         task.stop();
         task.intent = None;
         self.store.backups = true;
@@ -473,7 +485,11 @@ impl World {
     /// Whether the task can advance a restore: it is the leader, it can commit, and its disk records a pending restore.
     pub fn may_restore(&self, i: usize) -> bool {
         let task = &self.tasks[i];
-        let marked = task.disk.label.as_ref().is_some_and(|label| label.restore);
+        let marked = task
+            .disk
+            .label
+            .as_ref()
+            .is_some_and(|label| label.has_unfinished_restore);
         task.group.is_some_and(|group| {
             marked
                 && task.is_member()
@@ -518,12 +534,12 @@ fn initial_state(disk: &Disk) -> NodeState {
 fn writes(action: &Action) -> bool {
     matches!(
         action,
-        Action::Claim { .. }
-            | Action::ClaimRecovery { .. }
-            | Action::RepeatClaim
-            | Action::Abandon { .. }
-            | Action::FormGeneration
-            | Action::RecreateRecords(_)
+        Action::ClaimBootstrap { .. }
+            | Action::ClaimQuorumRecovery { .. }
+            | Action::RetryClaimWrite
+            | Action::AbandonClaim { .. }
+            | Action::RecordGenerationFormed
+            | Action::RecreateStoreRecords(_)
     )
 }
 
@@ -548,6 +564,6 @@ impl Task {
         self.disk
             .label
             .as_ref()
-            .is_some_and(|label| label.stage == Stage::Member)
+            .is_some_and(|label| label.membership_stage == Stage::Member)
     }
 }

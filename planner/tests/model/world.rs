@@ -11,7 +11,7 @@ use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::membership::memory::MembershipState;
 use planner::observation::Disk;
 use planner::records::{
-    Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, MemberRecord, NodeState,
+    Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, HeartbeatRecord, NodeState,
     RecoveryStatus, StoreIdentity,
 };
 use planner::settings::Settings;
@@ -189,7 +189,7 @@ pub struct Shared {
     pub claims: BTreeMap<u64, Claim>,
     pub leases: BTreeMap<u64, u64>,
     pub outcomes: BTreeMap<u64, ClaimOutcome>,
-    pub members: BTreeMap<TaskId, MemberRecord>,
+    pub members: BTreeMap<TaskId, HeartbeatRecord>,
     /// Whether any backups exist.
     pub backups: bool,
     /// The clean-shutdown records, by generation number.
@@ -275,17 +275,17 @@ impl World {
             address: ip(task.address),
             service: SERVICE.to_owned(),
             stack: None,
-            adopt_fresh: false,
-            ready_peers: self.tasks.len(),
-            heartbeat: TICK,
+            take_over_foreign_store: false,
+            initial_cluster_size: self.tasks.len(),
+            heartbeat_interval: TICK,
             max_iteration_gap: TICK * 3 / 2,
             // Suspending Qdrant is not modeled, so no pause is long enough to trigger it.
-            freeze_threshold: Duration::MAX,
+            suspect_removal_after_freeze: Duration::MAX,
             claim_timeout: TICK * u32::from(CLAIM_TIMEOUT),
-            loss_timeout: TICK * u32::from(loss),
-            dns_settle: TICK * 2,
-            quorum_recovery: true,
-            restore: true,
+            generation_loss_timeout: TICK * u32::from(loss),
+            dns_settle_time: TICK * 2,
+            auto_quorum_recovery: true,
+            auto_restore: true,
         }
     }
 
@@ -374,7 +374,7 @@ impl World {
             format: FORMAT,
             store_id,
             service: SERVICE.to_owned(),
-            stack: None,
+            deployment_stack: None,
         }
     }
 
@@ -446,7 +446,7 @@ impl World {
             for i in electors {
                 self.tasks[i].commit = commit;
                 self.tasks[i].leads = i == leader;
-                self.tasks[i].disk.collections |= data && cluster_identity;
+                self.tasks[i].disk.has_collections |= data && cluster_identity;
             }
         }
         for task in &mut self.tasks {

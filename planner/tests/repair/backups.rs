@@ -1,6 +1,6 @@
 //! A running backup postpones optional moves, but no repair.
 
-use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::action::{RepairAction, RepairReason};
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
@@ -31,17 +31,17 @@ fn zone_spreading_and_rebalancing_wait_for_a_backup_or_a_disaster_recovery() {
         let planned = plan(&view).actions.remove(0);
         assert!(matches!(planned.action, RepairAction::MoveReplica { .. }));
         assert_eq!(
-            matches!(planned.purpose, Purpose::SpreadOverZones { .. }),
+            matches!(planned.reason, RepairReason::SpreadOverZones { .. }),
             spreads
         );
         view.service.backing_up = true;
         let held = plan(&view);
         assert_eq!(held.actions, []);
-        assert_eq!(held.waiting_on, [WaitReason::Backup]);
+        assert_eq!(held.wait_reasons, [WaitReason::BackupRunning]);
         (view.service.backing_up, view.service.defers_rebalancing) = (false, true);
         let held = plan(&view);
         assert_eq!(held.actions, []);
-        assert_eq!(held.waiting_on, [WaitReason::DisasterRecovery]);
+        assert_eq!(held.wait_reasons, [WaitReason::DisasterRecovery]);
     }
 }
 

@@ -6,7 +6,7 @@ use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::alarms::{AlarmSubject, RepairAlarm, RepairAlarms};
+use planner::repair::alarms::{AlarmSubject, RepairAlarm, RepairAlarmTracker};
 use planner::repair::cluster_view::{ClusterView, Pause};
 use planner::repair::liveness::{DeathEvidence, Liveness};
 use planner::repair::memory::ControllerMemory;
@@ -37,14 +37,14 @@ fn shard() -> ShardRef {
 }
 
 struct Monitor {
-    concerns: RepairAlarms,
+    concerns: RepairAlarmTracker,
     memory: ControllerMemory,
 }
 
 impl Monitor {
     fn new() -> Self {
         Self {
-            concerns: RepairAlarms::default(),
+            concerns: RepairAlarmTracker::default(),
             memory: ControllerMemory::default(),
         }
     }
@@ -86,15 +86,15 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
     }
     for (witness, raised) in [
         (DeathEvidence::NotInDns, false),
-        (DeathEvidence::AddressTaken, true),
+        (DeathEvidence::AddressTakenByOtherTask, true),
     ] {
         view.peers.get_mut(&PeerId(3)).unwrap().liveness = Liveness::Dead {
             witnesses: [witness].into(),
             lasted: Duration::from_secs(60),
         };
-        let grace_period = sim.settings.grace_period.as_secs();
+        let grace_period = sim.settings.unresponsive_grace_period.as_secs();
         let alarms = Monitor::new().see_view(&sim.settings, &view, grace_period + 1);
-        let occupied = RepairAlarm::AddressOccupied(PeerId(3));
+        let occupied = RepairAlarm::NewTaskHasDeadPeerAddress(PeerId(3));
         assert_eq!(alarms.contains(&occupied), raised, "{witness}: {alarms:?}");
     }
 }
@@ -107,7 +107,7 @@ fn an_unreachable_peer_not_confirmed_dead_raises_an_alarm_until_it_returns() {
     (0..60).for_each(|_| drop(sim.tick()));
     let long = sim.settings.lost_replica_timeout.as_secs() * 2;
     assert_eq!(monitor.see(&sim, long - 60), []);
-    let stuck = RepairAlarm::Stuck(AlarmSubject::Peer(PeerId(3)));
+    let stuck = RepairAlarm::BlockedTooLong(AlarmSubject::Peer(PeerId(3)));
     assert!(monitor.see(&sim, 120).contains(&stuck));
 
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Up;
@@ -121,7 +121,7 @@ fn no_stuck_alarm_is_raised_while_paused() {
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
     sim.paused = Some(Pause {
-        owner: "on call".to_owned(),
+        requested_by: "on call".to_owned(),
         reason: "investigating the peer".to_owned(),
     });
     assert_eq!(Monitor::new().see(&sim, 10_000), []);
@@ -145,7 +145,7 @@ fn only_the_transfer_itself_is_reported_as_stuck_while_it_makes_progress() {
     let mut monitor = Monitor::new();
     let hour = sim.settings.lost_replica_timeout.as_secs() * 4;
     assert_eq!(monitor.see(&sim, hour), []);
-    let long = RepairAlarm::Stuck(AlarmSubject::Transfer { shard, from, to });
+    let long = RepairAlarm::BlockedTooLong(AlarmSubject::Transfer { shard, from, to });
     assert_eq!(monitor.see(&sim, 1), [long]);
 }
 
@@ -154,9 +154,9 @@ fn an_unreadable_cluster_raises_an_alarm_after_the_grace_period() {
     let sim = three();
     let mut monitor = Monitor::new();
     monitor.see(&sim, 1);
-    for _ in 0..sim.settings.grace_period.as_secs() {
+    for _ in 0..sim.settings.unresponsive_grace_period.as_secs() {
         assert_eq!(monitor.concerns.alarms(&sim.settings), []);
-        monitor.concerns.observe_unreadable(ROUND);
+        monitor.concerns.observe_unreadable_cluster(ROUND);
     }
     assert_eq!(
         monitor.concerns.alarms(&sim.settings),
@@ -206,7 +206,7 @@ fn an_unavailable_shard_raises_an_alarm_after_the_grace_period() {
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
     let mut monitor = Monitor::new();
-    let grace_period = sim.settings.grace_period.as_secs();
+    let grace_period = sim.settings.unresponsive_grace_period.as_secs();
     assert_eq!(monitor.see(&sim, grace_period), []);
     let lone = ShardRef {
         collection: "lone".into(),
@@ -243,7 +243,7 @@ fn six_consecutive_failures_raise_an_alarm() {
         let Monitor { concerns, memory } = &mut monitor;
         concerns.observe(&sim.settings, ROUND, &view, memory, &[&plan]);
         let raised = monitor.concerns.alarms(&sim.settings);
-        let fails = RepairAlarm::Fails(AlarmSubject::Shard(shard()));
+        let fails = RepairAlarm::RequestsKeepFailing(AlarmSubject::Shard(shard()));
         assert_eq!(
             raised.contains(&fails),
             failures >= 6,

@@ -3,7 +3,8 @@
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
 use planner::records::{
-    Admission, AdmissionKind, Deployments, DesiredService, DrainOrder, DrainReason, Protection,
+    Admission, AdmissionKind, DesiredServiceState, DrainOrder, DrainReason, EcsDeploymentIds,
+    ScaleInProtectionState,
 };
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica, Shard};
@@ -12,7 +13,7 @@ use planner::repair::peer_capacity::Resource;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::shortage::{BlockedWork, Shortage};
+use planner::repair::shortage::{CapacityShortage, WorkAwaitingCapacity};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -37,12 +38,12 @@ fn good() -> ClusterView {
     view.peers.insert(THREE, like.clone());
     view.peers.insert(FIVE, like);
     view.service.desired_revision = Some("app:2".to_owned());
-    view.service.from_ecs = true;
+    view.service.is_desired_count_from_ecs = true;
     view.desired_tasks = Some(4);
     for (id, peer) in &mut view.peers {
         peer.task = Some(task(*id));
         peer.details.revision = Some("app:2".to_owned());
-        peer.details.ready = true;
+        peer.details.is_admitted_to_serve = true;
     }
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     view
@@ -57,14 +58,14 @@ pub fn leaving(peer: PeerId, why: DrainReason) -> DrainOrder {
         task: task(peer),
         peer,
         why,
-        released: false,
+        is_drained: false,
     }
 }
 
 fn drain_peer_two(view: &ClusterView) -> Result<(), Refusal> {
     may(
         view,
-        RepairAction::Drain(leaving(TWO, DrainReason::Revision)),
+        RepairAction::Drain(leaving(TWO, DrainReason::OutdatedDeployment)),
     )
 }
 
@@ -80,47 +81,62 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
             },
             under_way(0, ONE, FOUR),
         ),
-        (|v| unhold(v, 1, ONE), Refusal::NotComplete(shard(1))),
-        (|v| hold(v, 1, ONE, false), Refusal::NotComplete(shard(1))),
+        (
+            |v| unhold(v, 1, ONE),
+            Refusal::ShardNeedsRepairFirst(shard(1)),
+        ),
+        (
+            |v| hold(v, 1, ONE, false),
+            Refusal::ShardNeedsRepairFirst(shard(1)),
+        ),
         // A task that is shutting down does not count, and neither do its replicas.
-        (|v| details(v, ONE).is_stopping = true, Refusal::NoReason),
+        (
+            |v| details(v, ONE).is_stopping = true,
+            Refusal::NoReasonToDrain,
+        ),
         (
             |v| {
                 details(v, ONE).is_stopping = true;
                 v.desired_tasks = Some(3);
             },
-            Refusal::NotComplete(shard(0)),
+            Refusal::ShardNeedsRepairFirst(shard(0)),
         ),
         (
             full_disks,
-            Refusal::DoesNotFit(
+            Refusal::RemainingPeersLackCapacity(
                 TWO,
-                Shortage {
-                    blocked: BlockedWork::Drain,
+                CapacityShortage {
+                    blocked_work: WorkAwaitingCapacity::Drain,
                     resource: Resource::Disk,
-                    shard: shard(0),
-                    replicas: 2,
-                    missing: 2 * GIB,
+                    first_blocked_shard: shard(0),
+                    blocked_replica_count: 2,
+                    missing_bytes: 2 * GIB,
                 },
             ),
         ),
         (
-            |v| v.service.orders_unreadable = Some("timed out".to_owned()),
-            Refusal::OrdersUnreadable("timed out".to_owned()),
+            |v| v.service.admission_and_drain_error = Some("timed out".to_owned()),
+            Refusal::AdmissionAndDrainUnreadable("timed out".to_owned()),
         ),
         (
-            |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
+            |v| v.service.admission_and_drain.drain = Some(leaving(FOUR, DrainReason::SurplusTask)),
             Refusal::OtherTaskDraining(task(FOUR)),
         ),
         // The target revision or desired count is unknown, or gives no reason to drain this task.
-        (|v| v.service.desired_revision = None, Refusal::NoReason),
-        (|v| details(v, TWO).revision = None, Refusal::NoReason),
+        (
+            |v| v.service.desired_revision = None,
+            Refusal::NoReasonToDrain,
+        ),
+        (
+            |v| details(v, TWO).revision = None,
+            Refusal::NoReasonToDrain,
+        ),
         (
             |v| details(v, TWO).revision = Some("app:2".to_owned()),
-            Refusal::NoReason,
+            Refusal::NoReasonToDrain,
         ),
-        (|v| v.desired_tasks = None, Refusal::NoReason),
-        (|v| v.desired_tasks = Some(5), Refusal::NoReason),
+        (|v| v.desired_tasks = None, Refusal::NoReasonToDrain),
+        (|v| v.desired_tasks = Some(5), Refusal::NoReasonToDrain),
         // The peer belongs to another task, or is unreachable.
         (
             |v| v.peers.get_mut(&TWO).unwrap().task = Some(task(FOUR)),
@@ -155,7 +171,10 @@ fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
     view.desired_tasks = Some(4);
     assert_eq!(drain_peer_two(&view), Ok(()));
     unhold(&mut view, 0, ONE);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
+    assert_eq!(
+        drain_peer_two(&view),
+        Err(Refusal::ShardNeedsRepairFirst(shard(0)))
+    );
 }
 
 /// If ECS has no capacity for a new task, an old one is drained first, unless that would leave only one replica or
@@ -163,7 +182,7 @@ fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
 #[test]
 fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     let blocked = |view: &ClusterView| {
-        let leaving = leaving(TWO, DrainReason::Blocked);
+        let leaving = leaving(TWO, DrainReason::ProtectionBlocksDeployment);
         may(view, RepairAction::Drain(leaving))
     };
     let mut view = good();
@@ -175,26 +194,35 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     }
     collection(&mut view).replication_factor = 3;
     view.desired_tasks = Some(3);
-    view.service.at_capacity = true;
+    view.service.ecs_cannot_start_task = true;
     check(
         &view,
         blocked,
         vec![
-            (|v| v.service.at_capacity = false, Refusal::NoReason),
+            (
+                |v| v.service.ecs_cannot_start_task = false,
+                Refusal::NoReasonToDrain,
+            ),
             (
                 |v| details(v, TWO).revision = Some("app:2".to_owned()),
-                Refusal::NoReason,
+                Refusal::NoReasonToDrain,
             ),
             // Only two of four replicas would remain.
-            (|v| collection(v).replication_factor = 4, Refusal::NoReason),
-            (|v| unhold(v, 0, ONE), Refusal::NotComplete(shard(0))),
+            (
+                |v| collection(v).replication_factor = 4,
+                Refusal::NoReasonToDrain,
+            ),
+            (
+                |v| unhold(v, 0, ONE),
+                Refusal::ShardNeedsRepairFirst(shard(0)),
+            ),
         ],
     );
     // A rejected protection request also indicates a blocked deployment, but does not guarantee a replacement task.
     // There must then be enough remaining tasks for the replication factor.
-    view.service.at_capacity = false;
-    details(&mut view, TWO).protection = Some(Protection::Blocked);
-    assert_eq!(blocked(&view), Err(Refusal::NoReason));
+    view.service.ecs_cannot_start_task = false;
+    details(&mut view, TWO).scale_in_protection = Some(ScaleInProtectionState::DeploymentBlocked);
+    assert_eq!(blocked(&view), Err(Refusal::NoReasonToDrain));
     collection(&mut view).replication_factor = 2;
     assert_eq!(blocked(&view), Ok(()));
     // With two tasks and two replicas, only one replica would remain.
@@ -203,14 +231,14 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
         unhold(&mut view, id, THREE);
     }
     collection(&mut view).replication_factor = 2;
-    assert_eq!(blocked(&view), Err(Refusal::NoReason));
+    assert_eq!(blocked(&view), Err(Refusal::NoReasonToDrain));
 }
 
 /// Peer 2 is protected and due to be drained; peers 4 and 5 could take its replicas.
 fn protected() -> ClusterView {
     let mut view = good();
     for peer in [ONE, TWO, FOUR, FIVE] {
-        details(&mut view, peer).protection = Some(Protection::Active);
+        details(&mut view, peer).scale_in_protection = Some(ScaleInProtectionState::Active);
     }
     view.peers.remove(&THREE);
     view.desired_tasks = Some(3);
@@ -220,21 +248,28 @@ fn protected() -> ClusterView {
 #[test]
 fn draining_a_protected_task_requires_protected_replicas() {
     let both = |view: &mut ClusterView, protection| {
-        details(view, FOUR).protection = protection;
-        details(view, FIVE).protection = protection;
+        details(view, FOUR).scale_in_protection = protection;
+        details(view, FIVE).scale_in_protection = protection;
     };
     let mut view = protected();
     assert_eq!(drain_peer_two(&view), Ok(()));
     // ECS protects at most the desired count of tasks. An unprotected task may therefore take one replica of a shard,
     // as long as all other replicas are on protected tasks.
-    for protection in [None, Some(Protection::Off), Some(Protection::Blocked)] {
+    for protection in [
+        None,
+        Some(ScaleInProtectionState::Off),
+        Some(ScaleInProtectionState::DeploymentBlocked),
+    ] {
         both(&mut view, protection);
         assert_eq!(drain_peer_two(&view), Ok(()));
     }
-    details(&mut view, ONE).protection = Some(Protection::Blocked);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::Unprotected));
+    details(&mut view, ONE).scale_in_protection = Some(ScaleInProtectionState::DeploymentBlocked);
+    assert_eq!(
+        drain_peer_two(&view),
+        Err(Refusal::TargetsLackTaskProtection)
+    );
     // If the source is unprotected too, any target is allowed.
-    details(&mut view, TWO).protection = Some(Protection::Refused);
+    details(&mut view, TWO).scale_in_protection = Some(ScaleInProtectionState::RequestFailed);
     assert_eq!(drain_peer_two(&view), Ok(()));
 }
 
@@ -257,30 +292,31 @@ fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
         shift,
         vec![(
             |v| {
-                details(v, FOUR).protection = Some(Protection::Blocked);
-                details(v, ONE).protection = Some(Protection::Refused);
+                details(v, FOUR).scale_in_protection =
+                    Some(ScaleInProtectionState::DeploymentBlocked);
+                details(v, ONE).scale_in_protection = Some(ScaleInProtectionState::RequestFailed);
             },
-            Refusal::Unprotected,
+            Refusal::TargetsLackTaskProtection,
         )],
     );
-    details(&mut view, FOUR).protection = Some(Protection::Blocked);
+    details(&mut view, FOUR).scale_in_protection = Some(ScaleInProtectionState::DeploymentBlocked);
     assert_eq!(shift(&view), Ok(()));
 }
 
 #[test]
 fn ecs_may_stop_a_task_once_it_has_no_replicas() {
-    let order = leaving(FOUR, DrainReason::Surplus);
+    let order = leaving(FOUR, DrainReason::SurplusTask);
     let mut view = good();
-    view.service.orders.drain = Some(order.clone());
+    view.service.admission_and_drain.drain = Some(order.clone());
     view.peers.get_mut(&FOUR).unwrap().draining = true;
     check(
         &view,
         |view| {
-            let released = true;
+            let is_drained = true;
             may(
                 view,
                 RepairAction::LetEcsStop(DrainOrder {
-                    released,
+                    is_drained,
                     ..order.clone()
                 }),
             )
@@ -297,15 +333,18 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
                 under_way(0, ONE, FOUR),
             ),
             (
-                |v| v.service.orders_unreadable = Some("timed out".to_owned()),
-                Refusal::OrdersUnreadable("timed out".to_owned()),
+                |v| v.service.admission_and_drain_error = Some("timed out".to_owned()),
+                Refusal::AdmissionAndDrainUnreadable("timed out".to_owned()),
             ),
             (
-                |v| v.service.orders.drain = None,
+                |v| v.service.admission_and_drain.drain = None,
                 Refusal::NotDraining(FOUR),
             ),
             (
-                |v| v.service.orders.drain = Some(leaving(FIVE, DrainReason::Surplus)),
+                |v| {
+                    v.service.admission_and_drain.drain =
+                        Some(leaving(FIVE, DrainReason::SurplusTask))
+                },
                 Refusal::NotDraining(FOUR),
             ),
         ],
@@ -325,7 +364,7 @@ fn a_surplus_must_persist_before_a_task_is_drained() {
         let mut actions = plan.actions.into_iter();
         actions.any(|planned| matches!(planned.action, RepairAction::Drain(_)))
     };
-    let half = settings.surplus_delay / 2;
+    let half = settings.surplus_task_drain_delay / 2;
     for (wanted, expected) in [
         (4, false),
         (4, false),
@@ -346,7 +385,7 @@ fn one_revision() -> ClusterView {
     view.service.reached_initial_size = true;
     for (id, peer) in &mut view.peers {
         peer.details.revision = Some("app:2".to_owned());
-        peer.details.created = Some(id.0);
+        peer.details.task_created_unix_ms = Some(id.0);
         peer.zone = None;
     }
     view
@@ -355,7 +394,7 @@ fn one_revision() -> ClusterView {
 fn next_drain(memory: &mut ControllerMemory, view: &ClusterView) -> DrainOrder {
     let settings = ControllerSettings::default();
     for _ in 0..2 {
-        memory.observe(&settings, settings.backoff_longest, view);
+        memory.observe(&settings, settings.max_backoff, view);
     }
     let mut actions = plan_repairs(&settings, memory, view).actions.into_iter();
     let order = actions.find_map(|planned| match planned.action {
@@ -369,27 +408,27 @@ fn next_drain(memory: &mut ControllerMemory, view: &ClusterView) -> DrainOrder {
 fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
     let mut view = one_revision();
     let next = |view: &ClusterView| next_drain(&mut ControllerMemory::default(), view);
-    assert_eq!(next(&view), leaving(FIVE, DrainReason::Surplus));
+    assert_eq!(next(&view), leaving(FIVE, DrainReason::SurplusTask));
     for (id, peer) in &mut view.peers {
-        let deployments = Deployments {
+        let deployments = EcsDeploymentIds {
             primary: "new".to_owned(),
             own: if *id == FIVE { "new" } else { "old" }.to_owned(),
         };
-        peer.details.desired_service = Some(DesiredService {
+        peer.details.desired_service = Some(DesiredServiceState {
             revision: "app:2".to_owned(),
-            tasks: 4,
-            is_at_capacity: false,
+            task_count: 4,
+            is_blocked_by_maximum_percent: false,
             keeps_unready_tasks: false,
             deployments: Some(deployments),
         });
     }
-    view.service.deployment = Some("new".to_owned());
-    assert_eq!(next(&view), leaving(FOUR, DrainReason::Revision));
-    let newcomer = RepairAction::Drain(leaving(FIVE, DrainReason::Revision));
-    assert_eq!(may(&view, newcomer), Err(Refusal::NoReason));
+    view.service.primary_deployment_id = Some("new".to_owned());
+    assert_eq!(next(&view), leaving(FOUR, DrainReason::OutdatedDeployment));
+    let newcomer = RepairAction::Drain(leaving(FIVE, DrainReason::OutdatedDeployment));
+    assert_eq!(may(&view, newcomer), Err(Refusal::NoReasonToDrain));
     // A rollback makes the earlier deployment primary again.
-    view.service.deployment = Some("old".to_owned());
-    assert_eq!(next(&view), leaving(FIVE, DrainReason::Revision));
+    view.service.primary_deployment_id = Some("old".to_owned());
+    assert_eq!(next(&view), leaving(FIVE, DrainReason::OutdatedDeployment));
 }
 
 #[test]
@@ -400,11 +439,11 @@ fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
     for _ in 0..6 {
         let mut order = next_drain(&mut memory, &view);
         drained.push(order.peer.0);
-        order.released = true;
+        order.is_drained = true;
         let mut waiting = view.clone();
-        waiting.service.orders.drain = Some(order.clone());
+        waiting.service.admission_and_drain.drain = Some(order.clone());
         for _ in 0..2 {
-            memory.observe(&settings, settings.release_timeout, &waiting);
+            memory.observe(&settings, settings.drained_task_stop_timeout, &waiting);
         }
         memory.record_requested(&settings, RepairAction::EndDrain(order));
     }
@@ -418,33 +457,39 @@ fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
 fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     let mut view = protected();
     details(&mut view, TWO).revision = Some("app:2".to_owned());
-    details(&mut view, FIVE).ready = false;
+    details(&mut view, FIVE).is_admitted_to_serve = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (AdmissionKind::Serve, task(FIVE));
         may(view, RepairAction::Admit(Admission { kind, task }))
     };
-    let mut spared = leaving(FOUR, DrainReason::Surplus);
-    spared.released = true;
-    view.service.orders.drain = Some(spared);
+    let mut spared = leaving(FOUR, DrainReason::SurplusTask);
+    spared.is_drained = true;
+    view.service.admission_and_drain.drain = Some(spared);
     check(
         &view,
         serve,
         vec![
             (
-                |v| v.service.orders.drain = None,
-                Refusal::StoppedFirst(task(FIVE)),
+                |v| v.service.admission_and_drain.drain = None,
+                Refusal::EcsWouldStopTaskOnceReady(task(FIVE)),
             ),
             (
-                |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
-                Refusal::StoppedFirst(task(FIVE)),
+                |v| {
+                    v.service.admission_and_drain.drain =
+                        Some(leaving(FOUR, DrainReason::SurplusTask))
+                },
+                Refusal::EcsWouldStopTaskOnceReady(task(FIVE)),
             ),
             (
-                |v| details(v, FIVE).protection = Some(Protection::Blocked),
-                Refusal::StoppedFirst(task(FIVE)),
+                |v| {
+                    details(v, FIVE).scale_in_protection =
+                        Some(ScaleInProtectionState::DeploymentBlocked)
+                },
+                Refusal::EcsWouldStopTaskOnceReady(task(FIVE)),
             ),
             (
                 |v| v.desired_tasks = Some(2),
-                Refusal::EnoughReady {
+                Refusal::TooManyReadyTasks {
                     ready: 3,
                     desired: 2,
                 },
@@ -453,12 +498,12 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     );
     // The new task need not wait in two cases: during a deployment, where ECS stops an old task, and without task
     // protection, where only readiness controls the pace of the update.
-    view.service.orders.drain = None;
+    view.service.admission_and_drain.drain = None;
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
     details(&mut view, TWO).revision = Some("app:2".to_owned());
     for peer in [ONE, TWO, FOUR, FIVE] {
-        details(&mut view, peer).protection = Some(Protection::Refused);
+        details(&mut view, peer).scale_in_protection = Some(ScaleInProtectionState::RequestFailed);
     }
     assert_eq!(serve(&view), Ok(()));
 }
@@ -469,7 +514,8 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
 fn a_last_replica_moves_only_to_a_protected_task() {
     let mut view = protected();
     for peer in [FOUR, FIVE] {
-        details(&mut view, peer).protection = Some(Protection::Blocked);
+        details(&mut view, peer).scale_in_protection =
+            Some(ScaleInProtectionState::DeploymentBlocked);
     }
     assert_eq!(drain_peer_two(&view), Ok(()));
     for id in [0, 1] {
@@ -483,15 +529,15 @@ fn a_last_replica_moves_only_to_a_protected_task() {
         let (shard, from) = (shard(0), TWO);
         may(view, RepairAction::MoveReplica { shard, from, to })
     };
-    assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
+    assert_eq!(shift(&view, FOUR), Err(Refusal::TargetsLackTaskProtection));
     assert_eq!(shift(&view, ONE), Ok(()));
     // A replica does not count if it is not Active or its peer is unreachable.
     hold(&mut view, 0, ONE, false);
-    assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
+    assert_eq!(shift(&view, FOUR), Err(Refusal::TargetsLackTaskProtection));
     hold(&mut view, 0, ONE, true);
     assert_eq!(shift(&view, FOUR), Ok(()));
     live(&mut view, ONE, unsure());
-    assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
+    assert_eq!(shift(&view, FOUR), Err(Refusal::TargetsLackTaskProtection));
     view.desired_tasks = Some(1);
     assert_eq!(shift(&view, FOUR), Ok(()));
 }
@@ -499,10 +545,10 @@ fn a_last_replica_moves_only_to_a_protected_task() {
 #[test]
 fn the_order_of_a_drained_task_ends_as_soon_as_the_task_is_gone() {
     for (released, gone) in [(true, true), (true, false), (false, true)] {
-        let mut order = leaving(FOUR, DrainReason::Surplus);
-        order.released = released;
+        let mut order = leaving(FOUR, DrainReason::SurplusTask);
+        order.is_drained = released;
         let mut view = one_revision();
-        view.service.orders.drain = Some(order.clone());
+        view.service.admission_and_drain.drain = Some(order.clone());
         view.peers.retain(|id, _| !gone || *id != FOUR);
         let ends = planned(&view).contains(&RepairAction::EndDrain(order));
         assert_eq!(ends, released && gone, "released: {released}, gone: {gone}");
@@ -511,15 +557,15 @@ fn the_order_of_a_drained_task_ends_as_soon_as_the_task_is_gone() {
 
 #[test]
 fn a_drained_task_that_receives_replicas_is_protected_again() {
-    let mut drained_order = leaving(FOUR, DrainReason::Surplus);
-    drained_order.released = true;
+    let mut drained_order = leaving(FOUR, DrainReason::SurplusTask);
+    drained_order.is_drained = true;
     let mut view = good();
-    view.service.orders.drain = Some(drained_order);
+    view.service.admission_and_drain.drain = Some(drained_order);
     view.service.reached_initial_size = true;
     view.peers.get_mut(&FOUR).unwrap().draining = true;
     hold(&mut view, 0, FOUR, true);
     details(&mut view, TWO).revision = Some("app:2".to_owned());
-    let again = || RepairAction::RevokeRelease(leaving(FOUR, DrainReason::Surplus));
+    let again = || RepairAction::ReprotectDrainedTask(leaving(FOUR, DrainReason::SurplusTask));
     let planned = plan_repairs(
         &ControllerSettings::default(),
         &ControllerMemory::default(),
@@ -535,11 +581,14 @@ fn a_drained_task_that_receives_replicas_is_protected_again() {
         vec![
             (|v| unhold(v, 0, FOUR), Refusal::NotFound),
             (
-                |v| v.service.orders.drain = None,
+                |v| v.service.admission_and_drain.drain = None,
                 Refusal::NotDraining(FOUR),
             ),
             (
-                |v| v.service.orders.drain = Some(leaving(FOUR, DrainReason::Surplus)),
+                |v| {
+                    v.service.admission_and_drain.drain =
+                        Some(leaving(FOUR, DrainReason::SurplusTask))
+                },
                 Refusal::NotFound,
             ),
         ],
@@ -557,7 +606,7 @@ fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     };
     assert_eq!(
         may(&view, drop.clone()),
-        Err(Refusal::StillDesired(shard(0)))
+        Err(Refusal::WouldUnderReplicate(shard(0)))
     );
     details(&mut view, TWO).is_stopping = true;
     assert_eq!(may(&view, drop), Ok(()));
@@ -573,7 +622,7 @@ fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained()
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
-    details(&mut view, FIVE).ready = false;
+    details(&mut view, FIVE).is_admitted_to_serve = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (AdmissionKind::Serve, task(FIVE));
         may(view, RepairAction::Admit(Admission { kind, task }))
@@ -602,11 +651,16 @@ fn update_to(size: u64) -> ClusterView {
 fn an_update_to_smaller_tasks_needs_room_for_all_replicas_on_the_new_tasks() {
     assert_eq!(drain_peer_two(&update_to(3 * GIB)), Ok(()));
     // Either replica would fit alone, and both would fit on the outdated peers.
-    let Err(Refusal::DoesNotFit(TWO, shortage)) = drain_peer_two(&update_to(2 * GIB)) else {
+    let Err(Refusal::RemainingPeersLackCapacity(TWO, shortage)) =
+        drain_peer_two(&update_to(2 * GIB))
+    else {
         panic!("the drain must be refused");
     };
-    assert_eq!((shortage.shard, shortage.replicas), (shard(1), 1));
-    assert_eq!(shortage.missing, 2 * GIB / 20 * 2);
+    assert_eq!(
+        (shortage.first_blocked_shard, shortage.blocked_replica_count),
+        (shard(1), 1)
+    );
+    assert_eq!(shortage.missing_bytes, 2 * GIB / 20 * 2);
 
     let mut view = update_to(20 * GIB);
     for (peer, limit) in [(TWO, 8 * GIB), (FIVE, GIB)] {
@@ -615,12 +669,12 @@ fn an_update_to_smaller_tasks_needs_room_for_all_replicas_on_the_new_tasks() {
     }
     assert_eq!(drain_peer_two(&view), Ok(()));
     for shard in collection(&mut view).shards.values_mut() {
-        (shard.replicas.values_mut()).for_each(|it| it.memory = Some(GIB / 2));
+        (shard.replicas.values_mut()).for_each(|it| it.estimated_memory_bytes = Some(GIB / 2));
     }
     let refusal = drain_peer_two(&view);
-    let short = |it: &Shortage| it.resource == Resource::Memory;
+    let short = |it: &CapacityShortage| it.resource == Resource::Memory;
     assert!(
-        matches!(&refusal, Err(Refusal::DoesNotFit(_, it)) if short(it)),
+        matches!(&refusal, Err(Refusal::RemainingPeersLackCapacity(_, it)) if short(it)),
         "{refusal:?}"
     );
 }
@@ -632,7 +686,10 @@ fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_mis
     unhold(&mut view, 0, TWO);
     unhold(&mut view, 1, TWO);
     hold(&mut view, 1, THREE, true);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
+    assert_eq!(
+        drain_peer_two(&view),
+        Err(Refusal::ShardNeedsRepairFirst(shard(0)))
+    );
     for peer in [TWO, THREE, FOUR, FIVE] {
         disk(&mut view, peer, GIB);
     }
@@ -641,16 +698,19 @@ fn a_rollback_drains_a_small_task_although_the_replicas_that_did_not_fit_are_mis
     unhold(&mut view, 0, ONE);
     hold(&mut view, 0, TWO, true);
     disk(&mut view, ONE, GIB);
-    assert_eq!(drain_peer_two(&view), Err(Refusal::NotComplete(shard(0))));
+    assert_eq!(
+        drain_peer_two(&view),
+        Err(Refusal::ShardNeedsRepairFirst(shard(0)))
+    );
 }
 
 /// ECS would stop an old task for each new ready one, until the shard has no replica left.
 #[test]
 fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_same_size() {
     let mut view = update_to(20 * GIB);
-    details(&mut view, FIVE).ready = false;
+    details(&mut view, FIVE).is_admitted_to_serve = false;
     for peer in view.peers.values_mut() {
-        peer.details.protection = None;
+        peer.details.scale_in_protection = None;
     }
     let (kind, task) = (AdmissionKind::Serve, task(FIVE));
     let serve = RepairAction::Admit(Admission { kind, task });
@@ -658,7 +718,7 @@ fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_
     resize(&mut view, Some(19 * GIB));
     let refusal = may(&view, serve);
     assert!(
-        matches!(refusal, Err(Refusal::DoesNotFit(..))),
+        matches!(refusal, Err(Refusal::RemainingPeersLackCapacity(..))),
         "{refusal:?}"
     );
 }
@@ -671,13 +731,13 @@ fn a_replica_beyond_the_replication_factor_must_fit_too() {
     full_disks(&mut view);
     assert!(matches!(
         drain_peer_two(&view),
-        Err(Refusal::DoesNotFit(..))
+        Err(Refusal::RemainingPeersLackCapacity(..))
     ));
 }
 
 pub fn resize(view: &mut ClusterView, bytes: Option<u64>) {
     for shard in collection(view).shards.values_mut() {
-        (shard.replicas.values_mut()).for_each(|it| it.bytes = bytes);
+        (shard.replicas.values_mut()).for_each(|it| it.disk_bytes = bytes);
     }
 }
 
@@ -700,10 +760,10 @@ fn update_of_full_tasks(bytes: Option<u64>) -> ClusterView {
 
 #[test]
 fn a_drain_waives_the_reserve_for_negligible_replicas_that_fit() {
-    let refused = |result| matches!(result, Err(Refusal::DoesNotFit(..)));
+    let refused = |result| matches!(result, Err(Refusal::RemainingPeersLackCapacity(..)));
     let mut view = update_of_full_tasks(Some(MIB));
     assert_eq!(drain_peer_two(&view), Ok(()));
-    view.service.orders.drain = Some(leaving(TWO, DrainReason::Revision));
+    view.service.admission_and_drain.drain = Some(leaving(TWO, DrainReason::OutdatedDeployment));
     view.peers.get_mut(&TWO).unwrap().draining = true;
     let (shard, from, to) = (shard(0), TWO, THREE);
     assert_eq!(
@@ -746,7 +806,7 @@ fn an_accepted_drain_finishes_on_tight_disks() {
         for id in 0..4 {
             let other = [ONE, THREE, FOUR, FIVE][rng.random_range(0..4)];
             let replica = Replica {
-                bytes: Some(rng.random_range(1..6) * GIB),
+                disk_bytes: Some(rng.random_range(1..6) * GIB),
                 ..copy(true)
             };
             let replicas = [(TWO, replica.clone()), (other, replica)].into();
@@ -763,8 +823,8 @@ fn an_accepted_drain_finishes_on_tight_disks() {
             continue;
         }
         accepted += 1;
-        let order = leaving(TWO, DrainReason::Revision);
-        view.service.orders.drain = Some(order);
+        let order = leaving(TWO, DrainReason::OutdatedDeployment);
+        view.service.admission_and_drain.drain = Some(order);
         view.peers.get_mut(&TWO).unwrap().draining = true;
         for _ in 0..4 {
             let actions = planned(&view);
@@ -783,7 +843,7 @@ fn an_accepted_drain_finishes_on_tight_disks() {
 fn a_drain_keeps_the_room_it_needs_while_an_arrived_replica_is_not_measured() {
     let mut view = good();
     view.peers.get_mut(&TWO).unwrap().draining = true;
-    view.service.orders.drain = Some(leaving(TWO, DrainReason::Revision));
+    view.service.admission_and_drain.drain = Some(leaving(TWO, DrainReason::OutdatedDeployment));
     // Each disk keeps a reserve of 2 GiB. Shard 1 can only go to peer 5, which has room for one shard.
     for (peer, free) in [(ONE, 0), (THREE, 0), (FOUR, 6 * GIB), (FIVE, 5 * GIB)] {
         disk(&mut view, peer, free);
@@ -791,7 +851,7 @@ fn a_drain_keeps_the_room_it_needs_while_an_arrived_replica_is_not_measured() {
     let shards = [(3, [ONE, TWO]), (2, [FOUR, TWO]), (4, [ONE, FOUR])];
     for (id, (gib, holders)) in (0..).zip(shards) {
         let replica = |peer| Replica {
-            bytes: ((id, peer) != (2, FOUR)).then_some(gib * GIB),
+            disk_bytes: ((id, peer) != (2, FOUR)).then_some(gib * GIB),
             ..copy(true)
         };
         let replicas = holders.map(|peer| (peer, replica(peer))).into();
@@ -816,8 +876,11 @@ fn stopping_an_old_task_resumes_an_update_in_which_no_task_can_be_drained() {
     let mut view = update_of_full_tasks(Some(5 * GIB));
     view.service.reached_initial_size = true;
     for peer in [ONE, TWO, THREE] {
-        let drain = RepairAction::Drain(leaving(peer, DrainReason::Revision));
-        assert!(matches!(may(&view, drain), Err(Refusal::DoesNotFit(..))));
+        let drain = RepairAction::Drain(leaving(peer, DrainReason::OutdatedDeployment));
+        assert!(matches!(
+            may(&view, drain),
+            Err(Refusal::RemainingPeersLackCapacity(..))
+        ));
     }
     let mut replacement = view.peers[&FIVE].clone();
     replacement.task = Some(task(FOUR));

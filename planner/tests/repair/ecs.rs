@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use planner::ids::PeerId;
-use planner::records::Protection;
+use planner::records::ScaleInProtectionState;
 
 use crate::sim::{Sim, SimPeer, Task, task_of};
 
@@ -15,7 +15,7 @@ impl Sim {
     /// Updates task protection, and stops the drained task.
     pub fn step_ecs(&mut self) {
         self.protect();
-        let released = self.orders.drain.clone().filter(|entry| entry.released);
+        let released = self.orders.drain.clone().filter(|entry| entry.is_drained);
         if let Some(leaving) = released
             && let Some(entry) = self.peers.get(&leaving.peer)
             && entry.task == Task::Up
@@ -41,10 +41,10 @@ impl Sim {
         if !self.protects {
             return;
         }
-        if let Some(leaving) = self.orders.drain.as_ref().filter(|entry| entry.released) {
+        if let Some(leaving) = self.orders.drain.as_ref().filter(|entry| entry.is_drained) {
             self.protected.remove(&leaving.peer);
         }
-        let drained = self.orders.drain.iter().find(|entry| entry.released);
+        let drained = self.orders.drain.iter().find(|entry| entry.is_drained);
         let drained = drained.map(|entry| entry.peer);
         let asking: Vec<PeerId> = self
             .peers
@@ -68,12 +68,12 @@ impl Sim {
         to_stop && self.protected.len() >= wanted
     }
 
-    pub fn protection(&self, peer: PeerId) -> Option<Protection> {
+    pub fn protection(&self, peer: PeerId) -> Option<ScaleInProtectionState> {
         self.protects
             .then(|| match (self.protected.contains(&peer), self.refuses()) {
-                (true, _) => Protection::Active,
-                (false, true) => Protection::Blocked,
-                (false, false) => Protection::Off,
+                (true, _) => ScaleInProtectionState::Active,
+                (false, true) => ScaleInProtectionState::DeploymentBlocked,
+                (false, false) => ScaleInProtectionState::Off,
             })
     }
 

@@ -11,7 +11,7 @@ use planner::repair::cluster_view::ClusterView;
 use planner::repair::extra_replicas::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
-use planner::repair::missing_writes::{ComparedReplicas, MissingData};
+use planner::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
@@ -31,15 +31,15 @@ fn one_too_many() -> ClusterView {
     view
 }
 
-fn same() -> ComparedReplicas {
+fn same() -> ReplicaComparisonResult {
     [(ONE, None), (TWO, None), (FOUR, None)].into()
 }
 
 /// Records one extra replica of `c/0`, followed by these comparison results.
-fn compare(view: &mut ClusterView, all: &[&ComparedReplicas]) {
+fn compare(view: &mut ClusterView, all: &[&ReplicaComparisonResult]) {
     let mut extra = [(shard(0), ExtraReplicaCount::of(1))].into();
     for found in all {
-        let found = [(shard(0), ComparedReplicas::clone(found))].into();
+        let found = [(shard(0), ReplicaComparisonResult::clone(found))].into();
         extra_replicas::observe(&mut extra, &found, view);
         // An iteration without a comparison must not reset the count of matching comparisons.
         extra_replicas::observe(&mut extra, &BTreeMap::new(), view);
@@ -72,24 +72,33 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
             ),
             (|v| v.service.backing_up = true, Refusal::BackingUp),
             (
-                |v| v.age = Duration::from_secs(3),
-                Refusal::ViewStale(Duration::from_secs(3)),
+                |v| v.peer_status_age = Duration::from_secs(3),
+                Refusal::PeerStatusTooOld(Duration::from_secs(3)),
             ),
             (unread, dark()),
             (resharding, Refusal::CollectionBusy("c".into())),
             (
                 |v| collection(v).replication_factor = 3,
-                Refusal::StillDesired(shard(0)),
+                Refusal::WouldUnderReplicate(shard(0)),
             ),
-            (|v| unhold(v, 0, ONE), Refusal::NotCompared(shard(0))),
-            (|v| hold(v, 0, ONE, false), Refusal::NotComplete(shard(0))),
+            (
+                |v| unhold(v, 0, ONE),
+                Refusal::ReplicasNotConfirmedEqual(shard(0)),
+            ),
+            (
+                |v| hold(v, 0, ONE, false),
+                Refusal::ShardNeedsRepairFirst(shard(0)),
+            ),
             // The replica on peer 1 is marked as having missed writes, although later writes have hidden the gap.
             (
-                |v| lacks(v, ONE, MissingData::Writes),
-                Refusal::NotCompared(shard(0)),
+                |v| lacks(v, ONE, MissingData::MissedWrites),
+                Refusal::ReplicasNotConfirmedEqual(shard(0)),
             ),
             (remembered, factor_not_reported()),
-            (|v| live(v, ONE, unsure()), Refusal::Unsettled(ONE)),
+            (
+                |v| live(v, ONE, unsure()),
+                Refusal::PeerUnavailableOrLeaving(ONE),
+            ),
             (
                 |v| {
                     live(
@@ -100,19 +109,19 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
                         },
                     )
                 },
-                Refusal::Unsettled(TWO),
+                Refusal::PeerUnavailableOrLeaving(TWO),
             ),
             (
                 |v| v.peers.get_mut(&THREE).unwrap().details.is_stopping = true,
-                Refusal::Unsettled(THREE),
+                Refusal::PeerUnavailableOrLeaving(THREE),
             ),
             (
                 |v| v.peers.get_mut(&THREE).unwrap().draining = true,
-                Refusal::Unsettled(THREE),
+                Refusal::PeerUnavailableOrLeaving(THREE),
             ),
             (
                 |v| v.peers.get_mut(&THREE).unwrap().voter = false,
-                Refusal::Unsettled(THREE),
+                Refusal::PeerUnavailableOrLeaving(THREE),
             ),
             (
                 |v| {
@@ -127,10 +136,10 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
 
 #[test]
 fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
-    let differs: ComparedReplicas = [(FOUR, Some(MissingData::Unclear))].into();
-    let two: ComparedReplicas = [(ONE, None), (TWO, None)].into();
-    let unclear = ComparedReplicas::new();
-    let refused = Err(Refusal::NotCompared(shard(0)));
+    let differs: ReplicaComparisonResult = [(FOUR, Some(MissingData::OutvotedOnSomePoints))].into();
+    let two: ReplicaComparisonResult = [(ONE, None), (TWO, None)].into();
+    let unclear = ReplicaComparisonResult::new();
+    let refused = Err(Refusal::ReplicasNotConfirmedEqual(shard(0)));
     let mut view = one_too_many();
     for (all, expected) in [
         (vec![], refused.clone()),
@@ -169,7 +178,7 @@ fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
 fn dropped(view: &ClusterView, memory: &mut ControllerMemory, rounds: u32) -> Option<RepairAction> {
     let settings = ControllerSettings::default();
     for _ in 0..rounds {
-        memory.observe(&settings, settings.surplus_delay, view);
+        memory.observe(&settings, settings.surplus_task_drain_delay, view);
     }
     let planned = plan_repairs(&settings, memory, view).actions.pop()?;
     matches!(planned.action, RepairAction::DropReplica { .. }).then_some(planned.action)
@@ -196,7 +205,7 @@ fn a_flapping_peer_extends_the_wait_before_dropping_extra_replicas() {
         for _ in 0..10 {
             memory.observe(
                 &ControllerSettings::default(),
-                ControllerSettings::default().surplus_delay,
+                ControllerSettings::default().surplus_task_drain_delay,
                 &away,
             );
         }

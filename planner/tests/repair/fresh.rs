@@ -32,11 +32,11 @@ fn ends(view: &mut ClusterView, peer: PeerId) {
 }
 
 fn released(view: &mut ClusterView, peer: PeerId) {
-    view.service.orders.drain = Some(DrainOrder {
+    view.service.admission_and_drain.drain = Some(DrainOrder {
         task: "t".into(),
         peer,
-        why: DrainReason::Surplus,
-        released: true,
+        why: DrainReason::SurplusTask,
+        is_drained: true,
     });
 }
 
@@ -67,9 +67,10 @@ fn a_former_members_replicas_are_kept_if_the_other_is_about_to_stop() {
     crate::guards::unhold(&mut view, 0, ONE);
     hold(&mut view, 0, NINE, true);
     view.service
-        .holders_outside_raft
+        .replica_holders_outside_raft
         .insert(NINE, Duration::from_secs(10));
-    let forget = |view: &ClusterView| may(view, RepairAction::ForgetUnlisted { peer: NINE });
+    let forget =
+        |view: &ClusterView| may(view, RepairAction::RemoveReplicasOutsideRaft { peer: NINE });
     assert_eq!(forget(&view), Ok(()));
     for about_to_end in [ends, released] {
         let mut view = view.clone();
@@ -80,7 +81,7 @@ fn a_former_members_replicas_are_kept_if_the_other_is_about_to_stop() {
 
 #[test]
 fn irreversible_actions_are_refused_on_a_stale_view() {
-    let fresh = ControllerSettings::default().max_view_age;
+    let fresh = ControllerSettings::default().max_peer_status_age;
     let stale = fresh + Duration::from_millis(1);
     let mut ending = good();
     ends(&mut ending, FOUR);
@@ -88,7 +89,10 @@ fn irreversible_actions_are_refused_on_a_stale_view() {
     ghost.peers.get_mut(&THREE).unwrap().voter = false;
     let mut unlisted = good();
     hold(&mut unlisted, 0, NINE, true);
-    unlisted.service.holders_outside_raft.insert(NINE, LONG);
+    unlisted
+        .service
+        .replica_holders_outside_raft
+        .insert(NINE, LONG);
     let mut lost = good();
     for (holder, active) in [(ONE, false), (THREE, true)] {
         hold(&mut lost, 1, holder, active);
@@ -100,25 +104,28 @@ fn irreversible_actions_are_refused_on_a_stale_view() {
     };
     let final_ones = [
         (gone_holder(), drop),
-        (good(), RepairAction::RemovePeer { peer: THREE }),
-        (ghost, RepairAction::RemoveLearner { peer: THREE }),
-        (lost, RepairAction::RemoveLostPeer { peer: THREE }),
-        (unlisted, RepairAction::ForgetUnlisted { peer: NINE }),
+        (good(), RepairAction::RemoveDeadPeer { peer: THREE }),
+        (ghost, RepairAction::RemoveDeadLearner { peer: THREE }),
+        (lost, RepairAction::RemovePeerWithLostShards { peer: THREE }),
+        (
+            unlisted,
+            RepairAction::RemoveReplicasOutsideRaft { peer: NINE },
+        ),
         (ending, RepairAction::RemoveStoppingPeer { peer: FOUR }),
     ];
     for (mut view, action) in final_ones {
-        view.age = fresh;
+        view.peer_status_age = fresh;
         assert_eq!(may(&view, action.clone()), Ok(()), "{action}");
-        view.age = stale;
+        view.peer_status_age = stale;
         assert_eq!(
             may(&view, action.clone()),
-            Err(Refusal::ViewStale(stale)),
+            Err(Refusal::PeerStatusTooOld(stale)),
             "{action}"
         );
     }
     // Adding a replica is safe even on a stale view.
     let mut view = good();
-    view.age = LONG;
+    view.peer_status_age = LONG;
     let copy = RepairAction::Replicate {
         shard: shard(0),
         from: ONE,

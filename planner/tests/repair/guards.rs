@@ -13,7 +13,7 @@ use planner::repair::cluster_view::{
 };
 use planner::repair::extra_replicas::ExtraReplicaCount;
 use planner::repair::guard;
-use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
+use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::repair::missing_writes::MissingData;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
@@ -32,8 +32,8 @@ pub fn dead(lasted: Duration) -> Liveness {
 }
 
 pub fn unsure() -> Liveness {
-    let (why, lasted) = (UnsureReason::NoEvidence, LONG);
-    Liveness::Unsure { why, lasted }
+    let (why, lasted) = (DeathUnconfirmedReason::NoConfirmingSignal, LONG);
+    Liveness::SuspectedDead { why, lasted }
 }
 
 pub fn ends(view: &mut ClusterView, peer: PeerId) {
@@ -43,8 +43,8 @@ pub fn ends(view: &mut ClusterView, peer: PeerId) {
 pub fn copy(active: bool) -> Replica {
     Replica {
         state: ReplicaState::parse(if active { "Active" } else { "Dead" }),
-        bytes: Some(GIB),
-        memory: None,
+        disk_bytes: Some(GIB),
+        estimated_memory_bytes: None,
         inactive_for: if active { Duration::ZERO } else { LONG },
         missing_data: None,
     }
@@ -68,7 +68,7 @@ pub fn good() -> ClusterView {
     };
     let collection = Collection {
         replication_factor: 2,
-        busy_with: None,
+        running_operation: None,
         shards: [(ShardId(0), shard(true)), (ShardId(1), shard(false))].into(),
         transfers: Vec::new(),
     };
@@ -85,7 +85,7 @@ pub fn good() -> ClusterView {
         ]
         .into(),
         collections: Observed::Known([("c".into(), Observed::Known(collection))].into()),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         lost_shards: BTreeSet::new(),
         service: Default::default(),
     }
@@ -157,7 +157,10 @@ pub fn check(
         (
             |v| {
                 let (owner, reason) = ("alice".to_owned(), "drill".to_owned());
-                v.paused = Some(Pause { owner, reason });
+                v.paused = Some(Pause {
+                    requested_by: owner,
+                    reason,
+                });
             },
             Refusal::Paused {
                 owner: "alice".to_owned(),
@@ -166,11 +169,11 @@ pub fn check(
         ),
         (
             |v| v.can_commit = Observed::Known(false),
-            Refusal::NotCommitting,
+            Refusal::RaftNotCommitting,
         ),
         (
             |v| v.can_commit = Observed::Unknown("not asked".to_owned()),
-            Refusal::CommitUnknown("not asked".to_owned()),
+            Refusal::RaftCommitStatusUnknown("not asked".to_owned()),
         ),
     ];
     for (change, refusal) in gate.into_iter().chain(changes) {
@@ -198,25 +201,27 @@ fn unlistable(view: &mut ClusterView) {
 }
 
 pub fn dark() -> Refusal {
-    Refusal::Unreadable(Some("dark".into()), "timed out".to_owned())
+    Refusal::CollectionUnreadable(Some("dark".into()), "timed out".to_owned())
 }
 
 fn unlisted() -> Refusal {
-    Refusal::Unreadable(None, "500".to_owned())
+    Refusal::CollectionUnreadable(None, "500".to_owned())
 }
 
 /// Marks the collection's replication factor as a cached value that Qdrant is not currently reporting.
 pub fn remembered(view: &mut ClusterView) {
-    view.service.cached_params.insert("c".into());
+    view.service
+        .collections_with_cached_factor
+        .insert("c".into());
 }
 
 pub fn factor_not_reported() -> Refusal {
     let why = "Qdrant did not report its replication factor";
-    Refusal::Unreadable(Some("c".into()), why.to_owned())
+    Refusal::CollectionUnreadable(Some("c".into()), why.to_owned())
 }
 
 pub fn resharding(view: &mut ClusterView) {
-    collection(view).busy_with = Some(CollectionOperation::Resharding);
+    collection(view).running_operation = Some(CollectionOperation::Resharding);
 }
 
 /// The refusals that apply to every kind of dead peer removal.
@@ -232,11 +237,11 @@ fn removal(peer: PeerId) -> Vec<Change> {
         ),
         (
             |v| live(v, THREE, Liveness::Hung { lasted: LONG }),
-            Refusal::Hung(THREE),
+            Refusal::PeerHungNotDead(THREE),
         ),
         (
             |v| live(v, THREE, unsure()),
-            Refusal::Unsure(THREE, UnsureReason::NoEvidence),
+            Refusal::PeerNotConfirmedDead(THREE, DeathUnconfirmedReason::NoConfirmingSignal),
         ),
         (|v| drop(v.peers.remove(&THREE)), Refusal::NoSuchPeer(THREE)),
         (
@@ -267,12 +272,12 @@ fn a_dead_peer_is_removed_when_it_has_no_replicas() {
         ),
         (
             |v| v.peers.get_mut(&THREE).unwrap().voter = false,
-            Refusal::WrongRole(THREE),
+            Refusal::WrongRaftRole(THREE),
         ),
     ]);
     check(
         &good(),
-        |view| may(view, RepairAction::RemovePeer { peer: THREE }),
+        |view| may(view, RepairAction::RemoveDeadPeer { peer: THREE }),
         changes,
     );
 }
@@ -281,7 +286,7 @@ fn a_dead_peer_is_removed_when_it_has_no_replicas() {
 fn the_controller_never_removes_its_own_peer_as_dead() {
     let mut view = good();
     live(&mut view, ONE, dead(LONG));
-    assert!(may(&view, RepairAction::RemovePeer { peer: ONE }).is_err());
+    assert!(may(&view, RepairAction::RemoveDeadPeer { peer: ONE }).is_err());
 }
 
 #[test]
@@ -291,11 +296,11 @@ fn a_dead_learner_is_removed() {
     let mut changes = removal(THREE);
     changes.push((
         |v| v.peers.get_mut(&THREE).unwrap().voter = true,
-        Refusal::WrongRole(THREE),
+        Refusal::WrongRaftRole(THREE),
     ));
     check(
         &ghost,
-        |view| may(view, RepairAction::RemoveLearner { peer: THREE }),
+        |view| may(view, RepairAction::RemoveDeadLearner { peer: THREE }),
         changes,
     );
 }
@@ -343,7 +348,7 @@ fn a_peer_with_last_replicas_is_removed_once_the_loss_is_final_and_recorded() {
     ]);
     check(
         &lost(),
-        |view| may(view, RepairAction::RemoveLostPeer { peer: THREE }),
+        |view| may(view, RepairAction::RemovePeerWithLostShards { peer: THREE }),
         changes,
     );
 }
@@ -356,7 +361,7 @@ fn a_loss_is_recorded_when_it_is_final() {
         |view| {
             may(
                 view,
-                RepairAction::RecordLoss {
+                RepairAction::RecordLostShards {
                     peer: THREE,
                     shards: shards.clone(),
                 },
@@ -398,7 +403,7 @@ fn a_dead_peer_with_the_only_complete_replica_is_waited_for() {
         .iter_mut()
         .filter(|(peer, _)| **peer != THREE)
     {
-        copy.missing_data = Some(MissingData::Points);
+        copy.missing_data = Some(MissingData::OutvotedOnManyPoints);
     }
     let left = ControllerSettings::default().lost_replica_timeout - moment;
     assert_eq!(may(&view, drop.clone()), Err(Refusal::TooSoon { left }));
@@ -431,11 +436,11 @@ fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
             ),
             (
                 |v| live(v, THREE, Liveness::Hung { lasted: LONG }),
-                Refusal::Hung(THREE),
+                Refusal::PeerHungNotDead(THREE),
             ),
             (
                 |v| live(v, THREE, unsure()),
-                Refusal::Unsure(THREE, UnsureReason::NoEvidence),
+                Refusal::PeerNotConfirmedDead(THREE, DeathUnconfirmedReason::NoConfirmingSignal),
             ),
             (
                 |v| {
@@ -495,16 +500,25 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
             // The user created the third replica, and peer 3 can take it.
             (
                 |v| v.service.extra_replicas.clear(),
-                Refusal::StillDesired(shard(0)),
+                Refusal::WouldUnderReplicate(shard(0)),
             ),
-            (|v| unhold(v, 0, TWO), Refusal::StillDesired(shard(0))),
-            (|v| hold(v, 0, TWO, false), Refusal::StillDesired(shard(0))),
+            (
+                |v| unhold(v, 0, TWO),
+                Refusal::WouldUnderReplicate(shard(0)),
+            ),
+            (
+                |v| hold(v, 0, TWO, false),
+                Refusal::WouldUnderReplicate(shard(0)),
+            ),
             // An unreachable peer does not lower the required replica count.
-            (|v| live(v, TWO, unsure()), Refusal::StillDesired(shard(0))),
+            (
+                |v| live(v, TWO, unsure()),
+                Refusal::WouldUnderReplicate(shard(0)),
+            ),
             (remembered, factor_not_reported()),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().draining = false,
-                Refusal::NotCompared(shard(0)),
+                Refusal::ReplicasNotConfirmedEqual(shard(0)),
             ),
         ],
     );
@@ -559,7 +573,7 @@ fn replication_needs_a_healthy_source_and_an_eligible_target() {
                 Refusal::TargetIneligible(FOUR),
             ),
             (|v| hold(v, 0, FOUR, true), Refusal::TargetIneligible(FOUR)),
-            (full, Refusal::NoCapacity(FOUR)),
+            (full, Refusal::TargetLacksCapacity(FOUR)),
         ],
     );
 }
@@ -609,11 +623,17 @@ fn a_move_needs_a_healthy_shard_and_must_not_worsen_the_zone_spread() {
             (resharding, Refusal::CollectionBusy("c".into())),
             (busy, under_way(1, ONE, TWO)),
             (no_source, Refusal::SourceUnusable(ONE)),
-            (full, Refusal::NoCapacity(FOUR)),
+            (full, Refusal::TargetLacksCapacity(FOUR)),
             (|v| hold(v, 0, FOUR, false), Refusal::TargetIneligible(FOUR)),
             (|v| v.service.backing_up = true, Refusal::BackingUp),
-            (|v| hold(v, 0, TWO, false), Refusal::NotComplete(shard(0))),
-            (|v| live(v, TWO, unsure()), Refusal::NotComplete(shard(0))),
+            (
+                |v| hold(v, 0, TWO, false),
+                Refusal::ShardNeedsRepairFirst(shard(0)),
+            ),
+            (
+                |v| live(v, TWO, unsure()),
+                Refusal::ShardNeedsRepairFirst(shard(0)),
+            ),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().zone = Some("b".into()),
                 Refusal::WorsensZoneSpread(Some("b".into())),
@@ -652,7 +672,7 @@ fn a_transfer_that_cannot_finish_is_aborted() {
         ],
     );
     live(&mut view, THREE, Liveness::Alive);
-    collection(&mut view).transfers[0].stalled_for = settings.stall_timeout;
+    collection(&mut view).transfers[0].stalled_for = settings.transfer_stall_timeout;
     assert_eq!(
         may(
             &view,
@@ -682,7 +702,7 @@ fn a_replication_factor_is_never_lowered() {
         vec![
             (
                 |v| collection(v).replication_factor = 3,
-                Refusal::FactorReached,
+                Refusal::ReplicationFactorReached,
             ),
             (remembered, factor_not_reported()),
             (resharding, Refusal::CollectionBusy("c".into())),

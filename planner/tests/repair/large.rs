@@ -43,8 +43,8 @@ pub fn large() -> ClusterView {
         let holders = (0..3).map(|n| PeerId((next + n) % (NODES - 1) + 1));
         let copy = Replica {
             state: ReplicaState::Active,
-            bytes: Some(1 << 20),
-            memory: None,
+            disk_bytes: Some(1 << 20),
+            estimated_memory_bytes: None,
             inactive_for: Duration::ZERO,
             missing_data: None,
         };
@@ -58,7 +58,7 @@ pub fn large() -> ClusterView {
     let mut collection = |shards: u32| {
         Observed::Known(Collection {
             replication_factor: 3,
-            busy_with: None,
+            running_operation: None,
             shards: (0..shards).map(|id| (ShardId(id), shard())).collect(),
             transfers: Vec::new(),
         })
@@ -76,7 +76,7 @@ pub fn large() -> ClusterView {
         desired_tasks: Some(NODES as usize),
         peers: peers.collect(),
         collections: Observed::Known(collections),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         lost_shards: BTreeSet::new(),
         service: Default::default(),
     }
@@ -158,7 +158,7 @@ pub fn scaled_out(collections: usize) -> ClusterView {
         };
         let collection = Collection {
             replication_factor: 3,
-            busy_with: None,
+            running_operation: None,
             shards: (0..2).map(shard).collect(),
             transfers: Vec::new(),
         };

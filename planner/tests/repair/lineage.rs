@@ -6,7 +6,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
 use planner::repair::cluster_view::{ClusterView, ReplicaState};
-use planner::repair::lineage::{Lineage, LineageTracker};
+use planner::repair::lineage::{LineageTracker, ReplicaCopyLineage};
 
 use crate::guards::{FOUR, ONE, THREE, TWO, collection, good, hold, shard, transfer, unhold};
 
@@ -26,7 +26,7 @@ fn independent(tracker: &LineageTracker, pair: [PeerId; 2]) -> bool {
 #[test]
 fn a_copy_and_its_source_are_one_witness_until_all_replicas_are_found_equal() {
     let (mut view, mut tracker) = two_replicas();
-    tracker.transfer(&shard(0), ONE, FOUR);
+    tracker.record_planned_transfer(&shard(0), ONE, FOUR);
     hold(&mut view, 0, FOUR, true);
     assert_eq!(tracker.observe(&view), [shard(0)]);
     assert_eq!(tracker.observe(&view), []);
@@ -35,7 +35,7 @@ fn a_copy_and_its_source_are_one_witness_until_all_replicas_are_found_equal() {
         pairs.map(|it| independent(&tracker, it)),
         [false, true, true]
     );
-    tracker.verified(&shard(0));
+    tracker.record_replicas_equal(&shard(0));
     tracker.observe(&view);
     assert!(tracker.lineages().is_empty());
 }
@@ -76,7 +76,7 @@ fn a_replica_that_appears_or_recovers_unobserved_is_no_witness() {
 fn a_crash_has_the_replicas_of_that_node_compared_again() {
     let (mut view, mut tracker) = two_replicas();
     for (peer, expected) in [(THREE, vec![]), (TWO, vec![shard(0)])] {
-        view.peers.get_mut(&peer).unwrap().details.restarts += 1;
+        view.peers.get_mut(&peer).unwrap().details.qdrant_restarts += 1;
         assert_eq!(tracker.observe(&view), expected);
     }
     assert!(tracker.lineages().is_empty());
@@ -85,7 +85,7 @@ fn a_crash_has_the_replicas_of_that_node_compared_again() {
 #[test]
 fn an_unreadable_shard_keeps_its_lineage_and_a_deleted_one_does_not() {
     let (mut view, mut tracker) = two_replicas();
-    tracker.transfer(&shard(0), ONE, FOUR);
+    tracker.record_planned_transfer(&shard(0), ONE, FOUR);
     let unread = [("c".into(), Observed::Unknown("timed out".to_owned()))];
     for (collections, is_kept) in [
         (Observed::Unknown("timed out".to_owned()), true),
@@ -100,7 +100,7 @@ fn an_unreadable_shard_keeps_its_lineage_and_a_deleted_one_does_not() {
 
 #[test]
 fn the_record_grows_by_one_family_for_each_copy() {
-    let mut lineage = Lineage::default();
-    (2..=30).for_each(|to| lineage.copied(ONE, PeerId(to)));
+    let mut lineage = ReplicaCopyLineage::default();
+    (2..=30).for_each(|to| lineage.record_copy(ONE, PeerId(to)));
     assert_eq!(lineage.copied_groups.len(), 29);
 }

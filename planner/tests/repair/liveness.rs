@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
+use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::repair::liveness_tracker::{
     DnsListing, LivenessTracker, PeerObservation, ProbeResult,
 };
@@ -16,9 +16,9 @@ const ROUND: Duration = Duration::from_secs(5);
 /// The observation of a dead task after its DNS record has been removed.
 fn dead() -> PeerObservation {
     PeerObservation {
-        qdrant: ProbeResult::Unreachable,
-        entrypoint: ProbeResult::Unreachable,
-        heartbeat: Observed::Known(Some(3)),
+        qdrant_probe: ProbeResult::Unreachable,
+        entrypoint_probe: ProbeResult::Unreachable,
+        heartbeat_counter: Observed::Known(Some(3)),
         dns: Observed::Known(DnsListing::Absent { complete: true }),
         address_taken: Observed::Known(false),
         reachable_from: None,
@@ -43,16 +43,19 @@ fn after(rounds: u32, seen: &PeerObservation) -> (LivenessTracker, Liveness) {
     (tracker, liveness)
 }
 
-fn unsure_reason(liveness: &Liveness) -> &UnsureReason {
+fn unsure_reason(liveness: &Liveness) -> &DeathUnconfirmedReason {
     match liveness {
-        Liveness::Unsure { why, .. } => why,
+        Liveness::SuspectedDead { why, .. } => why,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
-    assert_eq!(unsure_reason(&after(3, &dead()).1), &UnsureReason::TooSoon);
+    assert_eq!(
+        unsure_reason(&after(3, &dead()).1),
+        &DeathUnconfirmedReason::DeadTimeoutNotReached
+    );
     let (_, liveness) = after(4, &dead());
     let witnesses = [DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into();
     let lasted = Duration::ZERO;
@@ -64,19 +67,19 @@ fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
 #[test]
 fn any_one_second_signal_is_enough_and_one_is_required() {
     let none = PeerObservation {
-        heartbeat: unknown(),
+        heartbeat_counter: unknown(),
         dns: unknown(),
         address_taken: unknown(),
         ..dead()
     };
     assert_eq!(
         unsure_reason(&after(100, &none).1),
-        &UnsureReason::NoEvidence
+        &DeathUnconfirmedReason::NoConfirmingSignal
     );
     for (seen, witness) in [
         (
             PeerObservation {
-                heartbeat: Observed::Known(Some(3)),
+                heartbeat_counter: Observed::Known(Some(3)),
                 ..none.clone()
             },
             DeathEvidence::HeartbeatStopped,
@@ -93,7 +96,7 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
                 address_taken: Observed::Known(true),
                 ..none.clone()
             },
-            DeathEvidence::AddressTaken,
+            DeathEvidence::AddressTakenByOtherTask,
         ),
     ] {
         let (_, liveness) = after(10, &seen);
@@ -106,9 +109,9 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
 
 #[test]
 fn inconclusive_signals_do_not_confirm_a_failure() {
-    let only = |dns, heartbeat| PeerObservation {
+    let only = |dns, heartbeat_counter| PeerObservation {
         dns: Observed::Known(dns),
-        heartbeat,
+        heartbeat_counter,
         ..dead()
     };
     // None of these proves that the peer is dead: a truncated DNS response, an address that is still in DNS, or a
@@ -120,7 +123,7 @@ fn inconclusive_signals_do_not_confirm_a_failure() {
     ] {
         assert_eq!(
             unsure_reason(&after(100, &seen).1),
-            &UnsureReason::NoEvidence,
+            &DeathUnconfirmedReason::NoConfirmingSignal,
             "{seen:?}"
         );
     }
@@ -129,7 +132,7 @@ fn inconclusive_signals_do_not_confirm_a_failure() {
 #[test]
 fn a_second_signal_counts_only_in_the_current_iteration() {
     let absent = PeerObservation {
-        heartbeat: unknown(),
+        heartbeat_counter: unknown(),
         ..dead()
     };
     let (mut tracker, liveness) = after(10, &absent);
@@ -146,7 +149,10 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         );
         tracker.liveness(PEER)
     };
-    assert_eq!(unsure_reason(&see(&silent)), &UnsureReason::NoEvidence);
+    assert_eq!(
+        unsure_reason(&see(&silent)),
+        &DeathUnconfirmedReason::NoConfirmingSignal
+    );
     // The timer since the peer was confirmed dead is reset, because it determines when a last replica is declared lost.
     assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
 }
@@ -159,24 +165,24 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
     };
     assert_eq!(
         unsure_reason(&after(100, &heard).1),
-        &UnsureReason::ReachableFrom(PeerId(2))
+        &DeathUnconfirmedReason::ReachableFromOtherMember(PeerId(2))
     );
     let hung = PeerObservation {
-        entrypoint: ProbeResult::Responds,
+        entrypoint_probe: ProbeResult::Responds,
         ..dead()
     };
     assert!(matches!(after(100, &hung).1, Liveness::Hung { .. }));
     let unclear = PeerObservation {
-        entrypoint: ProbeResult::NotProbed("401".to_owned()),
+        entrypoint_probe: ProbeResult::FailedLocally("401".to_owned()),
         ..dead()
     };
-    let why = UnsureReason::NotProbed("401".to_owned());
+    let why = DeathUnconfirmedReason::ProbeFailedLocally("401".to_owned());
     assert_eq!(unsure_reason(&after(100, &unclear).1), &why);
 
     let mut tracker = LivenessTracker::default();
     for heartbeat in 0..100 {
         let seen = PeerObservation {
-            heartbeat: Observed::Known(Some(heartbeat)),
+            heartbeat_counter: Observed::Known(Some(heartbeat)),
             ..dead()
         };
         tracker.observe(
@@ -187,7 +193,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
     }
     assert_eq!(
         unsure_reason(&tracker.liveness(PEER)),
-        &UnsureReason::HeartbeatAdvances
+        &DeathUnconfirmedReason::HeartbeatAdvances
     );
 }
 
@@ -202,7 +208,7 @@ fn timers_restart_after_this_task_was_suspended() {
     );
     assert_eq!(
         unsure_reason(&tracker.liveness(PEER)),
-        &UnsureReason::TooSoon
+        &DeathUnconfirmedReason::DeadTimeoutNotReached
     );
 }
 
@@ -210,7 +216,7 @@ fn timers_restart_after_this_task_was_suspended() {
 fn one_response_resets_the_timeout() {
     let (mut tracker, _) = after(100, &dead());
     let alive = PeerObservation {
-        qdrant: ProbeResult::Responds,
+        qdrant_probe: ProbeResult::Responds,
         ..dead()
     };
     let mut see = |seen: PeerObservation| {
@@ -222,39 +228,52 @@ fn one_response_resets_the_timeout() {
         tracker.liveness(PEER)
     };
     assert_eq!(see(alive), Liveness::Alive);
-    assert_eq!(unsure_reason(&see(dead())), &UnsureReason::TooSoon);
+    assert_eq!(
+        unsure_reason(&see(dead())),
+        &DeathUnconfirmedReason::DeadTimeoutNotReached
+    );
 }
 
 #[test]
 fn a_new_peer_is_unsure_until_the_full_timeout_expires() {
     assert_eq!(
         unsure_reason(&LivenessTracker::default().liveness(PEER)),
-        &UnsureReason::TooSoon
+        &DeathUnconfirmedReason::DeadTimeoutNotReached
     );
     // A newly seen peer gets the full timeout, so that a process that has just started removes no peer.
-    assert_eq!(unsure_reason(&after(0, &dead()).1), &UnsureReason::TooSoon);
+    assert_eq!(
+        unsure_reason(&after(0, &dead()).1),
+        &DeathUnconfirmedReason::DeadTimeoutNotReached
+    );
 }
 
 #[test]
 fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
     let settings = ControllerSettings::default();
     let alive = PeerObservation {
-        qdrant: ProbeResult::Responds,
+        qdrant_probe: ProbeResult::Responds,
         ..dead()
     };
-    assert_eq!(after(3, &alive).0.due(&settings), None);
     assert_eq!(
-        after(3, &dead()).0.due(&settings),
+        after(3, &alive).0.time_to_next_dead_timeout(&settings),
+        None
+    );
+    assert_eq!(
+        after(3, &dead()).0.time_to_next_dead_timeout(&settings),
         Some(ROUND),
         "one more iteration"
     );
-    assert_eq!(after(4, &dead()).0.due(&settings), None, "it is judged");
+    assert_eq!(
+        after(4, &dead()).0.time_to_next_dead_timeout(&settings),
+        None,
+        "it is judged"
+    );
     let heard = PeerObservation {
         reachable_from: Some(PeerId(1)),
         ..dead()
     };
     assert_eq!(
-        after(9, &heard).0.due(&settings),
+        after(9, &heard).0.time_to_next_dead_timeout(&settings),
         None,
         "waiting longer changes nothing"
     );
@@ -262,10 +281,10 @@ fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
 
 /// An unrelated host responds at the address of a dead peer.
 fn taken_over() -> PeerObservation {
-    let other_host = ProbeResult::Unreadable("it refuses our API key".to_owned());
+    let other_host = ProbeResult::UnusableResponse("it refuses our API key".to_owned());
     PeerObservation {
-        qdrant: other_host.clone(),
-        entrypoint: other_host,
+        qdrant_probe: other_host.clone(),
+        entrypoint_probe: other_host,
         address_taken: unknown(),
         ..dead()
     }
@@ -278,7 +297,7 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let seen = taken_over();
     assert!(matches!(
         unsure_reason(&after(long - 1, &seen).1),
-        UnsureReason::Unreadable(_)
+        DeathUnconfirmedReason::UnusableResponse(_)
     ));
     let (_, liveness) = after(long, &seen);
     let witnesses = [DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into();
@@ -296,17 +315,20 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
             ..seen.clone()
         },
         PeerObservation {
-            heartbeat: unknown(),
+            heartbeat_counter: unknown(),
             ..seen.clone()
         },
         PeerObservation {
-            heartbeat: Observed::Known(None),
+            heartbeat_counter: Observed::Known(None),
             ..seen.clone()
         },
     ] {
         let (_, liveness) = after(long * 3, &itself);
         assert!(
-            matches!(unsure_reason(&liveness), UnsureReason::Unreadable(_)),
+            matches!(
+                unsure_reason(&liveness),
+                DeathUnconfirmedReason::UnusableResponse(_)
+            ),
             "{itself:?}"
         );
     }
@@ -316,7 +338,7 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     };
     assert_eq!(
         unsure_reason(&after(long * 3, &heard).1),
-        &UnsureReason::ReachableFrom(PeerId(2))
+        &DeathUnconfirmedReason::ReachableFromOtherMember(PeerId(2))
     );
 }
 
@@ -334,22 +356,22 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     }
     assert!(see(taken_over(), long).is_dead());
     let alive = PeerObservation {
-        qdrant: ProbeResult::Responds,
+        qdrant_probe: ProbeResult::Responds,
         ..dead()
     };
     see(alive, ROUND);
     assert!(matches!(
         unsure_reason(&see(taken_over(), ROUND)),
-        UnsureReason::Unreadable(_)
+        DeathUnconfirmedReason::UnusableResponse(_)
     ));
     // A probe that fails because of a local error also restarts the wait before the peer is declared dead.
     let failed = PeerObservation {
-        entrypoint: ProbeResult::NotProbed("no free port".to_owned()),
+        entrypoint_probe: ProbeResult::FailedLocally("no free port".to_owned()),
         ..dead()
     };
     see(failed, long);
     assert!(matches!(
         unsure_reason(&see(taken_over(), ROUND)),
-        UnsureReason::Unreadable(_)
+        DeathUnconfirmedReason::UnusableResponse(_)
     ));
 }

@@ -31,14 +31,17 @@ fn a_drain_without_a_target_waits_until_an_incomplete_replica_is_repaired() {
 
 #[test]
 fn a_drain_drops_an_inactive_replica_that_blocks_the_repair_of_a_marked_one() {
-    for mark in [MissingData::Unclear, MissingData::Writes] {
+    for mark in [MissingData::OutvotedOnSomePoints, MissingData::MissedWrites] {
         let mut view = draining_without_target();
         hold(&mut view, 0, ONE, false);
         lack(&mut view, TWO, Some(mark));
         assert_eq!(planned(&view), Some(drop_first()));
         lack(&mut view, FOUR, Some(mark));
         let none_is_complete = may(&view, drop_first());
-        assert_eq!(none_is_complete, Err(Refusal::StillDesired(shard(0))));
+        assert_eq!(
+            none_is_complete,
+            Err(Refusal::WouldUnderReplicate(shard(0)))
+        );
     }
 }
 
@@ -46,18 +49,18 @@ fn a_drain_drops_an_inactive_replica_that_blocks_the_repair_of_a_marked_one() {
 #[test]
 fn a_doubted_replica_is_not_dropped_in_favor_of_those_that_missed_writes() {
     let mut view = draining_without_target();
-    lack(&mut view, ONE, Some(MissingData::Unclear));
-    lack(&mut view, FOUR, Some(MissingData::Writes));
+    lack(&mut view, ONE, Some(MissingData::OutvotedOnSomePoints));
+    lack(&mut view, FOUR, Some(MissingData::MissedWrites));
     assert_eq!(
         may(&view, drop_first()),
-        Err(Refusal::StillDesired(shard(0)))
+        Err(Refusal::WouldUnderReplicate(shard(0)))
     );
     ends(&mut view, ONE);
     assert_eq!(
         may(&view, drop_first()),
         Err(Refusal::LastReplica(shard(0)))
     );
-    lack(&mut view, ONE, Some(MissingData::Writes));
+    lack(&mut view, ONE, Some(MissingData::MissedWrites));
     assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
@@ -66,7 +69,7 @@ fn stopping() -> ClusterView {
     let mut view = short();
     collection(&mut view).replication_factor = 2;
     let details = &mut view.peers.get_mut(&ONE).unwrap().details;
-    (details.is_stopping, details.is_lingering) = (true, Some(false));
+    (details.is_stopping, details.is_serving_while_stopping) = (true, Some(false));
     view
 }
 
@@ -81,7 +84,7 @@ fn a_stopping_tasks_only_replica_is_saved_before_its_only_complete_one() {
             .insert(ShardId(1), collection.shards[&ShardId(0)].clone());
         unhold(&mut view, 1, TWO);
         let first = planned(&view).unwrap();
-        assert_eq!(first.transfer().unwrap().0, &shard(1), "{first}");
+        assert_eq!(first.transfer_to_start().unwrap().0, &shard(1), "{first}");
     }
 }
 
@@ -102,15 +105,15 @@ fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     let mut view = draining_without_target();
     lack(&mut view, TWO, None);
     for peer in view.peers.values_mut() {
-        peer.details.supports_comparison = true;
+        peer.details.supports_replica_comparison = true;
     }
     let lineage = view.service.lineages.entry(shard(0)).or_default();
-    lineage.copied(ONE, TWO);
+    lineage.record_copy(ONE, TWO);
     let copied: fn(&mut ClusterView) = |v| {
         let lineage = v.service.lineages.get_mut(&shard(0)).unwrap();
-        lineage.copied(TWO, FOUR);
+        lineage.record_copy(TWO, FOUR);
     };
-    let changes: Vec<Change> = vec![(copied, Refusal::NotCompared(shard(0)))];
+    let changes: Vec<Change> = vec![(copied, Refusal::ReplicasNotConfirmedEqual(shard(0)))];
     check(&view, |view| may(view, drop_first()), changes);
     // No comparison would end the wait.
     copied(&mut view);
@@ -118,15 +121,15 @@ fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
         .get_mut(&TWO)
         .unwrap()
         .details
-        .supports_comparison = false;
+        .supports_replica_comparison = false;
     assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
 const MARKS: [Option<MissingData>; 4] = [
     None,
-    Some(MissingData::Unclear),
-    Some(MissingData::Points),
-    Some(MissingData::Writes),
+    Some(MissingData::OutvotedOnSomePoints),
+    Some(MissingData::OutvotedOnManyPoints),
+    Some(MissingData::MissedWrites),
 ];
 
 #[test]

@@ -65,14 +65,14 @@ fn a_request_without_effect_times_out_and_is_retried_from_another_source() {
     let waiting = observe(&sim, &mut memory, 4);
     assert_eq!(asked(&waiting), []);
     assert!(matches!(
-        waiting.waiting_on[..],
+        waiting.wait_reasons[..],
         [WaitReason::ActionNotVisibleYet { .. }]
     ));
 
     // The request counts as failed, its backoff starts, and the other source is tried.
     let next = observe(&sim, &mut memory, 1);
     assert!(matches!(
-        next.waiting_on[..],
+        next.wait_reasons[..],
         [WaitReason::BackingOff { failures: 1, .. }]
     ));
     assert!(matches!(
@@ -120,7 +120,7 @@ fn a_transfer_that_ends_without_an_active_replica_has_failed() {
     memory.record_requested(&ControllerSettings::default(), replicate());
     sim.request(&replicate()).unwrap();
     let running = observe(&sim, &mut memory, 1);
-    assert_eq!(memory.unconfirmed_action(), None);
+    assert_eq!(memory.action_not_visible_yet(), None);
     assert_eq!(asked(&running), []);
     let name = CollectionName::from("c");
     sim.collections.get_mut(&name).unwrap().transfers.clear();
@@ -144,7 +144,7 @@ fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
     assert_eq!(asked(&hidden), []);
     assert!(
         hidden
-            .waiting_on
+            .wait_reasons
             .iter()
             .any(|w| matches!(w, WaitReason::ActionNotVisibleYet { .. }))
     );
@@ -161,11 +161,11 @@ fn losing_a_peer_restarts_the_wait_for_a_replacement() {
     let mut sim = short();
     let mut memory = ControllerMemory::default();
     observe(&sim, &mut memory, 100);
-    assert_eq!(memory.since_loss(), Duration::from_secs(100));
+    assert_eq!(memory.time_since_peer_loss(), Duration::from_secs(100));
     sim.set_task(PeerId(3), Task::Dead);
     (0..30).for_each(|_| drop(sim.tick()));
     observe(&sim, &mut memory, 1);
-    assert_eq!(memory.since_loss(), Duration::ZERO);
+    assert_eq!(memory.time_since_peer_loss(), Duration::ZERO);
 }
 
 #[test]
@@ -176,15 +176,15 @@ fn a_transfer_is_tracked_alongside_other_actions_and_fails_when_aborted() {
     memory.record_requested(&settings, replicate());
     sim.request(&replicate()).unwrap();
     observe(&sim, &mut memory, 1);
-    let removal = RepairAction::RemovePeer { peer: PeerId(9) };
+    let removal = RepairAction::RemoveDeadPeer { peer: PeerId(9) };
     memory.record_requested(&settings, removal.clone());
     assert_eq!(
-        memory.unconfirmed_action(),
+        memory.action_not_visible_yet(),
         Some((&removal, Duration::ZERO))
     );
     observe(&sim, &mut memory, 1);
     assert_eq!(
-        memory.unconfirmed_action(),
+        memory.action_not_visible_yet(),
         None,
         "the peer is already gone"
     );

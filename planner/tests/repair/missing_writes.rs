@@ -8,11 +8,11 @@ use planner::names::ShardId;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::divergence::{COMPARISONS_TO_CONFIRM, Divergence, DivergenceState};
+use planner::repair::divergence::{COMPARISONS_TO_CONFIRM, DivergenceState, DivergenceTracker};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ClockTicks, ComparedReplicas, MissingData, marks_for_lagging, replicas_behind, short_of_points,
-    update_marks, without_interrupted_writes,
+    MissingData, ReplicaComparisonResult, WriteClockTicks, marks_for_lagging, replicas_behind,
+    replicas_with_fewer_points, update_marks, without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
@@ -23,7 +23,7 @@ use crate::guards::{
 };
 
 /// Builds the clocks of the replicas on peers 1, 2, …, each from the newest ticks of the writing peers 7 and 8.
-fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, ClockTicks> {
+fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, WriteClockTicks> {
     let seen = |[seven, eight]: &[u64; 2]| {
         let all = [((PeerId(7), 0), *seven), ((PeerId(8), 0), *eight)];
         // A replica omits any clock from which it has seen no write.
@@ -67,17 +67,21 @@ fn a_write_that_only_a_minority_has_condemns_no_replica() {
     let lacking = |behind: &[PeerId], replicas| {
         marks_for_lagging(&behind.iter().copied().collect(), replicas)
     };
-    let third: ComparedReplicas = [(THREE, Some(MissingData::Writes))].into();
+    let third: ReplicaComparisonResult = [(THREE, Some(MissingData::MissedWrites))].into();
     assert_eq!(lacking(&[THREE], 3), third);
     assert_eq!(lacking(&[THREE], 2), third);
     for behind in [&[ONE, TWO][..], &[ONE, TWO, THREE], &[]] {
-        assert_eq!(lacking(behind, 3), ComparedReplicas::new(), "{behind:?}");
+        assert_eq!(
+            lacking(behind, 3),
+            ReplicaComparisonResult::new(),
+            "{behind:?}"
+        );
     }
 }
 
 #[test]
 fn writes_between_two_counts_do_not_make_a_replica_short_of_points() {
-    let short = |first, second| short_of_points(&[counts(first), counts(second)]);
+    let short = |first, second| replicas_with_fewer_points(&[counts(first), counts(second)]);
     assert_eq!(short(&[10, 11, 12], &[13, 14, 15]), [].into());
     assert_eq!(short(&[15, 14, 13], &[12, 11, 10]), [].into());
     assert_eq!(short(&[10, 5, 12], &[13, 8, 15]), [TWO].into());
@@ -85,33 +89,37 @@ fn writes_between_two_counts_do_not_make_a_replica_short_of_points() {
 
 #[test]
 fn a_mark_lasts_until_the_content_is_equal() {
-    let known = [(ONE, MissingData::Writes), (TWO, MissingData::Points)].into();
-    assert_eq!(update_marks(&known, &ComparedReplicas::new()), known);
+    let known = [
+        (ONE, MissingData::MissedWrites),
+        (TWO, MissingData::OutvotedOnManyPoints),
+    ]
+    .into();
+    assert_eq!(update_marks(&known, &ReplicaComparisonResult::new()), known);
     let equal = [(ONE, None), (TWO, None)].into();
     assert_eq!(update_marks(&known, &equal), [].into());
     let found = [
-        (ONE, Some(MissingData::Unclear)),
-        (TWO, Some(MissingData::Unclear)),
-        (THREE, Some(MissingData::Points)),
+        (ONE, Some(MissingData::OutvotedOnSomePoints)),
+        (TWO, Some(MissingData::OutvotedOnSomePoints)),
+        (THREE, Some(MissingData::OutvotedOnManyPoints)),
         (FOUR, None),
     ]
     .into();
     let all = [
-        (ONE, MissingData::Writes),
-        (TWO, MissingData::Points),
-        (THREE, MissingData::Points),
+        (ONE, MissingData::MissedWrites),
+        (TWO, MissingData::OutvotedOnManyPoints),
+        (THREE, MissingData::OutvotedOnManyPoints),
     ];
     assert_eq!(update_marks(&known, &found), all.into());
 }
 
-fn look(divergence: &mut Divergence, seen: &[[u64; 2]]) -> Option<DivergenceState> {
-    let change = divergence.record(&shard(0), Some(ticks(seen)));
+fn look(divergence: &mut DivergenceTracker, seen: &[[u64; 2]]) -> Option<DivergenceState> {
+    let change = divergence.record_comparison(&shard(0), Some(ticks(seen)));
     change.map(|change| change.new_state)
 }
 
 #[test]
 fn a_stale_overwrite_is_found_while_others_write() {
-    let mut divergence = Divergence::default();
+    let mut divergence = DivergenceTracker::default();
     let mut verdicts = Vec::new();
     for n in 0..=u64::from(COMPARISONS_TO_CONFIRM) {
         // Writer 8 adds points continuously, and replica 3 is missing the last write of writer 7.
@@ -122,7 +130,7 @@ fn a_stale_overwrite_is_found_while_others_write() {
             _ => assert_eq!(behind, Some(&[THREE].into())),
         }
         assert_eq!(
-            divergence.is_undecided(),
+            divergence.needs_more_comparisons(),
             (1..u64::from(COMPARISONS_TO_CONFIRM)).contains(&n)
         );
     }
@@ -135,7 +143,10 @@ fn a_stale_overwrite_is_found_while_others_write() {
             Some(DivergenceState::Diverged)
         ]
     );
-    let (_, difference) = divergence.of(DivergenceState::Diverged).next().unwrap();
+    let (_, difference) = divergence
+        .shards_in_state(DivergenceState::Diverged)
+        .next()
+        .unwrap();
     assert_eq!(difference.to_string(), "writes are missing on peer 3");
     // The replica is rebuilt while writes continue.
     assert_eq!(
@@ -146,7 +157,7 @@ fn a_stale_overwrite_is_found_while_others_write() {
 
 #[test]
 fn replicas_that_lag_behind_a_running_writer_are_never_suspected() {
-    let mut divergence = Divergence::default();
+    let mut divergence = DivergenceTracker::default();
     for n in 1..50 {
         assert_eq!(
             look(&mut divergence, &[[n * 10, 1], [n * 10 - n % 3, 1]]),
@@ -157,21 +168,31 @@ fn replicas_that_lag_behind_a_running_writer_are_never_suspected() {
 
 #[test]
 fn unknown_clocks_neither_prove_nor_end_a_divergence() {
-    let (mut divergence, older) = (Divergence::default(), [[5, 5], [5, 4]]);
+    let (mut divergence, older) = (DivergenceTracker::default(), [[5, 5], [5, 4]]);
     for _ in 0..9 {
         assert_eq!(look(&mut divergence, &older), None);
-        assert_eq!(divergence.record(&shard(0), None), None);
+        assert_eq!(divergence.record_comparison(&shard(0), None), None);
         assert_eq!(look(&mut divergence, &older), None);
-        divergence.interrupted(|_| true);
+        divergence.restart_comparison(|_| true);
     }
     for _ in 0..=COMPARISONS_TO_CONFIRM {
         look(&mut divergence, &older);
     }
-    assert_eq!(divergence.record(&shard(0), None), None);
+    assert_eq!(divergence.record_comparison(&shard(0), None), None);
     assert_eq!(divergence.replicas_behind(&shard(0)), None);
-    assert_eq!(divergence.of(DivergenceState::Diverged).count(), 1);
+    assert_eq!(
+        divergence
+            .shards_in_state(DivergenceState::Diverged)
+            .count(),
+        1
+    );
     divergence.retain_shards(|_| false);
-    assert_eq!(divergence.of(DivergenceState::Diverged).count(), 0);
+    assert_eq!(
+        divergence
+            .shards_in_state(DivergenceState::Diverged)
+            .count(),
+        0
+    );
 }
 
 pub fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
@@ -184,17 +205,17 @@ pub fn incomplete() -> ClusterView {
     let mut view = good();
     collection(&mut view).replication_factor = 3;
     hold(&mut view, 0, FOUR, true);
-    lack(&mut view, TWO, Some(MissingData::Writes));
+    lack(&mut view, TWO, Some(MissingData::MissedWrites));
     view
 }
 
 pub fn drain_first(view: &mut ClusterView) {
     view.peers.get_mut(&ONE).unwrap().draining = true;
-    view.service.orders.drain = Some(DrainOrder {
+    view.service.admission_and_drain.drain = Some(DrainOrder {
         task: "t".into(),
         peer: ONE,
-        why: DrainReason::Surplus,
-        released: false,
+        why: DrainReason::SurplusTask,
+        is_drained: false,
     });
 }
 
@@ -212,9 +233,9 @@ pub fn replicate(from: PeerId, to: PeerId) -> RepairAction {
 #[test]
 fn an_active_replica_is_never_replaced_by_a_transfer() {
     for mark in [
-        MissingData::Unclear,
-        MissingData::Points,
-        MissingData::Writes,
+        MissingData::OutvotedOnSomePoints,
+        MissingData::OutvotedOnManyPoints,
+        MissingData::MissedWrites,
     ] {
         let mut view = incomplete();
         view.peers.remove(&THREE);
@@ -295,7 +316,7 @@ fn a_drop_never_leaves_only_incomplete_replicas() {
     drain_first(&mut leaves);
     assert_eq!(
         may(&leaves, drop.clone()),
-        Err(Refusal::StillDesired(shard(0)))
+        Err(Refusal::WouldUnderReplicate(shard(0)))
     );
     lack(&mut leaves, TWO, None);
     assert_eq!(may(&leaves, drop), Ok(()));

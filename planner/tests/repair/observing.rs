@@ -8,7 +8,7 @@ use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus};
 use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::WaitingTask;
+use planner::repair::cluster_view::NonMemberTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
@@ -17,8 +17,8 @@ use planner::repair::liveness_tracker::{DnsListing, PeerObservation, ProbeResult
 
 use crate::sim::{Sabotage, Sim, SimCollection, SimPeer, Task, task_of};
 
-fn outsider(zone: Option<Zone>, revision: &str) -> WaitingTask {
-    WaitingTask {
+fn outsider(zone: Option<Zone>, revision: &str) -> NonMemberTask {
+    NonMemberTask {
         state: NodeState::Empty,
         zone,
         peer_id: None,
@@ -42,7 +42,7 @@ impl Sim {
             *other != peer && task.address == entry.address && other.0 > peer.0
         });
         let answer = |answers: bool| match (&entry.unclear, answers && !taken) {
-            (Some(why), _) => ProbeResult::NotProbed(why.clone()),
+            (Some(why), _) => ProbeResult::FailedLocally(why.clone()),
             (None, true) => ProbeResult::Responds,
             (None, false) => ProbeResult::Unreachable,
         };
@@ -50,9 +50,9 @@ impl Sim {
         let listed = |p: &SimPeer| p.task != Task::Dead || self.now < p.silent_since + self.dns_lag;
         let answers = self.peers.values().filter(|p| listed(p)).count();
         PeerObservation {
-            qdrant: answer(entry.task == Task::Up),
-            entrypoint: answer(matches!(entry.task, Task::Up | Task::Hung)),
-            heartbeat: match self.store {
+            qdrant_probe: answer(entry.task == Task::Up),
+            entrypoint_probe: answer(matches!(entry.task, Task::Up | Task::Hung)),
+            heartbeat_counter: match self.store {
                 true => Observed::Known(Some(entry.heartbeat)),
                 false => Observed::Unknown("the store does not answer".to_owned()),
             },
@@ -80,16 +80,16 @@ impl Sim {
                 task: Some(task_of(*peer)),
                 details: NodeDetails {
                     is_stopping: entry.ending,
-                    is_lingering: entry.ending.then_some(false),
-                    ready: entry.ready,
+                    is_serving_while_stopping: entry.ending.then_some(false),
+                    is_admitted_to_serve: entry.ready,
                     recovery: RecoveryStatus {
-                        cannot_run: entry.cannot_run.then(|| "exit 101".to_owned()),
+                        qdrant_cannot_run_reason: entry.cannot_run.then(|| "exit 101".to_owned()),
                         ..RecoveryStatus::default()
                     },
                     revision: Some(entry.revision.clone()),
-                    created: Some(peer.0),
+                    task_created_unix_ms: Some(peer.0),
                     resources: self.resources(*peer, entry),
-                    protection: self.protection(*peer),
+                    scale_in_protection: self.protection(*peer),
                     ..NodeDetails::default()
                 },
             };
@@ -112,21 +112,21 @@ impl Sim {
             desired_tasks: self.wanted_tasks,
             peers: peers.collect(),
             collections: Observed::Known(collections.collect()),
-            age: Duration::ZERO,
+            peer_status_age: Duration::ZERO,
             lost_shards: self.losses.clone(),
             service: ServiceView {
                 reached_initial_size: self.complete,
-                from_ecs: true,
+                is_desired_count_from_ecs: true,
                 desired_revision: self.wanted_revision.clone(),
-                orders: self.orders.clone(),
-                waiting_tasks: self
+                admission_and_drain: self.orders.clone(),
+                non_member_tasks: self
                     .outside
                     .iter()
                     .map(|(id, zone)| (task_of(*id), outsider(zone.clone(), &self.revision)))
                     .collect(),
-                survivors: self.survivors.clone(),
+                quorum_recovery_survivors: self.survivors.clone(),
                 extra_replicas: self.extra.clone(),
-                holders_outside_raft: self
+                replica_holders_outside_raft: self
                     .unlisted
                     .iter()
                     .map(|(peer, since)| (*peer, self.now.saturating_sub(*since)))
@@ -144,7 +144,7 @@ impl Sim {
         NodeResources {
             disk_size: entry.disk,
             disk_free: entry.disk.map(|size| size.saturating_sub(used())),
-            busy: entry.busy,
+            is_overloaded: entry.busy,
             ..NodeResources::default()
         }
     }
@@ -175,8 +175,8 @@ impl Sim {
                         Sabotage::AllActive => ReplicaState::Active,
                         _ => ReplicaState::parse(copy.state),
                     },
-                    bytes: self.measured(collection, *id, *peer),
-                    memory: None,
+                    disk_bytes: self.measured(collection, *id, *peer),
+                    estimated_memory_bytes: None,
                     inactive_for: match copy.is_active() {
                         true => Duration::ZERO,
                         false => self.now.saturating_sub(copy.since),
@@ -203,7 +203,7 @@ impl Sim {
         });
         Collection {
             replication_factor: collection.factor,
-            busy_with: collection
+            running_operation: collection
                 .resharding
                 .then_some(CollectionOperation::Resharding),
             shards: shards.collect(),

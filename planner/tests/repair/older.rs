@@ -14,14 +14,22 @@ use planner::repair::transfer_method::{TransferMethod, transfer_method};
 use crate::guards::{FOUR, ONE, TWO, check, collection, good, may, resharding, shard, transfer};
 
 fn run(view: &mut ClusterView, peer: PeerId, release: Option<&str>) {
-    view.peers.get_mut(&peer).unwrap().details.qdrant = release.map(str::to_owned);
+    view.peers.get_mut(&peer).unwrap().details.qdrant_version = release.map(str::to_owned);
 }
 
 #[test]
 fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
     for (from, to, expected) in [
-        (Some("1.18.3"), Some("1.19.0"), TransferMethod::Configured),
-        (Some("1.19.0"), Some("1.19.0"), TransferMethod::Configured),
+        (
+            Some("1.18.3"),
+            Some("1.19.0"),
+            TransferMethod::ConfiguredInQdrant,
+        ),
+        (
+            Some("1.19.0"),
+            Some("1.19.0"),
+            TransferMethod::ConfiguredInQdrant,
+        ),
         (
             Some("1.19.0"),
             Some("1.18.3"),
@@ -37,7 +45,11 @@ fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
             Some("1.19.0-dev"),
             TransferMethod::StreamRecords,
         ),
-        (Some("1.9.0"), Some("1.10.0"), TransferMethod::Configured),
+        (
+            Some("1.9.0"),
+            Some("1.10.0"),
+            TransferMethod::ConfiguredInQdrant,
+        ),
         // Tasks on older images do not report their Qdrant version.
         (None, Some("1.19.0"), TransferMethod::StreamRecords),
         (Some("1.18.3"), None, TransferMethod::StreamRecords),
@@ -71,7 +83,7 @@ fn recovering() -> ClusterView {
 }
 
 fn restart() -> RepairAction {
-    RepairAction::RestartTransfer {
+    RepairAction::RestartTransferAsStream {
         shard: shard(1),
         from: ONE,
         to: TWO,
@@ -95,7 +107,8 @@ fn a_snapshot_transfer_to_an_older_version_restarts_with_stream_records() {
     );
     let mut by_points = recovering();
     collection(&mut by_points).transfers[0].is_snapshot = false;
-    let is_restart = |action: &RepairAction| matches!(action, RepairAction::RestartTransfer { .. });
+    let is_restart =
+        |action: &RepairAction| matches!(action, RepairAction::RestartTransferAsStream { .. });
     assert!(
         !planned(&by_points)
             .iter()

@@ -44,7 +44,7 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let all =
         readable.flat_map(|(name, c)| c.transfers.iter().map(move |t| (name, c.is_small(), t)));
     let all: Vec<_> = all.collect();
-    let (shard, from, to) = action.transfer().unwrap();
+    let (shard, from, to) = action.transfer_to_start().unwrap();
     let yields = matches!(action, RepairAction::MoveReplica { .. }) && !sim.peers[&from].ending;
     if let Some((_, _, other)) = (all.iter())
         .find(|(name, _, other)| **name == shard.collection && other.shard == shard.shard)
@@ -83,7 +83,7 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
 /// Checked when the controller starts a transfer: 5 % of the target's disk remain once all visible transfers have ended.
 /// 1 % is enough for moving the last replica off a stopping task, or a negligible one off a draining task.
 pub fn fits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
-    let (shard, from, to) = action.transfer().unwrap();
+    let (shard, from, to) = action.transfer_to_start().unwrap();
     let Some(disk) = sim.peers[&to].disk else {
         return Ok(());
     };

@@ -10,13 +10,13 @@ use planner::observed::Observed;
 use planner::records::{AdmissionKind, NodeDetails, NodeResources, NodeState};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::WaitingTask;
+use planner::repair::cluster_view::NonMemberTask;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
 use planner::repair::extra_replicas::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard;
-use planner::repair::liveness::{DeathEvidence, Liveness, UnsureReason};
+use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::MissingData;
 use planner::repair::plan_repairs;
@@ -30,8 +30,8 @@ const UNIT: u64 = 4 << 20;
 
 fn settings() -> ControllerSettings {
     ControllerSettings {
-        desired_factor: Some(2),
-        surplus_delay: Duration::ZERO,
+        min_replication_factor: Some(2),
+        surplus_task_drain_delay: Duration::ZERO,
         ..ControllerSettings::default()
     }
 }
@@ -69,7 +69,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                 false => drop(copies.remove(to)),
             }
         }
-        RepairAction::RestartTransfer { shard, from, to } => {
+        RepairAction::RestartTransferAsStream { shard, from, to } => {
             let mut transfers = collection(view, &shard.collection).transfers.iter_mut();
             let is = |t: &&mut Transfer| t.shard == shard.shard && t.from == *from && t.to == *to;
             transfers.find(is).unwrap().is_snapshot = false;
@@ -81,10 +81,10 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
         }
         RepairAction::Admit(grant) => {
             // The task acts on the controller's permission immediately.
-            view.service.orders.admission = Some(grant.clone());
+            view.service.admission_and_drain.admission = Some(grant.clone());
             match grant.kind {
                 AdmissionKind::Join => {
-                    let task = view.service.waiting_tasks.remove(&grant.task).unwrap();
+                    let task = view.service.non_member_tasks.remove(&grant.task).unwrap();
                     let id = view.peers.keys().map(|id| id.0).max().unwrap().max(20);
                     let newcomer = Peer {
                         liveness: Liveness::Alive,
@@ -100,27 +100,32 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                 AdmissionKind::Serve => {
                     let mut peers = view.peers.values_mut();
                     let peer = peers.find(|peer| peer.task.as_ref() == Some(&grant.task));
-                    peer.unwrap().details.ready = true;
+                    peer.unwrap().details.is_admitted_to_serve = true;
                 }
                 AdmissionKind::Quarantine => {}
             }
         }
         RepairAction::Drain(leaving) => {
-            view.service.orders.drain = Some(leaving.clone());
+            view.service.admission_and_drain.drain = Some(leaving.clone());
             view.peers.get_mut(&leaving.peer).unwrap().draining = true;
         }
-        RepairAction::LetEcsStop(leaving) | RepairAction::RevokeRelease(leaving) => {
-            view.service.orders.drain = Some(leaving.clone())
+        RepairAction::LetEcsStop(leaving) | RepairAction::ReprotectDrainedTask(leaving) => {
+            view.service.admission_and_drain.drain = Some(leaving.clone())
         }
-        RepairAction::EndDrain(_) => view.service.orders.drain = None,
+        RepairAction::EndDrain(_) => view.service.admission_and_drain.drain = None,
         RepairAction::WithdrawAdmission(grant) => {
-            assert_eq!(view.service.orders.admission.take().as_ref(), Some(grant));
+            assert_eq!(
+                view.service.admission_and_drain.admission.take().as_ref(),
+                Some(grant)
+            );
         }
-        RepairAction::RecordLoss { shards, .. } => view.lost_shards.extend(shards.iter().cloned()),
-        RepairAction::RemovePeer { peer }
-        | RepairAction::RemoveLearner { peer }
+        RepairAction::RecordLostShards { shards, .. } => {
+            view.lost_shards.extend(shards.iter().cloned())
+        }
+        RepairAction::RemoveDeadPeer { peer }
+        | RepairAction::RemoveDeadLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer }
-        | RepairAction::RemoveLostPeer { peer } => {
+        | RepairAction::RemovePeerWithLostShards { peer } => {
             view.peers.remove(peer).expect("a peer to remove");
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
@@ -131,12 +136,12 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
                 };
                 for shard in entry.shards.values_mut() {
                     let held = shard.replicas.remove(peer);
-                    let force = matches!(action, RepairAction::RemoveLostPeer { .. });
+                    let force = matches!(action, RepairAction::RemovePeerWithLostShards { .. });
                     assert!(held.is_none() || force, "Qdrant would refuse");
                 }
             }
         }
-        RepairAction::ForgetUnlisted { peer } => {
+        RepairAction::RemoveReplicasOutsideRaft { peer } => {
             assert!(!view.peers.contains_key(peer));
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
@@ -156,9 +161,9 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let shard = entry.shards.get_mut(&shard.shard).unwrap();
             // A new replica has the size of its source, and is missing the same data.
             let made = shard.replicas[from].clone();
-            let bytes = made.bytes.unwrap_or(0);
+            let bytes = made.disk_bytes.unwrap_or(0);
             let overwritten = shard.replicas.insert(*to, made);
-            let overwritten = overwritten.and_then(|it| it.bytes).unwrap_or(0);
+            let overwritten = overwritten.and_then(|it| it.disk_bytes).unwrap_or(0);
             let moved = matches!(action, RepairAction::MoveReplica { .. });
             if moved {
                 shard.replicas.remove(from);
@@ -191,11 +196,11 @@ fn collection<'a>(view: &'a mut ClusterView, name: &CollectionName) -> &'a mut C
     entry
 }
 
-fn copy(active: bool, bytes: Option<u64>, inactive_for: Duration) -> Replica {
+fn copy(active: bool, disk_bytes: Option<u64>, inactive_for: Duration) -> Replica {
     Replica {
         state: ReplicaState::parse(if active { "Active" } else { "Partial" }),
-        bytes,
-        memory: None,
+        disk_bytes,
+        estimated_memory_bytes: None,
         inactive_for: if active { Duration::ZERO } else { inactive_for },
         missing_data: None,
     }
@@ -236,11 +241,11 @@ fn liveness() -> impl Strategy<Value = Liveness> {
         witnesses: [DeathEvidence::NotInDns].into(),
         lasted,
     };
-    let (why, lasted) = (UnsureReason::NoEvidence, LONG);
+    let (why, lasted) = (DeathUnconfirmedReason::NoConfirmingSignal, LONG);
     prop_oneof![
         6 => Just(Liveness::Alive),
         1 => Just(Liveness::Hung { lasted }),
-        1 => Just(Liveness::Unsure { why, lasted }),
+        1 => Just(Liveness::SuspectedDead { why, lasted }),
         1 => Just(dead(Duration::ZERO)),
         2 => Just(dead(LONG)),
     ]
@@ -256,12 +261,12 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
     let is_stopping = prop::bool::weighted(0.1);
     let level = || prop::option::weighted(0.4, (0..200_u64).prop_map(|units| units * UNIT));
     let resources = (level(), level(), prop::bool::weighted(0.1));
-    let resources = resources.prop_map(|(disk_free, memory_used, busy)| NodeResources {
+    let resources = resources.prop_map(|(disk_free, memory_used, is_overloaded)| NodeResources {
         disk_size: disk_free.map(|_| 200 * UNIT),
         disk_free,
         memory_limit: memory_used.map(|_| 200 * UNIT),
         memory_used,
-        busy,
+        is_overloaded,
         ..NodeResources::default()
     });
     let runs = prop::sample::select(vec![None, Some("1.18.3"), Some("1.19.0"), Some("1.19.0")]);
@@ -284,7 +289,7 @@ fn peer(liveness: impl Strategy<Value = Liveness>) -> impl Strategy<Value = Peer
                 details: NodeDetails {
                     is_stopping,
                     resources,
-                    qdrant: runs.map(str::to_owned),
+                    qdrant_version: runs.map(str::to_owned),
                     ..NodeDetails::default()
                 },
             },
@@ -295,15 +300,15 @@ fn shard() -> impl Strategy<Value = Shard> {
     let inactive_for = prop::sample::select(vec![Duration::ZERO, LONG]);
     let bytes = prop::option::weighted(0.9, (1..50_u64).prop_map(|units| units * UNIT));
     let lacks = prop::sample::select(vec![
-        MissingData::Writes,
-        MissingData::Points,
-        MissingData::Unclear,
+        MissingData::MissedWrites,
+        MissingData::OutvotedOnManyPoints,
+        MissingData::OutvotedOnSomePoints,
     ]);
     let lacks = prop::option::weighted(0.1, lacks);
     let any = (prop::bool::weighted(0.8), bytes, inactive_for, lacks);
     let copy = any.prop_map(|(active, bytes, inactive_for, lacks)| Replica {
         missing_data: lacks,
-        memory: bytes.map(|bytes| bytes * 7 % (50 * UNIT)),
+        estimated_memory_bytes: bytes.map(|bytes| bytes * 7 % (50 * UNIT)),
         ..copy(active, bytes, inactive_for)
     });
     // Peers 1 to 8 may exist; 9 never does.
@@ -341,7 +346,7 @@ fn some_collection() -> impl Strategy<Value = Observed<Collection>> {
         let transfers = transfers.filter(|t| shards.contains_key(&t.shard) && t.from != t.to);
         Observed::Known(Collection {
             replication_factor,
-            busy_with: resharding.then_some(CollectionOperation::Resharding),
+            running_operation: resharding.then_some(CollectionOperation::Resharding),
             transfers: transfers.collect(),
             shards,
         })
@@ -371,12 +376,12 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
                 desired_tasks: Some(0),
                 peers,
                 collections: Observed::Known(names.zip(collections).collect()),
-                age: Duration::ZERO,
+                peer_status_age: Duration::ZERO,
                 lost_shards: BTreeSet::new(),
                 service: ServiceView {
-                    holders_outside_raft: [(PeerId(9), unlisted)].into(),
+                    replica_holders_outside_raft: [(PeerId(9), unlisted)].into(),
                     reached_initial_size: outside.1,
-                    waiting_tasks: (0..outside.0).map(outsider).collect(),
+                    non_member_tasks: (0..outside.0).map(outsider).collect(),
                     ..ServiceView::default()
                 },
             }
@@ -400,8 +405,8 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
     })
 }
 
-fn outsider(number: u32) -> (TaskId, WaitingTask) {
-    let entry = WaitingTask {
+fn outsider(number: u32) -> (TaskId, NonMemberTask) {
+    let entry = NonMemberTask {
         state: NodeState::Empty,
         zone: Some("b".into()),
         peer_id: None,
@@ -427,7 +432,7 @@ fn keep_healthy(view: &mut ClusterView) {
     all.retain(|_, collection| {
         collection
             .known()
-            .is_some_and(|entry| entry.busy_with.is_none())
+            .is_some_and(|entry| entry.running_operation.is_none())
     });
     for entry in all.values_mut() {
         let Observed::Known(entry) = entry else {
@@ -440,8 +445,8 @@ fn keep_healthy(view: &mut ClusterView) {
                 .retain(|peer, _| view.peers.contains_key(peer));
             for replica in shard.replicas.values_mut() {
                 *replica = Replica {
-                    memory: replica.memory,
-                    ..copy(true, replica.bytes.or(Some(UNIT)), LONG)
+                    estimated_memory_bytes: replica.estimated_memory_bytes,
+                    ..copy(true, replica.disk_bytes.or(Some(UNIT)), LONG)
                 };
             }
         }
@@ -477,7 +482,7 @@ proptest! {
         view.can_commit = Observed::Known(false);
         let closed = plan_repairs(&settings, &memory, &view);
         prop_assert!(closed.actions.is_empty());
-        prop_assert_eq!(closed.withheld.map(|(planned, _)| planned), open.actions.first().cloned());
+        prop_assert_eq!(closed.blocked_action.map(|(planned, _)| planned), open.actions.first().cloned());
     }
 
     #[test]
@@ -485,9 +490,9 @@ proptest! {
         let plan = plan_repairs(&settings(), &ControllerMemory::default(), &view);
         for planned in plan.actions {
             match planned.action {
-                RepairAction::RemovePeer { peer }
-                | RepairAction::RemoveLearner { peer }
-                | RepairAction::RemoveLostPeer { peer } => prop_assert!(view.is_dead(peer)),
+                RepairAction::RemoveDeadPeer { peer }
+                | RepairAction::RemoveDeadLearner { peer }
+                | RepairAction::RemovePeerWithLostShards { peer } => prop_assert!(view.is_dead(peer)),
                 RepairAction::DropReplica { shard, peer } => {
                     let entry = &view.peers[&peer];
                     let extra = view.service.extra_replicas.contains_key(&shard);
@@ -497,7 +502,7 @@ proptest! {
                     let entry = &view.peers[&peer];
                     prop_assert!(entry.draining || entry.is_stopping());
                 }
-                RepairAction::ForgetUnlisted { peer } => prop_assert!(!view.peers.contains_key(&peer)),
+                RepairAction::RemoveReplicasOutsideRaft { peer } => prop_assert!(!view.peers.contains_key(&peer)),
                 _ => {}
             }
         }
@@ -553,7 +558,7 @@ pub fn even_view(
     });
     let entry = Collection {
         replication_factor,
-        busy_with: None,
+        running_operation: None,
         shards: (0..).map(ShardId).zip(shards).collect(),
         transfers: Vec::new(),
     };
@@ -565,7 +570,7 @@ pub fn even_view(
         desired_tasks: Some(0),
         peers: peers.collect(),
         collections: Observed::Known([("c".into(), Observed::Known(entry))].into()),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         lost_shards: BTreeSet::new(),
         service: Default::default(),
     }

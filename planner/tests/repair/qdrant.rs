@@ -239,7 +239,7 @@ impl Sim {
             return Err("Waiting for consensus operation commit failed".into());
         }
         match action {
-            RepairAction::RecordLoss { shards, .. } => {
+            RepairAction::RecordLostShards { shards, .. } => {
                 self.losses.extend(shards.iter().cloned());
                 Ok(())
             }
@@ -249,7 +249,7 @@ impl Sim {
             }
             RepairAction::Drain(leaving)
             | RepairAction::LetEcsStop(leaving)
-            | RepairAction::RevokeRelease(leaving) => {
+            | RepairAction::ReprotectDrainedTask(leaving) => {
                 self.orders.drain = Some(leaving.clone());
                 if let Some(entry) = self.peers.get_mut(&leaving.peer) {
                     entry.leaving = true;
@@ -281,7 +281,7 @@ impl Sim {
                 Ok(())
             }
             // The model has only one transfer method, so the transfer just starts over.
-            RepairAction::RestartTransfer { shard, from, to } => {
+            RepairAction::RestartTransferAsStream { shard, from, to } => {
                 let left = self.transfer_time;
                 let entry = self.collections.get_mut(&shard.collection).unwrap();
                 let mut transfers = entry.transfers.iter_mut();
@@ -295,12 +295,11 @@ impl Sim {
             RepairAction::MoveReplica { shard, from, to } => {
                 self.transfer(shard, *from, *to, false)
             }
-            RepairAction::RemovePeer { peer }
-            | RepairAction::RemoveLearner { peer }
+            RepairAction::RemoveDeadPeer { peer }
+            | RepairAction::RemoveDeadLearner { peer }
             | RepairAction::RemoveStoppingPeer { peer } => self.remove(*peer, false),
-            RepairAction::RemoveLostPeer { peer } | RepairAction::ForgetUnlisted { peer } => {
-                self.remove(*peer, true)
-            }
+            RepairAction::RemovePeerWithLostShards { peer }
+            | RepairAction::RemoveReplicasOutsideRaft { peer } => self.remove(*peer, true),
         }
     }
 

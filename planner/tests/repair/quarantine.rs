@@ -33,7 +33,7 @@ fn looping() -> ClusterView {
     live(&mut view, TWO, Liveness::Hung { lasted: LONG });
     let two = view.peers.get_mut(&TWO).unwrap();
     two.task = Some(task());
-    two.details.recovery.cannot_run = Some("exit 101".to_owned());
+    two.details.recovery.qdrant_cannot_run_reason = Some("exit 101".to_owned());
     view
 }
 
@@ -43,7 +43,7 @@ fn of(view: &mut ClusterView, peer: PeerId) -> &mut planner::repair::cluster_vie
 
 #[test]
 fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
-    let waits = || Refusal::NotWaiting(task());
+    let waits = || Refusal::NotAwaitingAdmission(task());
     let changes: Vec<Change> = vec![
         (unread, dark()),
         (resharding, Refusal::CollectionBusy("c".into())),
@@ -80,18 +80,27 @@ fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
         (|v| live(v, TWO, Liveness::Alive), waits()),
         (|v| live(v, TWO, dead(LONG)), waits()),
         (|v| live(v, TWO, unsure()), waits()),
-        (|v| of(v, TWO).details.recovery.cannot_run = None, waits()),
+        (
+            |v| of(v, TWO).details.recovery.qdrant_cannot_run_reason = None,
+            waits(),
+        ),
         (|v| of(v, TWO).details.is_stopping = true, waits()),
         (|v| of(v, TWO).task = None, waits()),
-        (|v| live(v, THREE, dead(LONG)), Refusal::StillListed(THREE)),
-        (|v| live(v, THREE, unsure()), Refusal::StillListed(THREE)),
         (
-            |v| v.service.orders.admission = Some(grant()),
+            |v| live(v, THREE, dead(LONG)),
+            Refusal::UnreachablePeerStillInRaft(THREE),
+        ),
+        (
+            |v| live(v, THREE, unsure()),
+            Refusal::UnreachablePeerStillInRaft(THREE),
+        ),
+        (
+            |v| v.service.admission_and_drain.admission = Some(grant()),
             Refusal::AdmissionOutstanding(grant()),
         ),
         (
-            |v| v.service.orders_unreadable = Some("timed out".to_owned()),
-            Refusal::OrdersUnreadable("timed out".to_owned()),
+            |v| v.service.admission_and_drain_error = Some("timed out".to_owned()),
+            Refusal::AdmissionAndDrainUnreadable("timed out".to_owned()),
         ),
     ];
     check(
@@ -116,9 +125,9 @@ fn quarantine_is_granted_on_request_and_revoked_when_no_longer_needed() {
     hold(&mut view, 1, FOUR, true);
     assert_eq!(actions(&view), [RepairAction::Admit(grant())]);
     let mut out = view;
-    out.service.orders.admission = Some(grant());
+    out.service.admission_and_drain.admission = Some(grant());
     assert_eq!(actions(&out), []);
-    of(&mut out, TWO).details.recovery.cannot_run = None;
+    of(&mut out, TWO).details.recovery.qdrant_cannot_run_reason = None;
     assert_eq!(actions(&out), [RepairAction::WithdrawAdmission(grant())]);
 }
 
@@ -130,7 +139,7 @@ fn a_fault_that_affects_all_replicas_permits_no_quarantine() {
         if *peer != ONE {
             member.liveness = Liveness::Hung { lasted: LONG };
             member.task = Some(TaskId(format!("t{peer}")));
-            member.details.recovery.cannot_run = Some("exit 101".to_owned());
+            member.details.recovery.qdrant_cannot_run_reason = Some("exit 101".to_owned());
         }
     }
     unhold(&mut view, 0, ONE);

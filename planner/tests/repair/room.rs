@@ -7,7 +7,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::DrainReason;
 use planner::repair::action::RepairAction;
-use planner::repair::alarms::{RepairAlarm, RepairAlarms};
+use planner::repair::alarms::{RepairAlarm, RepairAlarmTracker};
 use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::refusal::Refusal;
@@ -46,11 +46,14 @@ fn plan(view: &ClusterView) -> RepairPlan {
 /// Checks that the action needs exactly this much free space on its target's disk of 20 GiB.
 #[track_caller]
 fn needs(view: &ClusterView, action: &RepairAction, free: u64) {
-    let (mut view, (_, _, to)) = (view.clone(), action.transfer().unwrap());
+    let (mut view, (_, _, to)) = (view.clone(), action.transfer_to_start().unwrap());
     disk(&mut view, to, free);
     assert_eq!(may(&view, action.clone()), Ok(()));
     disk(&mut view, to, free - 1);
-    assert_eq!(may(&view, action.clone()), Err(Refusal::NoCapacity(to)));
+    assert_eq!(
+        may(&view, action.clone()),
+        Err(Refusal::TargetLacksCapacity(to))
+    );
 }
 
 #[test]
@@ -72,15 +75,15 @@ fn the_reserve_shrinks_with_the_urgency_of_the_transfer() {
 #[test]
 fn data_that_is_arriving_or_not_measured_yet_takes_room() {
     let mut view = good();
-    replicas(&mut view, 0).for_each(|it| it.bytes = Some(MIB));
-    replicas(&mut view, 1).for_each(|it| it.bytes = Some(2 * MIB));
+    replicas(&mut view, 0).for_each(|it| it.disk_bytes = Some(MIB));
+    replicas(&mut view, 1).for_each(|it| it.disk_bytes = Some(2 * MIB));
     let mut arriving = view.clone();
     arriving.apply_planned(&replicate(1, FOUR));
     needs(&arriving, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
     hold(&mut view, 1, FOUR, true);
-    replicas(&mut view, 1).last().unwrap().bytes = None;
+    replicas(&mut view, 1).last().unwrap().disk_bytes = None;
     needs(&view, &replicate(0, FOUR), 2 * GIB + 3 * MIB);
-    replicas(&mut view, 1).last().unwrap().bytes = Some(2 * MIB);
+    replicas(&mut view, 1).last().unwrap().disk_bytes = Some(2 * MIB);
     needs(&view, &replicate(0, FOUR), 2 * GIB + MIB);
 }
 
@@ -92,12 +95,12 @@ fn a_repair_or_drain_waits_until_the_replica_that_filled_its_best_target_is_meas
         view.peers.insert(THREE, view.peers[&TWO].clone());
         unhold(&mut view, 1, TWO);
         hold(&mut view, 1, FOUR, true);
-        replicas(&mut view, 1).last().unwrap().bytes = None;
+        replicas(&mut view, 1).last().unwrap().disk_bytes = None;
         disk(&mut view, FOUR, 3 * GIB);
         view.desired_tasks = Some(3);
         if drains {
             view.peers.get_mut(&ONE).unwrap().draining = true;
-            view.service.orders.drain = Some(leaving(ONE, DrainReason::Surplus));
+            view.service.admission_and_drain.drain = Some(leaving(ONE, DrainReason::SurplusTask));
             unhold(&mut view, 1, ONE);
             hold(&mut view, 1, TWO, true);
         } else {
@@ -115,7 +118,9 @@ fn a_repair_or_drain_waits_until_the_replica_that_filled_its_best_target_is_meas
                 memory.observe(&settings, Duration::from_secs(step), view);
             }
             let actions = plan_repairs(&settings, &memory, view).actions;
-            actions.first().map(|it| it.action.transfer().unwrap().2)
+            actions
+                .first()
+                .map(|it| it.action.transfer_to_start().unwrap().2)
         };
         assert_eq!(target_after(&view, 0), None);
         // The measurement keeps failing.
@@ -133,12 +138,12 @@ fn a_replica_must_fit_in_memory() {
     let mut view = good();
     let resources = &mut view.peers.get_mut(&FOUR).unwrap().details.resources;
     (resources.memory_limit, resources.memory_used) = (Some(20 * GIB), Some(15 * GIB));
-    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
+    replicas(&mut view, 0).for_each(|it| it.estimated_memory_bytes = Some(3 * GIB));
     assert_eq!(may(&view, replicate(0, FOUR)), Ok(()));
-    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB + 1));
+    replicas(&mut view, 0).for_each(|it| it.estimated_memory_bytes = Some(3 * GIB + 1));
     assert_eq!(
         may(&view, replicate(0, FOUR)),
-        Err(Refusal::NoCapacity(FOUR))
+        Err(Refusal::TargetLacksCapacity(FOUR))
     );
 }
 
@@ -147,16 +152,16 @@ fn the_memory_estimate_does_not_block_the_repair_of_a_last_replica() {
     let mut view = good();
     let resources = &mut view.peers.get_mut(&FOUR).unwrap().details.resources;
     (resources.memory_limit, resources.memory_used) = (Some(4 * GIB), Some(3 * GIB));
-    replicas(&mut view, 1).for_each(|it| it.memory = Some(3 * GIB));
+    replicas(&mut view, 1).for_each(|it| it.estimated_memory_bytes = Some(3 * GIB));
     assert_eq!(may(&view, replicate(1, FOUR)), Ok(()));
 }
 
 #[test]
 fn a_stopping_tasks_only_replica_needs_just_a_margin_and_prefers_a_target_with_room() {
     let mut view = one_zone(&[(1, GIB)]);
-    replicas(&mut view, 0).for_each(|it| it.memory = Some(3 * GIB));
+    replicas(&mut view, 0).for_each(|it| it.estimated_memory_bytes = Some(3 * GIB));
     let source = &mut view.peers.get_mut(&ONE).unwrap().details;
-    (source.is_stopping, source.is_lingering) = (true, Some(false));
+    (source.is_stopping, source.is_serving_while_stopping) = (true, Some(false));
     let roomy = view.peers[&TWO].clone();
     let resources = &mut view.peers.get_mut(&TWO).unwrap().details.resources;
     (resources.memory_limit, resources.memory_used) = (Some(4 * GIB), Some(3 * GIB));
@@ -176,29 +181,35 @@ fn a_running_transfer_delays_a_resynchronization_but_is_no_shortage() {
     let is_short = |view: &ClusterView| {
         let plan = plan(view);
         assert!(plan.actions.is_empty(), "{plan:?}");
-        let mut waiting = plan.waiting_on.iter();
+        let mut waiting = plan.wait_reasons.iter();
         waiting.any(|why| matches!(why, WaitReason::NoCapacity(_)))
     };
     // Half of shard 0 has arrived, and the failed replica of shard 1 does not grow.
     disk(&mut view, TWO, GIB + GIB / 2);
     assert!(!is_short(&view));
-    replicas(&mut view, 1).last().unwrap().bytes = Some(MIB);
+    replicas(&mut view, 1).last().unwrap().disk_bytes = Some(MIB);
     assert!(is_short(&view));
 }
 
 #[test]
 fn an_unknown_size_delays_optional_moves_but_no_repair() {
     let mut view = good();
-    replicas(&mut view, 0).for_each(|it| it.bytes = None);
+    replicas(&mut view, 0).for_each(|it| it.disk_bytes = None);
     needs(&view, &replicate(0, FOUR), 2 * GIB);
     assert_eq!(may(&view, shift(FOUR)), Ok(()));
     disk(&mut view, FOUR, 20 * GIB);
-    assert_eq!(may(&view, shift(FOUR)), Err(Refusal::SizeUnknown(shard(0))));
+    assert_eq!(
+        may(&view, shift(FOUR)),
+        Err(Refusal::ShardSizeUnknown(shard(0)))
+    );
 
     let mut view = one_zone(&[(1, GIB), (1, GIB)]);
     assert_eq!(plan(&view).actions.len(), 1);
-    replicas(&mut view, 1).for_each(|it| it.bytes = None);
-    assert_eq!(plan(&view).waiting_on, [WaitReason::SizeUnknown(shard(1))]);
+    replicas(&mut view, 1).for_each(|it| it.disk_bytes = None);
+    assert_eq!(
+        plan(&view).wait_reasons,
+        [WaitReason::ShardSizeUnknown(shard(1))]
+    );
 }
 
 #[test]
@@ -208,7 +219,7 @@ fn a_shortage_raises_one_alarm_whose_text_ignores_small_changes() {
     view.peers.remove(&THREE);
     hold(&mut view, 1, TWO, true);
     (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(3));
-    let mut concerns = RepairAlarms::default();
+    let mut concerns = RepairAlarmTracker::default();
     let mut alarms_after = |seconds: u64, free: u64| {
         disk(&mut view, FOUR, free);
         let (plan, memory) = (plan(&view), ControllerMemory::default());
@@ -236,8 +247,8 @@ fn no_shortage_is_reported_while_a_replacement_task_is_expected() {
     hold(&mut view, 1, TWO, true);
     (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(4));
     disk(&mut view, FOUR, 0);
-    let waiting = plan(&view).waiting_on;
-    let expected = |why: &WaitReason| matches!(why, WaitReason::Replacement { .. });
+    let waiting = plan(&view).wait_reasons;
+    let expected = |why: &WaitReason| matches!(why, WaitReason::RepairAwaitsReplacementTask { .. });
     assert!(
         waiting.len() == 2 && waiting.iter().all(expected),
         "{waiting:?}"
@@ -249,7 +260,7 @@ fn one_zone(shards: &[(u64, u64)]) -> ClusterView {
     let holders: Vec<_> = shards.iter().map(|(peer, _)| vec![*peer]).collect();
     let mut view = even_view(&["a"], 2, &holders, 1);
     for (id, (_, bytes)) in (0..).zip(shards) {
-        replicas(&mut view, id).for_each(|it| it.bytes = Some(*bytes));
+        replicas(&mut view, id).for_each(|it| it.disk_bytes = Some(*bytes));
     }
     for peer in [ONE, TWO] {
         let held = shards.iter().filter(|(holder, _)| *holder == peer.0);
@@ -295,7 +306,7 @@ fn the_memory_estimate_moves_no_replica() {
         (resources.memory_limit, resources.memory_used) = (Some(16 * GIB), Some(GIB));
     }
     for id in [0, 1] {
-        replicas(&mut view, id).for_each(|it| it.memory = Some(4 * GIB));
+        replicas(&mut view, id).for_each(|it| it.estimated_memory_bytes = Some(4 * GIB));
     }
     assert_eq!(balanced(view), [1, 1, 2, 2]);
 }

@@ -99,13 +99,13 @@ fn settings() -> ControllerSettings {
     ControllerSettings {
         dead_timeout: seconds(20),
         lost_replica_timeout: seconds(200),
-        replacement_wait: seconds(60),
-        grace_period: seconds(60),
-        stall_timeout: seconds(100),
-        resync_timeout: seconds(60),
-        appear_timeout: seconds(20),
-        backoff_first: seconds(10),
-        backoff_longest: seconds(80),
+        replacement_task_wait: seconds(60),
+        unresponsive_grace_period: seconds(60),
+        transfer_stall_timeout: seconds(100),
+        resync_inactive_replica_after: seconds(60),
+        action_visible_timeout: seconds(20),
+        initial_backoff: seconds(10),
+        max_backoff: seconds(80),
         ..ControllerSettings::default()
     }
 }
@@ -316,9 +316,12 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
         16 => sim.dns = !sim.dns,
         17 => sim.refuse = rng.random_range(0..4),
         18 => {
-            let (owner, reason) = ("somebody".to_owned(), "a test".to_owned());
+            let (requested_by, reason) = ("somebody".to_owned(), "a test".to_owned());
             sim.paused = match sim.paused {
-                None => Some(Pause { owner, reason }),
+                None => Some(Pause {
+                    requested_by,
+                    reason,
+                }),
                 Some(_) => None,
             };
         }

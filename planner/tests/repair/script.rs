@@ -88,10 +88,13 @@ fn command(sim: &mut Sim, line: &str) -> anyhow::Result<String> {
         ["writes", state] => sim.writes = up(state)?,
         ["recovery", state] => sim.recovers = up(state)?,
         ["refuse", times] => sim.refuse = number(times)? as u32,
-        ["pause", owner, ..] => {
+        ["pause", requested_by, ..] => {
             let reason = words[2..].join(" ");
-            let owner = owner.to_owned();
-            sim.paused = Some(Pause { owner, reason });
+            let requested_by = requested_by.to_owned();
+            sim.paused = Some(Pause {
+                requested_by,
+                reason,
+            });
         }
         ["resume"] => sim.paused = None,
         ["tick"] => tick(sim, 1),
@@ -163,10 +166,10 @@ fn set(sim: &mut Sim, name: &str, value: &str) -> anyhow::Result<()> {
     match name {
         "gone" => sim.settings.dead_timeout = duration(value)?,
         "lost" => sim.settings.lost_replica_timeout = duration(value)?,
-        "replacement" => sim.settings.replacement_wait = duration(value)?,
-        "stall" => sim.settings.stall_timeout = duration(value)?,
+        "replacement" => sim.settings.replacement_task_wait = duration(value)?,
+        "stall" => sim.settings.transfer_stall_timeout = duration(value)?,
         "transfer" => sim.transfer_time = duration(value)?,
-        "factor" => sim.settings.desired_factor = Some(number(value)? as u32),
+        "factor" => sim.settings.min_replication_factor = Some(number(value)? as u32),
         "disk" => sim.disk = Some(number(value)? * GIB),
         "wanted" => sim.wanted_tasks = Some(number(value)? as usize),
         _ => bail!("unknown setting {name}"),
@@ -211,16 +214,16 @@ pub fn resting(sim: &Sim) -> bool {
             WaitReason::ActionNotVisibleYet { .. }
                 | WaitReason::BackingOff { .. }
                 | WaitReason::PeerUnresponsive { .. }
-                | WaitReason::LastReplicas { .. }
+                | WaitReason::DeadPeerHoldsLastReplicas { .. }
                 | WaitReason::AdmissionOutstanding(_)
-                | WaitReason::ReadyWaits { .. }
-                | WaitReason::Replacement { .. }
-                | WaitReason::BalanceLater { .. }
-                | WaitReason::Unsettled(_)
-                | WaitReason::Surplus { .. }
-                | WaitReason::ExtraReplicas { .. }
-                | WaitReason::Blocked { .. }
-                | WaitReason::Recovering { .. }
+                | WaitReason::ReadinessAwaitsReplication { .. }
+                | WaitReason::RepairAwaitsReplacementTask { .. }
+                | WaitReason::RebalanceAwaitsReplacementTask { .. }
+                | WaitReason::MovesAwaitUnresponsivePeer(_)
+                | WaitReason::SurplusTaskDrainDelay { .. }
+                | WaitReason::ExtraReplicasNotYetDroppable { .. }
+                | WaitReason::BlockedDeploymentDrainDelay { .. }
+                | WaitReason::ReplicaRecovering { .. }
         )
     };
     let ending = sim.peers.values().any(|p| p.ending && p.task != Task::Dead);
@@ -233,7 +236,7 @@ pub fn resting(sim: &Sim) -> bool {
         && !unnoticed
         && sim.orders.drain.is_none()
         && plan.actions.is_empty()
-        && !plan.waiting_on.iter().any(time)
+        && !plan.wait_reasons.iter().any(time)
 }
 
 /// The current plan, computed without advancing the simulation.

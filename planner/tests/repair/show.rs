@@ -80,23 +80,23 @@ pub fn plan(plan: &RepairPlan) -> String {
     for planned in &plan.actions {
         writeln!(text, "      do: {planned}").unwrap();
     }
-    for waiting in &plan.waiting_on {
+    for waiting in &plan.wait_reasons {
         writeln!(text, "      {waiting}").unwrap();
     }
-    if let Some((planned, _)) = &plan.withheld {
+    if let Some((planned, _)) = &plan.blocked_action {
         writeln!(text, "      would do: {planned}").unwrap();
     }
     let r = &plan.report;
     writeln!(
         text,
         "      peers: {} alive, {} hung, {} unsure, {} dead",
-        r.alive_peers, r.hung_peers, r.unsure_peers, r.dead_peers
+        r.alive_peers, r.hung_peers, r.suspected_dead_peers, r.dead_peers
     )
     .unwrap();
     write!(
         text,
         "      shards: {} of {} fully replicated",
-        r.complete_shards, r.shards
+        r.shards_with_desired_replicas, r.shards
     )
     .unwrap();
     for (count, what) in [

@@ -7,7 +7,7 @@ use std::time::Duration;
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef, Zone};
 use planner::obstacle::Obstacle;
-use planner::records::{AdmissionKind, ControllerOrders};
+use planner::records::{AdmissionAndDrain, AdmissionKind};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::Pause;
 use planner::repair::extra_replicas::{self, ExtraReplicas};
@@ -125,7 +125,7 @@ pub struct Sim {
     pub extra: ExtraReplicas,
     /// The initial formation has finished, so tasks need permission to join and to become ready.
     pub complete: bool,
-    pub orders: ControllerOrders,
+    pub orders: AdmissionAndDrain,
     /// The revision of newly started tasks.
     pub revision: String,
     /// The disk size of newly started tasks.
@@ -179,7 +179,7 @@ impl Sim {
             losses: BTreeSet::new(),
             extra: ExtraReplicas::new(),
             complete: false,
-            orders: ControllerOrders::default(),
+            orders: AdmissionAndDrain::default(),
             revision: "app:1".to_owned(),
             disk: None,
             noise: 0,
@@ -447,7 +447,7 @@ impl Sim {
             self.refuse -= 1;
             return Err("Waiting for consensus operation commit failed".into());
         }
-        if action.transfer().is_some()
+        if action.transfer_to_start().is_some()
             && let Err(why) =
                 promises::within_limits(self, action).and(promises::fits(self, action))
         {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use planner::ids::PeerId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
-use planner::repair::liveness::UnsureReason;
+use planner::repair::liveness::DeathUnconfirmedReason;
 use planner::repair::refusal::Refusal;
 
 use crate::guards::{
@@ -40,7 +40,7 @@ fn a_stopping_tasks_replica_is_dropped_when_an_eligible_peer_has_another() {
             ),
             (
                 |v| live(v, TWO, unsure()),
-                Refusal::Unsure(TWO, UnsureReason::NoEvidence),
+                Refusal::PeerNotConfirmedDead(TWO, DeathUnconfirmedReason::NoConfirmingSignal),
             ),
             (
                 |v| {
@@ -65,7 +65,13 @@ fn a_stopping_task_without_replicas_leaves_raft_if_a_quorum_remains() {
             (|v| hold(v, 0, FOUR, false), Refusal::HoldsReplicas(FOUR, 1)),
             // Once removed from Raft, the peer would return errors to its remaining clients.
             (
-                |v| v.peers.get_mut(&FOUR).unwrap().details.is_lingering = Some(true),
+                |v| {
+                    v.peers
+                        .get_mut(&FOUR)
+                        .unwrap()
+                        .details
+                        .is_serving_while_stopping = Some(true)
+                },
                 Refusal::StillServingClients(FOUR),
             ),
             // Only one of the three remaining voters is alive.
@@ -87,8 +93,12 @@ fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
     unhold(&mut view, 0, TWO);
     collection(&mut view).replication_factor = 1;
     ends(&mut view, ONE);
-    let protection = Some(planner::records::Protection::Active);
-    view.peers.get_mut(&ONE).unwrap().details.protection = protection;
+    let protection = Some(planner::records::ScaleInProtectionState::Active);
+    view.peers
+        .get_mut(&ONE)
+        .unwrap()
+        .details
+        .scale_in_protection = protection;
     let shift = RepairAction::MoveReplica {
         shard: shard(0),
         from: ONE,
@@ -136,7 +146,7 @@ fn left_behind() -> ClusterView {
     hold(&mut view, 0, NINE, true);
     hold(&mut view, 1, NINE, false);
     view.service
-        .holders_outside_raft
+        .replica_holders_outside_raft
         .insert(NINE, Duration::from_secs(10));
     view
 }
@@ -157,10 +167,13 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             Refusal::StillInRaft(NINE),
         ),
         // The peer's absence was only just observed, so the grace period applies.
-        (|v| v.service.holders_outside_raft.clear(), too_soon(2)),
+        (
+            |v| v.service.replica_holders_outside_raft.clear(),
+            too_soon(2),
+        ),
         (
             |v| {
-                v.service.survivors.insert(NINE);
+                v.service.quorum_recovery_survivors.insert(NINE);
             },
             too_soon(15 * 60 - 10),
         ),
@@ -190,7 +203,7 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             |v| {
                 live(v, ONE, unsure());
                 live(v, TWO, unsure());
-                v.service.holders_outside_raft.insert(NINE, LONG);
+                v.service.replica_holders_outside_raft.insert(NINE, LONG);
             },
             Refusal::ReplicaMayReturn(shard(0), ONE),
         ),
@@ -198,20 +211,21 @@ fn a_former_members_replicas_are_removed_when_others_are_healthy() {
             |v| {
                 unhold(v, 1, ONE);
                 unhold(v, 1, TWO);
-                v.service.holders_outside_raft.insert(NINE, LONG);
+                v.service.replica_holders_outside_raft.insert(NINE, LONG);
             },
             Refusal::LossNotRecorded(shard(1)),
         ),
     ];
-    let forget = |view: &ClusterView| may(view, RepairAction::ForgetUnlisted { peer: NINE });
+    let forget =
+        |view: &ClusterView| may(view, RepairAction::RemoveReplicasOutsideRaft { peer: NINE });
     check(&left_behind(), forget, changes);
     // Once the loss is recorded, the replicas are removed, even those of a survivor that never rejoined.
     let mut lost = left_behind();
     unhold(&mut lost, 1, ONE);
     unhold(&mut lost, 1, TWO);
-    lost.service.holders_outside_raft.insert(NINE, LONG);
-    lost.service.survivors.insert(NINE);
-    let record = RepairAction::RecordLoss {
+    lost.service.replica_holders_outside_raft.insert(NINE, LONG);
+    lost.service.quorum_recovery_survivors.insert(NINE);
+    let record = RepairAction::RecordLostShards {
         peer: NINE,
         shards: [shard(1)].into(),
     };

@@ -7,7 +7,7 @@ use planner::names::ShardId;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Shard, Transfer};
 use planner::repair::guard::may_act;
-use planner::repair::liveness::{Liveness, UnsureReason};
+use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
@@ -35,7 +35,7 @@ fn small(view: &mut ClusterView, shards: &[u32]) {
     }
     for (id, shard) in all {
         let bytes = if shards.contains(&id.0) { MIB } else { GIB };
-        (shard.replicas.values_mut()).for_each(|replica| replica.bytes = Some(bytes));
+        (shard.replicas.values_mut()).for_each(|replica| replica.disk_bytes = Some(bytes));
     }
 }
 
@@ -107,7 +107,12 @@ fn moves_run_concurrently_but_give_way_to_the_clients_of_a_busy_peer() {
     let mut view = busy(1, TWO, FOUR);
     small(&mut view, &[0, 10]);
     assert_eq!(may(&view, shift(0, ONE, FOUR)), Ok(()));
-    view.peers.get_mut(&FOUR).unwrap().details.resources.busy = true;
+    view.peers
+        .get_mut(&FOUR)
+        .unwrap()
+        .details
+        .resources
+        .is_overloaded = true;
     assert_eq!(
         may(&view, shift(0, ONE, FOUR)),
         Err(under_way(10, TWO, FOUR))
@@ -141,12 +146,12 @@ fn an_urgent_transfer_overtakes_one_move_per_peer() {
 
 #[test]
 fn qdrants_transfer_limits_apply_if_the_user_sets_them() {
-    let allowed = |running, incoming_transfers, outgoing_transfers| {
+    let allowed = |running, max_incoming_transfers, max_outgoing_transfers| {
         let mut view = busy(running, ONE, FOUR);
         small(&mut view, &[0, 10, 11]);
         let settings = ControllerSettings {
-            incoming_transfers,
-            outgoing_transfers,
+            max_incoming_transfers,
+            max_outgoing_transfers,
             ..ControllerSettings::default()
         };
         may_act(&settings, &view, &replicate(0, ONE, FOUR)).is_ok()
@@ -200,7 +205,7 @@ fn a_hung_transfer_blocks_only_its_own_peers_and_not_forever() {
     let mut view = short(&[(0, &[ONE, TWO]), (1, &[ONE, TWO]), (2, &[ONE, FOUR])]);
     let hung = transfer(10, TWO, THREE, Duration::ZERO);
     collection(&mut view).transfers.push(hung);
-    let wait = ControllerSettings::default().replacement_wait;
+    let wait = ControllerSettings::default().replacement_task_wait;
     // The best target for the first two shards is peer 3, which is busy.
     assert_eq!(begun(&view, wait / 2), [replicate(2, ONE, SIX)]);
     assert_eq!(begun(&view, wait), [replicate(0, ONE, FOUR)]);
@@ -219,7 +224,7 @@ fn a_last_replica_goes_to_any_free_target_and_is_not_overtaken() {
     let other = transfer(10, ONE, THREE, Duration::ZERO);
     collection(&mut view).transfers.push(other);
     assert_eq!(begun(&view, Duration::ZERO), [replicate(1, TWO, THREE)]);
-    let wait = ControllerSettings::default().replacement_wait;
+    let wait = ControllerSettings::default().replacement_task_wait;
     assert_eq!(begun(&view, wait), [replicate(1, ONE, THREE)]);
 }
 
@@ -254,10 +259,10 @@ fn optional_moves_do_not_take_the_slots_that_a_repair_waits_for() {
 #[test]
 fn optional_moves_wait_for_a_peer_that_has_just_failed_but_not_forever() {
     let mut view = short(&[(0, &[ONE, TWO, SIX])]);
-    let grace = ControllerSettings::default().grace_period;
+    let grace = ControllerSettings::default().unresponsive_grace_period;
     for (lasted, moves) in [(grace / 2, 0), (grace, 1)] {
-        let why = UnsureReason::NoEvidence;
-        live(&mut view, FOUR, Liveness::Unsure { why, lasted });
+        let why = DeathUnconfirmedReason::NoConfirmingSignal;
+        live(&mut view, FOUR, Liveness::SuspectedDead { why, lasted });
         assert_eq!(begun(&view, Duration::ZERO).len(), moves);
     }
 }

@@ -39,8 +39,8 @@ fn an_unloaded_replica_does_not_count_and_is_replaced_immediately() {
         .unwrap()
         .details
         .health
-        .unloaded_replicas = [shard(0)].into();
-    view.mark_unloaded();
+        .replicas_failed_to_load = [shard(0)].into();
+    view.treat_unloaded_as_inactive();
     assert_eq!(ask(&view, &drop), Err(Refusal::LastReplica(shard(0))));
     assert_eq!(
         ask(&view, &replicate(TWO, FOUR)),
@@ -59,8 +59,8 @@ fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
     hold(&mut loaded, 0, FOUR, true);
     let mut unloaded = loaded.clone();
     let health = &mut unloaded.peers.get_mut(&TWO).unwrap().details.health;
-    health.unloaded_replicas = [shard(0)].into();
-    unloaded.mark_unloaded();
+    health.replicas_failed_to_load = [shard(0)].into();
+    unloaded.treat_unloaded_as_inactive();
     let mut running = unloaded.clone();
     collection(&mut running).transfers = vec![transfer(0, ONE, TWO, Duration::ZERO)];
 
@@ -87,7 +87,7 @@ fn a_report_that_predates_a_transfer_does_not_overwrite_the_replica_again() {
         assert_eq!(overwrite(&memory), None, "{requested} {observed}");
 
         let mut persists = memory.clone();
-        persists.observe(&settings, settings.resync_timeout, &unloaded);
+        persists.observe(&settings, settings.resync_inactive_replica_after, &unloaded);
         assert!(overwrite(&persists).is_some(), "the transfer did not help");
 
         memory.observe(&settings, step, &loaded);
@@ -104,9 +104,9 @@ fn a_collection_is_left_alone_while_a_user_recovers_a_snapshot() {
     };
     let mut view = good();
     collection(&mut view).transfers = vec![transfer(1, ONE, TWO, Duration::ZERO)];
-    view.mark_recoveries(&"c".into(), TWO, 1);
+    view.flag_snapshot_recoveries(&"c".into(), TWO, 1);
     assert_eq!(ask(&view, &raise), Ok(()), "the transfer explains it");
-    view.mark_recoveries(&"c".into(), ONE, 1);
+    view.flag_snapshot_recoveries(&"c".into(), ONE, 1);
     assert_eq!(ask(&view, &raise), Err(Refusal::CollectionBusy("c".into())));
 }
 

@@ -6,7 +6,7 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::liveness::Liveness;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::{hung_task, may_be_unready};
+use planner::repair::{hung_task, task_allowed_to_be_unready};
 
 use crate::guards::{
     FOUR, LONG, ONE, THREE, TWO, collection, ends, good, hold, live, resharding, unhold, unread,
@@ -31,7 +31,10 @@ fn hung() -> ClusterView {
 #[test]
 fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
     let settings = ControllerSettings::default();
-    assert_eq!(may_be_unready(&settings, &hung()), Some("two".into()));
+    assert_eq!(
+        task_allowed_to_be_unready(&settings, &hung()),
+        Some("two".into())
+    );
     let changes: [Case; 9] = [
         ("hung only briefly", |v| {
             let lasted = Duration::from_secs(1);
@@ -55,7 +58,7 @@ fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
     for (what, change) in changes {
         let mut view = hung();
         change(&mut view);
-        assert_eq!(may_be_unready(&settings, &view), None, "{what}");
+        assert_eq!(task_allowed_to_be_unready(&settings, &view), None, "{what}");
     }
 }
 
@@ -67,7 +70,7 @@ fn only_one_hung_task_is_chosen_at_a_time() {
     view.peers.get_mut(&FOUR).unwrap().task = Some("four".into());
     assert_eq!(hung_task(&settings, &view), Some((TWO, "two".into())));
     assert_eq!(
-        may_be_unready(&settings, &view),
+        task_allowed_to_be_unready(&settings, &view),
         None,
         "only one of three voters is alive"
     );

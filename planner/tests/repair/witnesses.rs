@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::repair::clock_gaps::ClockGaps;
+use planner::repair::clock_gaps::WriteClockGaps;
 use planner::repair::cluster_view::{ClusterView, ReplicaState};
-use planner::repair::content::{ReplicaValues, all_replicas_agree, vote, witnesses};
+use planner::repair::content::{PointDigestsByReplica, all_replicas_agree, vote, witness_groups};
 use planner::repair::lineage::LineageTracker;
 
 use crate::content::values;
@@ -93,7 +93,10 @@ impl World {
     fn view(&self) -> ClusterView {
         let mut view = good();
         let mut peer = view.peers[&ONE].clone();
-        (peer.details.supports_comparison, peer.details.write_fence) = (true, true);
+        (
+            peer.details.supports_replica_comparison,
+            peer.details.acks_after_all_replicas,
+        ) = (true, true);
         view.peers = self.replicas.keys().map(|id| (*id, peer.clone())).collect();
         view.service.lineages = self.tracker.lineages().clone();
         let collection = collection(&mut view);
@@ -117,7 +120,7 @@ impl World {
         (self.is_observed, self.is_hidden) = (true, false);
     }
 
-    fn values(&self) -> ReplicaValues {
+    fn values(&self) -> PointDigestsByReplica {
         let digest = |value| values(&[value]).remove(&ONE).unwrap();
         let replicas = self.replicas.iter();
         replicas.map(|(peer, it)| (*peer, digest(it.1))).collect()
@@ -212,7 +215,7 @@ impl World {
                 let mut peers = (1..=PEERS).map(PeerId);
                 let to = peers.find(|it| !self.replicas.contains_key(it)).unwrap();
                 if is_ours {
-                    self.tracker.transfer(&shard(0), from, to);
+                    self.tracker.record_planned_transfer(&shard(0), from, to);
                     self.was_equal = false;
                 }
                 self.is_hidden = !is_ours;
@@ -235,15 +238,15 @@ impl World {
                 self.observe();
             }
             Step::Compare => {
-                let witnesses = witnesses(&view(self), &shard(0), &ClockGaps::default());
+                let witnesses = witness_groups(&view(self), &shard(0), &WriteClockGaps::default());
                 if let Some(majority) = vote(&self.values(), &witnesses) {
-                    let winner = self.replicas[&majority.source];
+                    let winner = self.replicas[&majority.source_peer];
                     (self.replicas).extend(majority.outvoted.iter().map(|peer| (*peer, winner)));
                 }
                 self.was_equal = all_replicas_agree(&self.values());
             }
             Step::Conclude => {
-                self.tracker.verified(&shard(0));
+                self.tracker.record_replicas_equal(&shard(0));
                 self.was_equal = false;
             }
             Step::Drain => {

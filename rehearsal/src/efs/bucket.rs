@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use entrypoint::store::{Key, Prefix, S3Store, Store, read_through};
+use entrypoint::store::{Key, Prefix, S3Store, Store, read_and_checksum};
 use nix::sys::signal::Signal;
 
 use self::moto::Moto;
@@ -153,7 +153,7 @@ impl Copier {
         fs::create_dir_all(folder).context("make a folder")?;
         let draft = self.copy.with_extension("draft");
         let mut file = fs::File::create(&draft).context("make a file")?;
-        read_through(blob.as_mut(), |bytes| {
+        read_and_checksum(blob.as_mut(), |bytes| {
             file.write_all(bytes).map_err(anyhow::Error::from)
         })?;
         fs::rename(&draft, &path).context("name a file")?;

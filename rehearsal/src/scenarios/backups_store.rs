@@ -156,7 +156,7 @@ async fn left_over(world: &World) -> Result<(), Failure> {
         let id = "0123456789abcdef0123456789abcdef";
         create_backdated(&folder.join(format!(".{name}.{id}.partial")))
     };
-    plant_partial(&bare, layout::PLAN).context("create a partial plan")?;
+    plant_partial(&bare, layout::PLAN_FILE).context("create a partial plan")?;
     plant_partial(&first.folder().join("c000"), "s0-7.shard")
         .context("create a partial shard file")?;
     world.fault(
@@ -168,7 +168,7 @@ async fn left_over(world: &World) -> Result<(), Failure> {
         r#"{{"format":1,"set":"{}","at":"2026-01-01T00:00:00Z","by":"rehearsal","why":"to stay"}}"#,
         first.id
     );
-    fs::write(first.folder().join(layout::PIN), pin).context("pin a backup")?;
+    fs::write(first.folder().join(layout::PIN_FILE), pin).context("pin a backup")?;
     resumed(world).await?;
     first
         .verify()
@@ -250,7 +250,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
 fn verify(world: &World, backup: &Backup) -> Result<(), Failure> {
     let is_complete = |backup: &Backup| {
         let all = backup.manifest.iter().flat_map(|entry| &entry.collections);
-        all.clone().all(|entry| entry.complete)
+        all.clone().all(|entry| entry.has_all_shards)
     };
     if !is_complete(backup) {
         return Ok(());

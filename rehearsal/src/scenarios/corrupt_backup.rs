@@ -99,7 +99,7 @@ async fn good(
         let verifications = backup.verifications().ok()?;
         let wrong = verifications
             .iter()
-            .flat_map(|verification| &verification.checked);
+            .flat_map(|verification| &verification.checked_files);
         let wrong = wrong.filter(|checked| checked.corruption.is_some()).count();
         let restored = verifications
             .iter()
@@ -140,7 +140,7 @@ async fn found(
     let find_result = || {
         let verifications = reload(world, backup)?.verifications().ok()?;
         verifications.iter().find_map(|verification| {
-            let mut all = verification.checked.iter();
+            let mut all = verification.checked_files.iter();
             let found = all.find(|checked| is(checked.corruption.is_some(), verification.level))?;
             let wrong = found.corruption.as_deref().unwrap_or("good");
             Some(format!(
@@ -164,7 +164,7 @@ pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
         let backup = request_backup(world).await?;
         let mut all = backup.manifest.iter().flat_map(|made| &made.collections);
-        if backup.manifest.is_some() && all.all(|entry| entry.complete) {
+        if backup.manifest.is_some() && all.all(|entry| entry.has_all_shards) {
             return Ok(backup);
         }
     }

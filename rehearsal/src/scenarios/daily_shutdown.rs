@@ -2,7 +2,7 @@
 //! next empty task restores it before serving, without waiting for the loss timeout.
 
 use anyhow::ensure;
-use planner::records::backup::BackupOrigin;
+use planner::records::backup::BackupTrigger;
 
 use super::lose_everything::end_without_stale_reads;
 use super::prelude::*;
@@ -332,6 +332,6 @@ fn newest(world: &World) -> Result<Option<Backup>, Failure> {
 }
 
 fn is_final(backup: &Backup) -> bool {
-    let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-    origin == Some(BackupOrigin::Final)
+    let origin = backup.manifest.as_ref().map(|manifest| manifest.trigger);
+    origin == Some(BackupTrigger::Final)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
-use planner::records::backup::BackupOrigin;
+use planner::records::backup::BackupTrigger;
 
 use super::prelude::*;
 use super::repairing::{self, Wanted, begin_with};
@@ -318,8 +318,8 @@ async fn stops_with_a_final_backup(
         .aim("the old task to exit", timing::REST, || old.ended())
         .await?;
     let backup = backups::all(world)?.pop().filter(|backup| {
-        let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-        origin == Some(BackupOrigin::Final)
+        let origin = backup.manifest.as_ref().map(|manifest| manifest.trigger);
+        origin == Some(BackupTrigger::Final)
     });
     match backup.map(|backup| backup.verify()).transpose()? {
         Some(saved) if saved >= written => Ok(()),

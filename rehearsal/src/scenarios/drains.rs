@@ -1,6 +1,6 @@
 //! Checks that a drain loses no replica of a collection whose replication factor is 1.
 
-use planner::repair::action::Purpose;
+use planner::repair::action::RepairReason;
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, Points, Wanted, end};
@@ -97,7 +97,7 @@ async fn target_stops(world: &World) -> Result<(), Failure> {
     world.ecs.scale(remaining);
     let target = world.transfer_target().await?;
     world.stop(&target, "it is the target of a move");
-    let reason = Purpose::TargetStopping.to_string();
+    let reason = RepairReason::TargetStopping.to_string();
     let has_aborted = |task: &Arc<Task>| {
         std::fs::read_to_string(&task.log).is_ok_and(|log| log.contains(&reason))
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use entrypoint::restore::request::RestoreRequest;
-use planner::records::RESTORE_KEY;
+use planner::records::RESTORE_PROGRESS_KEY;
 use planner::records::backup::ids::BackupId;
 
 use super::prelude::*;
@@ -319,7 +319,7 @@ async fn operator_chooses(world: &World) -> Result<(), Failure> {
         .aim("a restore that waits for the operator", RESTORED, waits)
         .await?;
     let ask = RestoreRequest {
-        owner: "rehearsal".to_owned(),
+        requested_by: "rehearsal".to_owned(),
         backup: Some(older),
         ..RestoreRequest::default()
     };
@@ -440,7 +440,7 @@ pub(super) async fn end_without_stale_reads(world: &World, points: Points) -> Re
 /// Returns the id of the restored backup, from the cluster metadata.
 async fn restored_backup(world: &World) -> Result<String, Failure> {
     let (client, leader) = (ask::client().context("build a client")?, world.leader()?);
-    let path = format!("/cluster/metadata/keys/{RESTORE_KEY}");
+    let path = format!("/cluster/metadata/keys/{RESTORE_PROGRESS_KEY}");
     let host = leader.address.to_string();
     let record = ask::qdrant(&client, &host, &path, &leader.api_key).await;
     let backup = record

@@ -11,7 +11,7 @@ use entrypoint::restore::request::RestoreRequest;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, layout};
+use planner::records::backup::{BackupTrigger, layout};
 use planner::time::Utc;
 use serde_json::json;
 
@@ -177,9 +177,9 @@ async fn torn(world: &World) -> Result<(), Failure> {
 async fn many_folders(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "c", 1).await?;
-    let now = made(world).await?.id.time().unix();
+    let now = made(world).await?.id.time().unix_seconds();
     for slot in 1..=44 * 96 {
-        let backup = BackupId::at(Utc::from_unix(now - slot * 900).context("a time")?);
+        let backup = BackupId::from_time(Utc::from_unix(now - slot * 900).context("a time")?);
         fs::create_dir(world.efs.records().join(layout::backup_folder(backup)))
             .context("make a folder")?;
     }
@@ -245,10 +245,10 @@ async fn daily_keys(world: &World) -> Result<(), Failure> {
 
 async fn replace(world: &World, name: &str, backup: Option<BackupId>) -> Result<(), Failure> {
     let ask = RestoreRequest {
-        owner: "rehearsal".to_owned(),
+        requested_by: "rehearsal".to_owned(),
         collection: Some(name.into()),
         backup,
-        replace: true,
+        replace_existing: true,
         ..RestoreRequest::default()
     };
     finished(world, &restores::ask(&*world.leader()?, &ask).await?).await
@@ -324,11 +324,14 @@ fn sources_of(backup: &Backup, name: &str) -> Result<BTreeMap<ShardId, PeerId>> 
     let entry = backup
         .manifest
         .as_ref()
-        .and_then(|manifest| manifest.named(name));
+        .and_then(|manifest| manifest.collection_by_name_or_alias(name));
     let files = &entry
         .with_context(|| format!("backup {} lacks {name}", backup.id))?
         .files;
-    Ok(files.iter().map(|file| (file.shard, file.peer)).collect())
+    Ok(files
+        .iter()
+        .map(|file| (file.shard, file.source_peer))
+        .collect())
 }
 
 /// Checks that each shard is backed up from the same replica every time, even after a collection is added and in the
@@ -353,7 +356,7 @@ async fn sources(world: &World) -> Result<(), Failure> {
     world.ecs.scale(0);
     let last = || {
         let backup = newest(world).ok()?;
-        (backup.manifest.as_ref()?.origin == BackupOrigin::Final).then_some(backup)
+        (backup.manifest.as_ref()?.trigger == BackupTrigger::Final).then_some(backup)
     };
     same(&world.aim("the final backup", RESTORED, last).await?)?;
     world

@@ -3,7 +3,7 @@
 //! from a total loss on a store that only the old version has written.
 
 use anyhow::Context;
-use planner::records::backup::REPOSITORY_FORMAT;
+use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 
 use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, restored};
@@ -113,7 +113,7 @@ async fn total_loss(world: &World) -> Result<(), Failure> {
     let mut points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
     let format = backup.manifest.as_ref().map(|manifest| manifest.format);
-    if restic != (format == Some(REPOSITORY_FORMAT)) {
+    if restic != (format == Some(RESTIC_BACKUP_RECORD_FORMAT)) {
         let detail = format!("backup {} has format {format:?}", backup.id);
         return Err(Failure::new(
             "the release writes its default format",

@@ -113,7 +113,7 @@ pub(super) async fn asked(
 
 fn of(backup: &Backup, more: RestoreRequest) -> RestoreRequest {
     RestoreRequest {
-        owner: "rehearsal".to_owned(),
+        requested_by: "rehearsal".to_owned(),
         backup: Some(backup.id),
         collection: Some(COLLECTION.into()),
         ..more

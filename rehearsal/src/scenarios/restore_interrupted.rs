@@ -138,9 +138,9 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
         .await?;
     made(world).await?;
     let ask = RestoreRequest {
-        owner: "rehearsal".to_owned(),
+        requested_by: "rehearsal".to_owned(),
         collection: Some("docs".into()),
-        replace: true,
+        replace_existing: true,
         ..RestoreRequest::default()
     };
     let job = match manual {

@@ -62,7 +62,7 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     } = with_a_backup(world).await?;
     world.alias(COLLECTION, ALIAS).await?;
     let more = RestoreRequest {
-        replace: true,
+        replace_existing: true,
         ..RestoreRequest::default()
     };
     // The writers continue. After the swap they write to the restored collection under the old name.

@@ -1,7 +1,7 @@
 //! Checks scaling to zero under writes: every task exits cleanly and in time, with or without task protection and the
 //! ECS API. After scaling out again, every acknowledged write is present.
 
-use planner::records::backup::BackupOrigin;
+use planner::records::backup::BackupTrigger;
 
 use super::lose_everything::{end_without_stale_reads, newest};
 use super::prelude::*;
@@ -147,8 +147,8 @@ async fn end_with_a_final_backup(world: &World) -> Result<(), Failure> {
     }
     world.step(format!("all tasks exited with code 0 within {took:.1} s"));
     let backup = newest(world)?;
-    let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
-    if origin != Some(BackupOrigin::Final) {
+    let origin = backup.manifest.as_ref().map(|manifest| manifest.trigger);
+    if origin != Some(BackupTrigger::Final) {
         let detail = format!("the newest backup, {}, has origin {origin:?}", backup.id);
         return Err(Failure::new("a final backup exists", detail));
     }

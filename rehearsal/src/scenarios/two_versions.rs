@@ -120,7 +120,7 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
         Err(why) => return Err(why),
     }
     let wanted = RestoreRequest {
-        newer_qdrant: true,
+        allow_newer_qdrant_backup: true,
         ..from_newer
     };
     restore(world, &points, &of_newer, then, wanted).await?;
@@ -153,7 +153,7 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
         .context("the backup no longer exists")?
         .verifications()?;
     let tried = verifications.iter().filter(|verification| {
-        verification.level == VerificationLevel::L2 && verification.qdrant == release
+        verification.level == VerificationLevel::L2 && verification.qdrant_version == release
     });
     let files = backup.files()?.len();
     match tried.count() {
@@ -184,7 +184,7 @@ async fn backup(
     let made_by = backup
         .manifest
         .as_ref()
-        .map(|made| made.source.qdrant.as_str());
+        .map(|made| made.provenance.qdrant_version.as_str());
     if made_by != Some(release.as_str()) {
         let detail = format!("backup {} records {made_by:?}, not {release}", backup.id);
         return Err(Failure::new("a backup records its Qdrant version", detail));

@@ -211,7 +211,7 @@ async fn canary(world: &World) -> Result<(), Failure> {
             Err(_) => return Err(wrong(answer)),
         }
     };
-    let all = outcome.steps.len() == 5 && outcome.nodes == world.size();
+    let all = outcome.steps.len() == 5 && outcome.checked_nodes == world.size();
     match all && outcome.succeeded() && outcome.seconds <= CANARY {
         true => {
             world.step(format!("a canary took {:.2} s", outcome.seconds));

@@ -9,11 +9,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use entrypoint::backup::archive;
 use entrypoint::backup::{BackupRepository, OPEN};
-use entrypoint::store::{DirectoryStore, StoreError, read_through};
+use entrypoint::store::{DirectoryStore, StoreError, read_and_checksum};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout;
 use planner::records::backup::read::{Record, read};
-use planner::records::backup::{BackupManifest, BackupPlan, FileEntry, VerificationRecord};
+use planner::records::backup::{
+    BackupManifest, BackupPlan, ManifestSnapshotEntry, VerificationRecord,
+};
 use serde_json::json;
 
 use super::World;
@@ -52,9 +54,9 @@ pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
         let folder = entry.path();
         backups.push(Backup {
             id,
-            plan: record(&folder, id, layout::PLAN)?,
-            manifest: record(&folder, id, layout::MANIFEST)?,
-            tombstone: folder.join(layout::TOMBSTONE).exists(),
+            plan: record(&folder, id, layout::PLAN_FILE)?,
+            manifest: record(&folder, id, layout::MANIFEST_FILE)?,
+            tombstone: folder.join(layout::TOMBSTONE_FILE).exists(),
             folder,
         });
     }
@@ -141,11 +143,17 @@ impl Backup {
             .manifest
             .as_ref()
             .context("the backup has no manifest")?;
-        if let Some(there) = manifest.collections.iter().find(|there| !there.complete) {
-            bail!("{} is not complete: {:?}", there.name, there.missing);
+        if let Some(there) = manifest
+            .collections
+            .iter()
+            .find(|there| !there.has_all_shards)
+        {
+            bail!("{} is not complete: {:?}", there.name, there.missing_data);
         }
         let files = manifest.collections.iter().flat_map(|there| &there.files);
-        let file = |file: &FileEntry| (file.path.clone(), file.sha256.map(|hash| hash.to_string()));
+        let file = |file: &ManifestSnapshotEntry| {
+            (file.path.clone(), file.sha256.map(|hash| hash.to_string()))
+        };
         Ok(files.map(file).collect())
     }
 
@@ -155,8 +163,8 @@ impl Backup {
     /// When the plan or the manifest is missing.
     pub(crate) fn lasted(&self) -> Result<Duration> {
         let at = |name: &str| fs::metadata(self.folder.join(name)).and_then(|it| it.modified());
-        let from = at(layout::PLAN).context("read the plan's modification time")?;
-        let to = at(layout::MANIFEST).context("read the manifest's modification time")?;
+        let from = at(layout::PLAN_FILE).context("read the plan's modification time")?;
+        let to = at(layout::MANIFEST_FILE).context("read the manifest's modification time")?;
         to.duration_since(from)
             .context("the plan is newer than the manifest")
     }
@@ -189,7 +197,7 @@ impl Backup {
     /// Whether this backup was started by the backup request with this token.
     pub(crate) fn answers(&self, token: &str) -> bool {
         let asked = self.plan.as_ref().and_then(|plan| plan.requester.as_ref());
-        asked.is_some_and(|asked| asked.token.0 == token)
+        asked.is_some_and(|asked| asked.request_token.0 == token)
     }
 
     /// Whether the backup's directory has no plan, manifest or tombstone.
@@ -207,7 +215,7 @@ impl Backup {
     /// # Errors
     /// When a record is unreadable or invalid.
     pub(crate) fn verifications(&self) -> Result<Vec<VerificationRecord>> {
-        let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS)) {
+        let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS_FOLDER)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.context("list the verifications")?,
         };
@@ -217,7 +225,7 @@ impl Backup {
             let name = name.to_string_lossy();
             // Partial files have names that start with a dot.
             if !name.starts_with('.') {
-                let path = format!("{}/{name}", layout::VERIFICATIONS);
+                let path = format!("{}/{name}", layout::VERIFICATIONS_FOLDER);
                 verifications.extend(record(&self.folder, self.id, &path)?);
             }
         }
@@ -228,8 +236,8 @@ impl Backup {
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub(crate) fn read(&self, file: &FileEntry) -> Result<Vec<u8>> {
-        let Some(tree) = file.tree else {
+    pub(crate) fn read(&self, file: &ManifestSnapshotEntry) -> Result<Vec<u8>> {
+        let Some(tree) = file.restic_tree_id else {
             return fs::read(self.folder.join(&file.path)).context("read a file");
         };
         let store = self
@@ -239,10 +247,10 @@ impl Backup {
             .context("the backup directory is not inside a store")?;
         let restic = BackupRepository::new(Arc::new(DirectoryStore::new(store)), OPEN);
         let mut reader = restic
-            .shard(tree)?
+            .open_shard(tree)?
             .context("the restic repository does not exist")?;
         let mut bytes = Vec::new();
-        let _ = read_through(reader.as_mut(), |piece| {
+        let _ = read_and_checksum(reader.as_mut(), |piece| {
             bytes.extend_from_slice(piece);
             Ok::<_, StoreError>(())
         })?;
@@ -268,8 +276,8 @@ impl Backup {
     /// Corrupts the first byte of each pack that this backup added to the restic repository. Fails if it added none.
     pub(crate) fn spoil_packs(&self) -> Result<()> {
         let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
-        let from = written(&self.folder.join(layout::PLAN))?;
-        let made = from..=written(&self.folder.join(layout::MANIFEST))?;
+        let from = written(&self.folder.join(layout::PLAN_FILE))?;
+        let made = from..=written(&self.folder.join(layout::MANIFEST_FILE))?;
         let mut spoilt = 0;
         for folder in fs::read_dir(self.folder.join("../../restic/data"))? {
             for pack in fs::read_dir(folder?.path())? {
@@ -288,7 +296,7 @@ impl Backup {
 
     /// Replaces the backup's manifest with one in an unsupported future format.
     pub(crate) fn hide_manifest(&self) -> Result<()> {
-        let path = self.folder.join(layout::MANIFEST);
+        let path = self.folder.join(layout::MANIFEST_FILE);
         fs::write(path, r#"{"format": 1000}"#).context("write a manifest")
     }
 
@@ -301,25 +309,25 @@ impl Backup {
             .context("the backup has no manifest")?;
         let mut points = 0_u64;
         for there in &manifest.collections {
-            if !there.complete {
-                bail!("{} is not complete: {:?}", there.name, there.missing);
+            if !there.has_all_shards {
+                bail!("{} is not complete: {:?}", there.name, there.missing_data);
             }
             for file in &there.files {
                 let bytes = self.read(file)?;
                 let sum = entrypoint::store::sha256(&bytes);
-                if !file.matches(bytes.len() as u64, sum) {
+                if !file.matches_size_and_hash(bytes.len() as u64, sum) {
                     bail!("{} has {} bytes and {sum}", file.path, bytes.len());
                 }
                 archive::verify(bytes.as_slice()).with_context(|| file.path.clone())?;
-                if file.points_before.points > file.points_after.points {
+                if file.points_before_snapshot.points > file.points_after_snapshot.points {
                     bail!(
                         "{} had {:?} and then {:?}",
                         file.path,
-                        file.points_before,
-                        file.points_after
+                        file.points_before_snapshot,
+                        file.points_after_snapshot
                     );
                 }
-                points += file.points_before.points;
+                points += file.points_before_snapshot.points;
             }
         }
         Ok(points)

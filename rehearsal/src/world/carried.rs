@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use planner::release::is_older;
+use planner::release::is_older_version;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -124,7 +124,7 @@ impl Seen {
                 continue;
             };
             let runs = |peer: u64| self.runs.get(&peer).map(String::as_str);
-            if is_older(runs(to), runs(from)) != Some(true) {
+            if is_older_version(runs(to), runs(from)) != Some(true) {
                 continue;
             }
             let route = (shard, from, to);

@@ -5,8 +5,8 @@ use std::fs;
 use anyhow::{Context, Result, bail};
 use entrypoint::store::sha256;
 use planner::records::backup::layout;
-use planner::records::backup::missing::{Missing, MissingReason};
-use planner::records::backup::{CollectionEntry, PartOutcome, PartRecord};
+use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
+use planner::records::backup::{ManifestCollection, ShardUploadOutcome, UploadResultRecord};
 
 use super::backups::Backup;
 
@@ -28,7 +28,7 @@ impl Backup {
     fn edit_manifest(
         &self,
         collection: &str,
-        edit: impl FnOnce(&mut CollectionEntry) -> Result<()>,
+        edit: impl FnOnce(&mut ManifestCollection) -> Result<()>,
     ) -> Result<()> {
         let mut manifest = self
             .manifest
@@ -38,7 +38,7 @@ impl Backup {
         let entry = entries.find(|it| it.name.0 == collection);
         edit(entry.context("the backup does not contain the collection")?)?;
         let text = serde_json::to_vec(&manifest)?;
-        fs::write(self.folder.join(layout::MANIFEST), text).context("write a manifest")
+        fs::write(self.folder.join(layout::MANIFEST_FILE), text).context("write a manifest")
     }
 
     /// Rewrites the manifest to report one shard of this collection as missing.
@@ -48,10 +48,10 @@ impl Backup {
     pub(crate) fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
         self.edit_manifest(collection, |entry| {
             let file = entry.files.pop().context("the collection has no files")?;
-            entry.complete = false;
-            entry.missing.push(Missing {
+            entry.has_all_shards = false;
+            entry.missing_data.push(MissingShardOrCollection {
                 shard: Some(file.shard),
-                why: MissingReason::NoSource,
+                why: MissingReason::NoEligibleSourceReplica,
             });
             Ok(())
         })
@@ -108,11 +108,13 @@ impl Backup {
             (file.bytes, file.sha256) = (size, sum);
             Ok(())
         })?;
-        let part = layout::upload_result_path(there.index, first.shard, first.peer);
+        let part =
+            layout::upload_result_path(there.directory_index, first.shard, first.source_peer);
         let part = self.folder.join(part);
         let text = fs::read(&part).context("read a part")?;
-        let mut record: PartRecord = serde_json::from_slice(&text).context("read a part")?;
-        let PartOutcome::Stored(taken) = &mut record.outcome else {
+        let mut record: UploadResultRecord =
+            serde_json::from_slice(&text).context("read a part")?;
+        let ShardUploadOutcome::Stored(taken) = &mut record.outcome else {
             bail!("the part record lists no file");
         };
         (taken.bytes, taken.sha256) = (size, sum);

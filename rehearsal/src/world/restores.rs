@@ -1,7 +1,9 @@
 //! Requests manual restores through a task's control API and reads their progress.
 
 use anyhow::{Context, Result, bail};
-use entrypoint::restore::request::{AcceptedRequest, CancelRestore, Progress, RestoreRequest};
+use entrypoint::restore::request::{
+    AcceptedRequest, CancelRestore, RestoreRecords, RestoreRequest,
+};
 use planner::records::RestoreJob;
 use reqwest::{Method, StatusCode};
 use serde::Serialize;
@@ -13,8 +15,8 @@ use crate::timing;
 /// Requests a manual restore into the running cluster.
 pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob> {
     match request(task, Method::POST, Some(ask)).await? {
-        AcceptedRequest::Job(job) => Ok(job),
-        AcceptedRequest::Decision(wish) => bail!(
+        AcceptedRequest::ManualRestore(job) => Ok(job),
+        AcceptedRequest::OperatorDecision(wish) => bail!(
             "expected a restore job, but the request was treated as a disaster recovery decision: {wish:?}"
         ),
     }
@@ -23,23 +25,23 @@ pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob>
 /// Submits the operator's decision on a disaster recovery.
 pub(crate) async fn decide(task: &Task, ask: &RestoreRequest) -> Result<()> {
     match request(task, Method::POST, Some(ask)).await? {
-        AcceptedRequest::Decision(_) => Ok(()),
-        AcceptedRequest::Job(job) => bail!(
+        AcceptedRequest::OperatorDecision(_) => Ok(()),
+        AcceptedRequest::ManualRestore(job) => bail!(
             "expected a disaster recovery decision, but the request started a restore job: {job:?}"
         ),
     }
 }
 
 /// Cancels the running restore.
-pub(crate) async fn call_off(task: &Task, owner: &str) -> Result<RestoreJob> {
-    let owner = owner.to_owned();
-    request(task, Method::DELETE, Some(&CancelRestore { owner })).await
+pub(crate) async fn call_off(task: &Task, requester: &str) -> Result<RestoreJob> {
+    let requester = requester.to_owned();
+    request(task, Method::DELETE, Some(&CancelRestore { requester })).await
 }
 
 /// The latest manual restore that this task knows of.
 pub(crate) async fn job(task: &Task) -> Result<Option<RestoreJob>> {
-    let progress: Progress = request::<(), _>(task, Method::GET, None).await?;
-    Ok(progress.job)
+    let progress: RestoreRecords = request::<(), _>(task, Method::GET, None).await?;
+    Ok(progress.latest_manual_restore)
 }
 
 async fn request<B: Serialize, T: DeserializeOwned>(

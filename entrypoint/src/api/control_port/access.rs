@@ -33,23 +33,26 @@ pub(super) enum Credential {
 
 /// Why a request has no access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Denial {
+pub(super) enum CredentialError {
     #[error("missing or invalid API key")]
-    Invalid,
+    MissingOrInvalid,
     #[error("the JWT has expired")]
-    Expired,
+    JwtExpired,
     #[error("the JWT is limited to collections")]
-    Limited,
+    JwtLimitedToCollections,
     #[error("the management API does not accept a JWT with a value_exists claim")]
-    Stateful,
+    JwtHasValueExistsClaim,
 }
 
 impl Credential {
-    pub(super) fn of(shared: &Shared, headers: &HeaderMap) -> Result<Self, Denial> {
+    pub(super) fn from_headers(
+        shared: &Shared,
+        headers: &HeaderMap,
+    ) -> Result<Self, CredentialError> {
         let Some((key, alternates)) = shared.keys.split_first() else {
             return Ok(Self::NotRequired);
         };
-        let given = presented(headers).ok_or(Denial::Invalid)?;
+        let given = presented(headers).ok_or(CredentialError::MissingOrInvalid)?;
         let monitoring = &shared.backups.monitoring;
         let reader = monitoring.read_only_key.as_ref();
         if key.matches(given) {
@@ -59,11 +62,11 @@ impl Credential {
         } else if reader.is_some_and(|key| key.matches(given)) {
             Ok(Self::ReadOnlyKey)
         } else if monitoring.jwt_rbac {
-            let token = str::from_utf8(given).map_err(|_| Denial::Invalid)?;
+            let token = str::from_utf8(given).map_err(|_| CredentialError::MissingOrInvalid)?;
             let (access, subject) = jwt::validate(token, &shared.keys, Timestamp::now())?;
             Ok(Self::Jwt(access, subject))
         } else {
-            Err(Denial::Invalid)
+            Err(CredentialError::MissingOrInvalid)
         }
     }
 
@@ -76,7 +79,7 @@ impl Credential {
     }
 
     /// Whether tasks call each other with this credential.
-    pub(super) fn is_used_by_tasks(&self) -> bool {
+    pub(super) fn is_used_between_tasks(&self) -> bool {
         matches!(self, Self::NotRequired | Self::Key | Self::AlternateKey)
     }
 }
@@ -124,7 +127,7 @@ pub(super) async fn access(
     State(shared): State<Shared>,
     headers: HeaderMap,
 ) -> Json<GrantedAccess> {
-    Json(match Credential::of(&shared, &headers) {
+    Json(match Credential::from_headers(&shared, &headers) {
         Ok(credential) => GrantedAccess {
             access: credential.access(),
             credential: credential.to_string(),

@@ -19,12 +19,12 @@ use tokio::sync::mpsc;
 use utoipa::{IntoParams, ToSchema};
 
 use super::overview_routes::ForwardQuery;
-use super::restore_routes::{Membership, from_leader, is_leader};
-use super::{Caller, OwnerQuery, Shared};
-use crate::backup::error::Rejected;
-use crate::backup::inventory::{BackupDetails, Catalog, RequestProgress};
+use super::restore_routes::{Membership, fetch_from_leader, is_leader};
+use super::{Caller, OperatorNameQuery, Shared};
+use crate::backup::error::RequestRejection;
+use crate::backup::inventory::{BackupDetails, CatalogResponse, RequestProgress};
 use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
-use crate::backup::request::{self, Record, RequestedBackup};
+use crate::backup::request::{self, BackupRequestBody, BackupRequestRecord};
 use crate::events;
 use crate::log::error_chain;
 
@@ -32,21 +32,21 @@ use crate::log::error_chain;
 const NAMES_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_TOKEN_BYTES: usize = 64;
 
-/// An error response: 4xx if the request is [`Rejected`], otherwise 503.
-pub(super) struct Failure(anyhow::Error);
+/// An error response: 4xx if the request is [`RequestRejection`], otherwise 503.
+pub(super) struct CatalogErrorResponse(anyhow::Error);
 
-impl From<anyhow::Error> for Failure {
+impl From<anyhow::Error> for CatalogErrorResponse {
     fn from(error: anyhow::Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for CatalogErrorResponse {
     fn into_response(self) -> Response {
         let code = match self.0.downcast_ref() {
-            Some(Rejected::Invalid(_)) => StatusCode::BAD_REQUEST,
-            Some(Rejected::NotFound(_)) => StatusCode::NOT_FOUND,
-            Some(Rejected::Conflict(_)) => StatusCode::CONFLICT,
+            Some(RequestRejection::Invalid(_)) => StatusCode::BAD_REQUEST,
+            Some(RequestRejection::NotFound(_)) => StatusCode::NOT_FOUND,
+            Some(RequestRejection::Conflict(_)) => StatusCode::CONFLICT,
             None => StatusCode::SERVICE_UNAVAILABLE,
         };
         (code, format!("{:#}\n", self.0)).into_response()
@@ -60,34 +60,36 @@ fn store_id(shared: &Shared) -> Result<StoreId> {
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct BackupPath {
+pub(super) struct BackupPathParams {
     /// The backup ID.
     #[param(pattern = "^[0-9]{8}T[0-9]{6}Z$", example = "20261227T051949Z")]
     backup: String,
 }
 
-impl BackupPath {
+impl BackupPathParams {
     fn id(&self) -> Result<BackupId> {
         let why =
             "invalid backup ID in the path: use an ID from /v1/catalog, such as 20261227T051949Z";
         let id = self.backup.parse().ok();
-        id.ok_or_else(|| Rejected::Invalid(why.to_owned()).into())
+        id.ok_or_else(|| RequestRejection::Invalid(why.to_owned()).into())
     }
 }
 
 /// Lists all backups with their state, verification and retention.
 #[utoipa::path(get, path = "/v1/catalog", operation_id = "list_backups", responses(
-    (status = 200, description = "The backups", body = Catalog),
+    (status = 200, description = "The backups", body = CatalogResponse),
     (status = 409, description = "Backups are disabled"),
     (status = 503, description = "The store is unreadable"),
 ))]
-pub(super) async fn list(State(shared): State<Shared>) -> Result<Json<Catalog>, Failure> {
+pub(super) async fn list(
+    State(shared): State<Shared>,
+) -> Result<Json<CatalogResponse>, CatalogErrorResponse> {
     let ours = store_id(&shared)?;
     Ok(Json(shared.backups.inventory.list(&ours).await?))
 }
 
 /// Lists the collections of a backup with their points and sizes.
-#[utoipa::path(get, path = "/v1/catalog/{backup}", operation_id = "describe_backup", params(BackupPath), responses(
+#[utoipa::path(get, path = "/v1/catalog/{backup}", operation_id = "describe_backup", params(BackupPathParams), responses(
     (status = 200, description = "The backup", body = BackupDetails),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "The backup is unfinished, is being deleted, or belongs to another cluster"),
@@ -95,14 +97,14 @@ pub(super) async fn list(State(shared): State<Shared>) -> Result<Json<Catalog>, 
 ))]
 pub(super) async fn details(
     State(shared): State<Shared>,
-    Path(path): Path<BackupPath>,
-) -> Result<Json<BackupDetails>, Failure> {
+    Path(path): Path<BackupPathParams>,
+) -> Result<Json<BackupDetails>, CatalogErrorResponse> {
     let (backup, ours) = (path.id()?, store_id(&shared)?);
     let mut details = shared.backups.inventory.details(&ours, backup).await?;
     match names_in_use(&shared).await {
         Ok(names) => {
             for collection in &mut details.collections {
-                collection.exists = Some(names.contains(&collection.name.0));
+                collection.name_exists_in_cluster = Some(names.contains(&collection.name.0));
             }
         }
         Err(why) => tracing::debug!("Cannot list the collections and aliases: {why:#}"),
@@ -137,7 +139,7 @@ pub(super) struct PinResult {
 }
 
 /// Protects a backup from deletion until it is unpinned.
-#[utoipa::path(post, path = "/v1/catalog/{backup}/pin", operation_id = "pin_backup", params(BackupPath), request_body = PinRequest, responses(
+#[utoipa::path(post, path = "/v1/catalog/{backup}/pin", operation_id = "pin_backup", params(BackupPathParams), request_body = PinRequest, responses(
     (status = 200, description = "The backup is pinned", body = PinResult),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "The backup is already pinned, or is being deleted"),
@@ -146,9 +148,9 @@ pub(super) struct PinResult {
 pub(super) async fn pin(
     State(shared): State<Shared>,
     caller: Caller,
-    Path(path): Path<BackupPath>,
+    Path(path): Path<BackupPathParams>,
     Json(PinRequest { owner, reason }): Json<PinRequest>,
-) -> Result<Json<PinResult>, Failure> {
+) -> Result<Json<PinResult>, CatalogErrorResponse> {
     let (backup, ours) = (path.id()?, store_id(&shared)?);
     let request = NewPin {
         backup,
@@ -157,7 +159,7 @@ pub(super) async fn pin(
     };
     let done = pin_backup(shared.backups.inventory.store(), &ours, &request).await?;
     let what = format!("pinned backup {backup}: {}", request.reason);
-    caller.record(&request.owner, &what).await;
+    caller.record_change(&request.owner, &what).await;
     Ok(Json(PinResult {
         done,
         would_delete: None,
@@ -176,7 +178,7 @@ pub(super) struct UnpinQuery {
 }
 
 /// Removes a backup's pin, so that retention applies to it again.
-#[utoipa::path(delete, path = "/v1/catalog/{backup}/pin", operation_id = "unpin_backup", params(BackupPath, UnpinQuery), responses(
+#[utoipa::path(delete, path = "/v1/catalog/{backup}/pin", operation_id = "unpin_backup", params(BackupPathParams, UnpinQuery), responses(
     (status = 200, description = "The pin is removed, or the result of a dry run", body = PinResult),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "The backup is not pinned"),
@@ -185,13 +187,13 @@ pub(super) struct UnpinQuery {
 pub(super) async fn unpin(
     State(shared): State<Shared>,
     caller: Caller,
-    Path(path): Path<BackupPath>,
+    Path(path): Path<BackupPathParams>,
     Query(query): Query<UnpinQuery>,
-) -> Result<Json<PinResult>, Failure> {
+) -> Result<Json<PinResult>, CatalogErrorResponse> {
     let (backup, ours) = (path.id()?, store_id(&shared)?);
     let inventory = &shared.backups.inventory;
     if query.dry_run == Some(true) {
-        let (would_delete, done) = inventory.without_pin(&ours, backup).await?;
+        let (would_delete, done) = inventory.dry_run_unpin(&ours, backup).await?;
         return Ok(Json(PinResult {
             done,
             would_delete: Some(would_delete),
@@ -200,7 +202,7 @@ pub(super) async fn unpin(
     let done = unpin_backup(inventory.store(), &ours, backup).await?;
     let owner = query.owner.as_deref().unwrap_or("unknown");
     caller
-        .record(owner, &format!("unpinned backup {backup}"))
+        .record_change(owner, &format!("unpinned backup {backup}"))
         .await;
     Ok(Json(PinResult {
         done,
@@ -221,7 +223,7 @@ pub(super) struct VerificationRequest {
 /// The response has one JSON object per line: `progress` every second, `verified` for each backup, and finally `end`,
 /// whose `result` is `intact`, `corrupt`, `unreadable` or `nothing_checked`. A response without `end` was cut off.
 /// The verification stops when the client disconnects.
-#[utoipa::path(post, path = "/v1/verifications", operation_id = "verify_backups", params(OwnerQuery), request_body = VerificationRequest, responses(
+#[utoipa::path(post, path = "/v1/verifications", operation_id = "verify_backups", params(OperatorNameQuery), request_body = VerificationRequest, responses(
     (status = 200, description = "The progress and the results", content_type = "application/x-ndjson", body = String),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "This task is already running a verification"),
@@ -230,19 +232,19 @@ pub(super) struct VerificationRequest {
 pub(super) async fn verify(
     State(shared): State<Shared>,
     caller: Caller,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
     Json(request): Json<VerificationRequest>,
-) -> Result<Response, Failure> {
+) -> Result<Response, CatalogErrorResponse> {
     let verification = shared
         .backups
         .inventory
-        .verification(request.backup)
+        .prepare_verification(request.backup)
         .await?;
     let what = match request.backup {
         Some(backup) => format!("started a verification of backup {backup}"),
         None => "started a verification of all backups".to_owned(),
     };
-    caller.record(by.name(), &what).await;
+    caller.record_change(by.name(), &what).await;
     // Unbounded, so that a slow client never blocks the reads: there is one short report per second and per backup.
     let (sender, mut reports) = mpsc::unbounded_channel();
     tokio::spawn(async move {
@@ -266,8 +268,8 @@ pub(super) async fn verify(
 }
 
 /// Requests a backup now.
-#[utoipa::path(post, path = "/v1/backups", request_body = RequestedBackup, responses(
-    (status = 202, description = "The request is recorded", body = Record),
+#[utoipa::path(post, path = "/v1/backups", request_body = BackupRequestBody, responses(
+    (status = 202, description = "The request is recorded", body = BackupRequestRecord),
     (status = 404, description = "The collection does not exist"),
     (status = 409, description = "Backups are disabled or paused, there is no collection, or another request is pending"),
     (status = 503, description = "The cluster metadata is unavailable"),
@@ -275,40 +277,42 @@ pub(super) async fn verify(
 pub(super) async fn request_backup(
     State(shared): State<Shared>,
     caller: Caller,
-    Json(requested): Json<RequestedBackup>,
+    Json(requested): Json<BackupRequestBody>,
 ) -> Response {
     let membership = Membership::of(&shared);
     match shared.backups.backup_requests.submit(requested).await {
         Ok(record) => {
             let (by, token, what) = (
-                &record.by,
+                &record.requester,
                 &record.token,
                 request::describe_scope(&record.scope),
             );
             tracing::info!(event = events::BACKUP_ASKED, %token, "{by} requested {what}");
-            caller.record(by, &format!("requested {what}")).await;
+            caller.record_change(by, &format!("requested {what}")).await;
             (StatusCode::ACCEPTED, Json(record)).into_response()
         }
-        Err(error) => membership.error(error.code(), &error_chain(&error)),
+        Err(error) => membership.error_response(error.http_status(), &error_chain(&error)),
     }
 }
 
 /// Shows the backup request that has not started yet.
 #[utoipa::path(get, path = "/v1/backups", responses(
-    (status = 200, description = "The request, or null", body = Option<Record>),
+    (status = 200, description = "The request, or null", body = Option<BackupRequestRecord>),
     (status = 409, description = "The stored request is invalid"),
     (status = 503, description = "The cluster metadata is unavailable"),
 ))]
 pub(super) async fn requested_backup(State(shared): State<Shared>) -> Response {
-    match shared.backups.backup_requests.waiting().await {
+    match shared.backups.backup_requests.read_pending().await {
         Ok(record) => Json(record).into_response(),
-        Err(error) => Membership::of(&shared).error(error.code(), &error_chain(&error)),
+        Err(error) => {
+            Membership::of(&shared).error_response(error.http_status(), &error_chain(&error))
+        }
     }
 }
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct RequestTime {
+pub(super) struct RequestTimeQuery {
     /// The request's `at`.
     #[param(value_type = String, format = DateTime, example = "2026-12-27T05:19:49Z")]
     at: Utc,
@@ -317,29 +321,31 @@ pub(super) struct RequestTime {
 /// Shows the progress of a backup request.
 #[utoipa::path(get, path = "/v1/backup-requests/{token}", params(
     ("token" = String, Path, description = "The request's `token`", pattern = "^[0-9A-Za-z]{1,64}$"),
-    RequestTime,
+    RequestTimeQuery,
     ForwardQuery,
 ), responses((status = 200, description = "The progress", body = RequestProgress)))]
 pub(super) async fn request_progress(
     State(shared): State<Shared>,
     Path(token): Path<String>,
-    Query(RequestTime { at }): Query<RequestTime>,
+    Query(RequestTimeQuery { at }): Query<RequestTimeQuery>,
     Query(query): Query<ForwardQuery>,
-) -> Result<Json<RequestProgress>, Failure> {
+) -> Result<Json<RequestProgress>, CatalogErrorResponse> {
     if token.len() > MAX_TOKEN_BYTES || !token.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         let why = "invalid token in the path: use the token that POST /v1/backups returned";
-        return Err(Failure(Rejected::Invalid(why.to_owned()).into()));
+        return Err(CatalogErrorResponse(
+            RequestRejection::Invalid(why.to_owned()).into(),
+        ));
     }
     let path = format!("/v1/backup-requests/{token}?at={at}&own=true");
-    if !query.own
-        && let Some(progress) = from_leader(&shared, &path).await
+    if !query.respond_locally
+        && let Some(progress) = fetch_from_leader(&shared, &path).await
     {
         return Ok(Json(progress));
     }
     let token = Token(token);
     // A follower may not have applied the request yet, so only the leader concludes that it was removed.
     let is_removed = is_leader(&shared) && {
-        let pending = shared.backups.backup_requests.waiting().await;
+        let pending = shared.backups.backup_requests.read_pending().await;
         pending.is_ok_and(|pending| pending.is_none_or(|pending| pending.token != token))
     };
     let mut progress = shared
@@ -347,7 +353,7 @@ pub(super) async fn request_progress(
         .inventory
         .request_progress(&token, at, is_removed)
         .await;
-    progress.explain(&shared.shared_state.borrow().status.backups.wait_reason);
+    progress.append_wait_reason(&shared.shared_state.borrow().status.backups.wait_reason);
     Ok(Json(progress))
 }
 
@@ -362,7 +368,7 @@ pub(super) async fn request_progress(
     requested_backup,
     request_progress
 ))]
-pub(super) struct Api;
+pub(super) struct CatalogApiDoc;
 
 #[cfg(test)]
 pub(super) mod tests;

@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 
 use super::access::Credential;
 use super::{Shared, origin};
-use crate::api::change_log::{Change, ChangeLog};
+use crate::api::change_log::{ChangeLog, OperatorChange};
 use crate::events;
-use crate::log::printable::short_line;
+use crate::log::printable::truncated_line;
 
 /// How long a response waits for the change log, so that the client's next request normally finds its change there.
 const WRITE_WAIT: Duration = Duration::from_secs(1);
@@ -28,12 +28,12 @@ const LONGEST_DESCRIPTION: usize = 2000;
 /// Names the operator on routes that have no body.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct OwnerQuery {
+pub(super) struct OperatorNameQuery {
     /// The person or system that makes the change.
     owner: Option<String>,
 }
 
-impl OwnerQuery {
+impl OperatorNameQuery {
     pub(super) fn name(&self) -> &str {
         let owner = self.owner.as_deref().map(str::trim);
         owner.filter(|name| !name.is_empty()).unwrap_or("unknown")
@@ -70,34 +70,34 @@ impl Caller {
             from: client.unwrap_or(peer),
             via: client.map(|_| peer),
             is_forwarded,
-            log: shared.backups.monitoring.changes.clone(),
+            log: shared.backups.monitoring.change_log.clone(),
             task: status.task.clone(),
             store: status.store_id.clone(),
         }
     }
 
     /// Logs a change that was made, and adds it to the change log. A store outage does not fail the request.
-    pub(super) async fn record(&self, owner: &str, what: &str) {
+    pub(super) async fn record_change(&self, owner: &str, what: &str) {
         if self.is_forwarded {
             return;
         }
-        let change = Change {
+        let change = OperatorChange {
             at: Timestamp::now(),
-            owner: short_line(owner, LONGEST_NAME),
-            credential: short_line(&self.credential.to_string(), LONGEST_NAME),
-            from: self.from.to_string(),
-            via: self.via.map(|proxy| proxy.to_string()),
-            what: short_line(what, LONGEST_DESCRIPTION),
+            operator_name: truncated_line(owner, LONGEST_NAME),
+            credential_kind: truncated_line(&self.credential.to_string(), LONGEST_NAME),
+            client_address: self.from.to_string(),
+            proxy_address: self.via.map(|proxy| proxy.to_string()),
+            description: truncated_line(what, LONGEST_DESCRIPTION),
         };
         tracing::info!(
             event = events::CHANGE,
-            owner = change.owner,
-            credential = change.credential,
-            from = change.from,
-            via = change.via,
+            owner = change.operator_name,
+            credential = change.credential_kind,
+            from = change.client_address,
+            via = change.proxy_address,
             "{} {}",
-            change.owner,
-            change.what
+            change.operator_name,
+            change.description
         );
         let (writing, written) = oneshot::channel();
         tokio::spawn(self.clone().store(change, writing));
@@ -106,15 +106,15 @@ impl Caller {
     }
 
     /// Drops `writing` when the write has ended.
-    async fn store(self, change: Change, writing: oneshot::Sender<()>) {
+    async fn store(self, change: OperatorChange, writing: oneshot::Sender<()>) {
         let appended = self.log.append(&change, self.task, self.store).await;
         drop(writing);
         if let Err(why) = appended {
             tracing::warn!(
                 event = events::CHANGE_LOG_FAILED,
                 "Cannot add to the change log in the store that {} {}: {why:#}",
-                change.owner,
-                change.what
+                change.operator_name,
+                change.description
             );
         } else if let Err(why) = self.log.prune().await {
             tracing::warn!(
@@ -137,11 +137,11 @@ impl FromRequestParts<Shared> for Caller {
 
 /// Lists the latest changes that operators made through any task.
 #[utoipa::path(get, path = "/v1/changes", responses(
-    (status = 200, description = "The changes, newest first.", body = Vec<Change>),
+    (status = 200, description = "The changes, newest first.", body = Vec<OperatorChange>),
     (status = 503, description = "The store is unreadable."),
 ))]
 pub(super) async fn changes(State(shared): State<Shared>) -> Response {
-    match shared.backups.monitoring.changes.latest().await {
+    match shared.backups.monitoring.change_log.latest().await {
         Ok(changes) => Json(changes).into_response(),
         Err(why) => {
             let why = format!("cannot read the change log in the store: {why:#}\n");

@@ -10,51 +10,54 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use super::access::{Access, Credential};
-use super::overview_routes::FORWARDED_CANARY;
+use super::overview_routes::FORWARDED_CANARY_PATH;
 use super::refusal::Refusal;
 use super::{Caller, Shared, limits, origin};
 
 /// Who may call a route, and which limits apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Policy {
+pub(super) enum RoutePolicy {
     /// Needs no credential.
-    Open,
+    Unauthenticated,
     /// Needs read access. It is cheap enough for polling.
     Read,
     /// Needs read access. It reads many files in the store, so its rate is limited.
-    ReadStore,
+    RateLimitedStoreRead,
     /// Needs manage access. Its rate and its body are limited.
     Manage,
     /// A backup file. It needs an API key.
-    Download,
+    BackupFileDownload,
     /// A route between tasks. It needs an API key, and must not come through a load balancer.
-    Internal,
+    BetweenTasks,
 }
 
-pub(super) async fn guard(
-    State((shared, policy)): State<(Shared, Policy)>,
+pub(super) async fn enforce_route_policy(
+    State((shared, policy)): State<(Shared, RoutePolicy)>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Result<Response, Refusal> {
-    if policy == Policy::Open {
+    if policy == RoutePolicy::Unauthenticated {
         return Ok(next.run(request).await);
     }
     let credential = authorize(&shared, policy, &request)?;
     // The task that forwarded a request has already counted it, and records it.
-    let is_forwarded = credential.is_used_by_tasks()
+    let is_forwarded = credential.is_used_between_tasks()
         && !origin::is_proxied(request.headers())
-        && request.uri().path_and_query().map(|target| target.as_str()) == Some(FORWARDED_CANARY);
+        && request.uri().path_and_query().map(|target| target.as_str())
+            == Some(FORWARDED_CANARY_PATH);
     let rate = match (policy, credential.access()) {
-        (Policy::Manage, _) if !is_forwarded => Some(&shared.rates.changes),
-        (Policy::ReadStore, Access::Manage) => Some(&shared.rates.store_reads_of_managers),
-        (Policy::ReadStore, _) => Some(&shared.rates.store_reads_of_readers),
+        (RoutePolicy::Manage, _) if !is_forwarded => Some(&shared.rates.changes),
+        (RoutePolicy::RateLimitedStoreRead, Access::Manage) => {
+            Some(&shared.rates.store_reads_of_managers)
+        }
+        (RoutePolicy::RateLimitedStoreRead, _) => Some(&shared.rates.store_reads_of_readers),
         _ => None,
     };
     if let Some(rate) = rate {
         rate.try_acquire(Instant::now())?;
     }
-    if policy != Policy::Manage {
+    if policy != RoutePolicy::Manage {
         return Ok(next.run(request).await);
     }
     let mut request = limits::read_limited_body(request).await?;
@@ -68,22 +71,31 @@ pub(super) async fn guard(
     }))
 }
 
-fn authorize(shared: &Shared, policy: Policy, request: &Request) -> Result<Credential, Refusal> {
-    if policy == Policy::Internal && origin::is_proxied(request.headers()) {
-        return Err(Refusal::Internal);
+fn authorize(
+    shared: &Shared,
+    policy: RoutePolicy,
+    request: &Request,
+) -> Result<Credential, Refusal> {
+    if policy == RoutePolicy::BetweenTasks && origin::is_proxied(request.headers()) {
+        return Err(Refusal::InternalRouteViaProxy);
     }
     // This also protects a cluster that has no key. Plain reads need no check: without CORS headers, a browser hides
     // the response from another origin.
-    if policy != Policy::Read && origin::is_cross_origin(request) {
+    if policy != RoutePolicy::Read && origin::is_cross_origin(request) {
         return Err(Refusal::CrossOrigin);
     }
-    let credential = Credential::of(shared, request.headers());
-    if matches!(policy, Policy::Read | Policy::ReadStore) {
-        return credential.map_err(Refusal::CannotRead);
+    let credential = Credential::from_headers(shared, request.headers());
+    if matches!(
+        policy,
+        RoutePolicy::Read | RoutePolicy::RateLimitedStoreRead
+    ) {
+        return credential.map_err(Refusal::NeedsReadCredential);
     }
-    let credential = credential.map_err(Refusal::CannotManage)?;
+    let credential = credential.map_err(Refusal::NeedsManageCredential)?;
     let is_enough = match policy {
-        Policy::Download | Policy::Internal => credential.is_used_by_tasks(),
+        RoutePolicy::BackupFileDownload | RoutePolicy::BetweenTasks => {
+            credential.is_used_between_tasks()
+        }
         _ => credential.access() == Access::Manage,
     };
     match is_enough {
@@ -93,7 +105,7 @@ fn authorize(shared: &Shared, policy: Policy, request: &Request) -> Result<Crede
 }
 
 /// Keeps browsers from caching a response or guessing its type.
-pub(super) async fn add_headers(mut response: Response) -> Response {
+pub(super) async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers

@@ -14,7 +14,7 @@ use ring::hmac;
 use serde_json::{Value, json};
 
 use super::tests::{Keys, qdrant, serve_adjusted, shared_status};
-use super::{BackupHandles, limits, openapi, routes};
+use super::{SubsystemHandles, limits, openapi, routes};
 use crate::api::change_log::ChangeLog;
 use crate::store::DirectoryStore;
 
@@ -109,7 +109,7 @@ impl Reply {
 }
 
 impl Task {
-    async fn start(keys: &[&str], adjust: impl FnOnce(&mut BackupHandles)) -> Self {
+    async fn start(keys: &[&str], adjust: impl FnOnce(&mut SubsystemHandles)) -> Self {
         let (client, metadata) = qdrant().await;
         let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
         let (base, _) = serve_adjusted(shared_status(), keys, TIMEOUT, client, &env, adjust).await;
@@ -123,7 +123,7 @@ impl Task {
 
     async fn with_store(root: &Path) -> Self {
         let changes = ChangeLog::new(Arc::new(DirectoryStore::new(root)), TIMEOUT);
-        Self::start(&["key"], |handles| handles.monitoring.changes = changes).await
+        Self::start(&["key"], |handles| handles.monitoring.change_log = changes).await
     }
 
     async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Reply {
@@ -303,7 +303,7 @@ async fn another_origin_changes_nothing_even_without_a_key() {
 async fn only_internal_routes_are_refused_through_a_load_balancer() {
     let task = Task::start(&["key"], |_| ()).await;
     let downloads = ["/v1/backups/{*file}", "/v1/sets/{*file}"];
-    let refusal = super::refusal::Refusal::Internal.to_string();
+    let refusal = super::refusal::Refusal::InternalRouteViaProxy.to_string();
     for name in ["x-forwarded-for", "x-forwarded-proto", "forwarded"] {
         for (method, path, passes) in TABLE {
             let reply = task.send(method, path, &[KEY, (name, "x")], "").await;

@@ -11,7 +11,7 @@ pub(super) async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static
     match shared
         .shared_state
         .borrow()
-        .is_alive(shared.liveness_timeout)
+        .is_reconcile_loop_alive(shared.liveness_timeout)
     {
         true => (StatusCode::OK, "alive\n"),
         false => (
@@ -24,7 +24,7 @@ pub(super) async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static
 /// Returns whether this task is ready, and the reason. A task whose reconcile loop is stuck is never ready.
 fn readiness(shared: &Shared) -> (bool, String) {
     let shared_state = shared.shared_state.borrow();
-    match shared_state.is_alive(shared.liveness_timeout) {
+    match shared_state.is_reconcile_loop_alive(shared.liveness_timeout) {
         true => (
             shared_state.status.ready,
             shared_state.status.ready_reason.clone(),
@@ -44,5 +44,5 @@ pub(super) async fn readyz(State(shared): State<Shared>) -> (StatusCode, String)
 
 pub(super) async fn grpc_ready(State(shared): State<Shared>) -> Response {
     let (ready, _) = readiness(&shared);
-    grpc_health::answer(ready)
+    grpc_health::health_check_response(ready)
 }

@@ -27,20 +27,20 @@ pub(super) async fn report(
     Query(query): Query<HelloQuery>,
 ) -> Response {
     if let Some(address) = query.waits {
-        shared.waiting_tasks.record(address);
+        shared.waiting_tasks.record_admission_request(address);
     }
-    Json(shared.shared_state.borrow().status.report()).into_response()
+    Json(shared.shared_state.borrow().status.node_report()).into_response()
 }
 
 pub(super) async fn digests(
     State(shared): State<Shared>,
     Json(request): Json<digest::PageRequest>,
 ) -> Response {
-    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+    if let Some(refusal) = refuse_other_peer(&shared, request.expected_peer) {
         return refusal;
     }
     let uri = shared.shared_state.borrow().status.uri.parse();
-    let page = async { digest::page(shared.qdrant.at(uri?), request).await };
+    let page = async { digest::read_page_digest(shared.qdrant.at(uri?), request).await };
     match page.await {
         Ok(page) => Json(page).into_response(),
         Err(error) => (StatusCode::BAD_GATEWAY, format!("{error:#}\n")).into_response(),
@@ -51,11 +51,11 @@ pub(super) async fn replica_sizes(
     State(shared): State<Shared>,
     Json(request): Json<SizesRequest>,
 ) -> Response {
-    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+    if let Some(refusal) = refuse_other_peer(&shared, request.expected_peer) {
         return refusal;
     }
     let pid = shared.shared_state.borrow().status.qdrant_pid();
-    let storage = shared.backups.monitoring.storage.clone();
+    let storage = shared.backups.monitoring.storage_dir.clone();
     let measuring = tokio::task::spawn_blocking(move || local_sizes::measure(&storage, pid));
     match measuring.await.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(sizes) => Json(sizes).into_response(),
@@ -67,10 +67,10 @@ pub(super) async fn replica_loads(
     State(shared): State<Shared>,
     Json(request): Json<LoadRequest>,
 ) -> Response {
-    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+    if let Some(refusal) = refuse_other_peer(&shared, request.recipient) {
         return refusal;
     }
-    match shared.backups.loader.handle(request).await {
+    match shared.backups.replica_loader.handle(request).await {
         Ok(loads) => Json(loads).into_response(),
         Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
     }
@@ -95,5 +95,10 @@ pub(super) async fn backup_file(State(shared): State<Shared>, uri: Uri) -> Respo
 }
 
 pub(super) async fn other_store_file(State(shared): State<Shared>, requested: Uri) -> Response {
-    serve_other_store::serve(&shared.backups.sources, &shared.qdrant, requested.path()).await
+    serve_other_store::serve(
+        &shared.backups.restore_sources,
+        &shared.qdrant,
+        requested.path(),
+    )
+    .await
 }

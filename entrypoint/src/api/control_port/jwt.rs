@@ -7,7 +7,7 @@ use ring::hmac;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::access::{Access, Denial};
+use super::access::{Access, CredentialError};
 use crate::config::Secret;
 
 /// How many seconds after `exp` a token is still accepted, to allow for clock skew.
@@ -44,22 +44,22 @@ pub(super) fn validate(
     token: &str,
     keys: &[Secret],
     now: Timestamp,
-) -> Result<(Access, Option<String>), Denial> {
-    let claims = verified_claims(token, keys).ok_or(Denial::Invalid)?;
+) -> Result<(Access, Option<String>), CredentialError> {
+    let claims = verified_claims(token, keys).ok_or(CredentialError::MissingOrInvalid)?;
     let is_over = |exp| i128::from(exp) + LEEWAY < i128::from(now.as_second());
     if claims.exp.is_some_and(is_over) {
-        return Err(Denial::Expired);
+        return Err(CredentialError::JwtExpired);
     }
     // Such a token is revoked by deleting a point. That cannot be checked while the cluster is down, and a restore
     // could bring the point back.
     if claims.value_exists.is_some() {
-        return Err(Denial::Stateful);
+        return Err(CredentialError::JwtHasValueExistsClaim);
     }
     let subject = claims.subject.or(claims.sub);
     match claims.access {
         AccessClaim::Read => Ok((Access::Read, subject)),
         AccessClaim::Manage => Ok((Access::Manage, subject)),
-        AccessClaim::Collections(_) => Err(Denial::Limited),
+        AccessClaim::Collections(_) => Err(CredentialError::JwtLimitedToCollections),
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::super::guard_tests::{jwt, signed};
     use super::*;
 
-    fn access(token: &str) -> Result<Access, Denial> {
+    fn access(token: &str) -> Result<Access, CredentialError> {
         let keys = ["your-256-bit-secret", "key", "old"].map(Secret::new);
         let now = Timestamp::constant(1000, 0);
         validate(token, &keys, now).map(|(access, _)| access)
@@ -102,14 +102,32 @@ mod tests {
             (json!({"access": "m", "exp": 970}), Ok(Access::Manage)),
             (json!({"access": "r", "exp": u64::MAX}), Ok(Access::Read)),
             (json!({"value_exists": null}), Ok(Access::Manage)),
-            (json!({"exp": 969}), Err(Denial::Expired)),
-            (json!({"exp": "never"}), Err(Denial::Invalid)),
-            (json!({"exp": -1}), Err(Denial::Invalid)),
-            (json!({"access": collections}), Err(Denial::Limited)),
-            (json!({"access": []}), Err(Denial::Limited)),
-            (json!({"access": "rw"}), Err(Denial::Invalid)),
-            (json!({"access": null}), Err(Denial::Invalid)),
-            (json!({"value_exists": point}), Err(Denial::Stateful)),
+            (json!({"exp": 969}), Err(CredentialError::JwtExpired)),
+            (
+                json!({"exp": "never"}),
+                Err(CredentialError::MissingOrInvalid),
+            ),
+            (json!({"exp": -1}), Err(CredentialError::MissingOrInvalid)),
+            (
+                json!({"access": collections}),
+                Err(CredentialError::JwtLimitedToCollections),
+            ),
+            (
+                json!({"access": []}),
+                Err(CredentialError::JwtLimitedToCollections),
+            ),
+            (
+                json!({"access": "rw"}),
+                Err(CredentialError::MissingOrInvalid),
+            ),
+            (
+                json!({"access": null}),
+                Err(CredentialError::MissingOrInvalid),
+            ),
+            (
+                json!({"value_exists": point}),
+                Err(CredentialError::JwtHasValueExistsClaim),
+            ),
         ] {
             assert_eq!(access(&jwt("key", &claims)), expected, "{claims}");
         }
@@ -126,7 +144,11 @@ mod tests {
         let none = signed("key", "none", &json!({}));
         let unsigned = format!("{}.", none.rsplit_once('.').unwrap().0);
         for token in [&jwt("reader", &json!({})), &none, &unsigned, "", ".."] {
-            assert_eq!(access(token), Err(Denial::Invalid), "{token}");
+            assert_eq!(
+                access(token),
+                Err(CredentialError::MissingOrInvalid),
+                "{token}"
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use http_body_util::LengthLimitError;
 
 use super::refusal::Refusal;
 
-pub(super) const BODY_KIB: usize = 64;
+pub(super) const MAX_BODY_KIB: usize = 64;
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const CHANGES_PER_MINUTE: u32 = 60;
 pub(super) const STORE_READS_PER_MINUTE: u32 = 120;
@@ -18,29 +18,29 @@ pub(super) const STORE_READS_PER_MINUTE: u32 = 120;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// A task's rate limits. Clients with read access have their own, so that they cannot lock out an operator.
-pub(super) struct Rates {
-    pub changes: Rate,
-    pub store_reads_of_managers: Rate,
-    pub store_reads_of_readers: Rate,
+pub(super) struct RateLimiters {
+    pub changes: RateLimiter,
+    pub store_reads_of_managers: RateLimiter,
+    pub store_reads_of_readers: RateLimiter,
 }
 
-impl Default for Rates {
+impl Default for RateLimiters {
     fn default() -> Self {
         Self {
-            changes: Rate::new(CHANGES_PER_MINUTE),
-            store_reads_of_managers: Rate::new(STORE_READS_PER_MINUTE),
-            store_reads_of_readers: Rate::new(STORE_READS_PER_MINUTE),
+            changes: RateLimiter::new(CHANGES_PER_MINUTE),
+            store_reads_of_managers: RateLimiter::new(STORE_READS_PER_MINUTE),
+            store_reads_of_readers: RateLimiter::new(STORE_READS_PER_MINUTE),
         }
     }
 }
 
 /// A token bucket that holds one minute's requests.
-pub(super) struct Rate {
+pub(super) struct RateLimiter {
     per_minute: u32,
     full_at: Mutex<Instant>,
 }
 
-impl Rate {
+impl RateLimiter {
     fn new(per_minute: u32) -> Self {
         Self {
             per_minute,
@@ -54,7 +54,7 @@ impl Rate {
         let next = now.max(*full_at) + MINUTE / self.per_minute;
         let wait = next.saturating_duration_since(now + MINUTE);
         if !wait.is_zero() {
-            return Err(Refusal::TooMany {
+            return Err(Refusal::RateLimited {
                 per_minute: self.per_minute,
                 retry_after: wait.as_secs() + u64::from(wait.subsec_nanos() > 0),
             });
@@ -67,18 +67,18 @@ impl Rate {
 /// Reads the whole body, within the limits on its size and time.
 pub(super) async fn read_limited_body(request: Request) -> Result<Request, Refusal> {
     let (parts, body) = request.into_parts();
-    let limit = BODY_KIB * 1024;
+    let limit = MAX_BODY_KIB * 1024;
     let announced = parts.headers.get(CONTENT_LENGTH);
     let announced = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     if announced.is_some_and(|length| length > limit) {
-        return Err(Refusal::TooLarge);
+        return Err(Refusal::BodyTooLarge);
     }
     let body = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, limit))
         .await
-        .map_err(|_| Refusal::TooSlow)?
+        .map_err(|_| Refusal::BodyTimedOut)?
         .map_err(|error| match error.into_inner() {
-            error if error.is::<LengthLimitError>() => Refusal::TooLarge,
-            error => Refusal::Unreadable(error.to_string()),
+            error if error.is::<LengthLimitError>() => Refusal::BodyTooLarge,
+            error => Refusal::BodyUnreadable(error.to_string()),
         })?;
     Ok(Request::from_parts(parts, Body::from(body)))
 }
@@ -89,11 +89,11 @@ mod tests {
 
     #[test]
     fn a_rate_allows_a_burst_and_refills_despite_refused_requests() {
-        let rate = Rate::new(6);
+        let rate = RateLimiter::new(6);
         let start = Instant::now();
         let wait = |second| match rate.try_acquire(start + Duration::from_secs(second)) {
             Ok(()) => 0,
-            Err(Refusal::TooMany { retry_after, .. }) => retry_after,
+            Err(Refusal::RateLimited { retry_after, .. }) => retry_after,
             Err(other) => panic!("{other}"),
         };
         assert_eq!([0; 7].map(wait), [0, 0, 0, 0, 0, 0, 10]);
@@ -106,9 +106,9 @@ mod tests {
         type Piece = std::io::Result<&'static str>;
         let endless = Body::from_stream(futures::stream::repeat_with(|| Piece::Ok("        ")));
         let refusal = read_limited_body(Request::new(endless)).await.unwrap_err();
-        assert!(matches!(refusal, Refusal::TooLarge), "{refusal}");
+        assert!(matches!(refusal, Refusal::BodyTooLarge), "{refusal}");
         let stalled = Body::from_stream(futures::stream::pending::<Piece>());
         let refusal = read_limited_body(Request::new(stalled)).await.unwrap_err();
-        assert!(matches!(refusal, Refusal::TooSlow), "{refusal}");
+        assert!(matches!(refusal, Refusal::BodyTimedOut), "{refusal}");
     }
 }

@@ -1,12 +1,12 @@
 //! The OpenAPI description. Handlers describe their own responses; this module adds what follows from a route's
-//! [`Policy`].
+//! [`RoutePolicy`].
 
 use axum::Json;
 use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
 
-use super::guard::Policy;
-use super::limits::{BODY_KIB, BODY_TIMEOUT, CHANGES_PER_MINUTE, STORE_READS_PER_MINUTE};
+use super::guard::RoutePolicy;
+use super::limits::{BODY_TIMEOUT, CHANGES_PER_MINUTE, MAX_BODY_KIB, STORE_READS_PER_MINUTE};
 use super::{
     access, catalog_routes, changes, overview_routes, pause_routes, quarantine_routes,
     rescue_routes, restore_routes, routes, saved_points_routes,
@@ -48,8 +48,8 @@ pub(super) async fn openapi() -> Json<Value> {
 
 pub(super) fn document() -> Value {
     let mut api = Api::openapi();
-    api.merge(catalog_routes::Api::openapi());
-    api.merge(restore_routes::Api::openapi());
+    api.merge(catalog_routes::CatalogApiDoc::openapi());
+    api.merge(restore_routes::RestoreApiDoc::openapi());
     // Cargo.toml names no authors, which would otherwise appear as an empty contact.
     api.info.contact = None;
     if let Some(mut alias) = api.paths.paths.get("/v1/backups").cloned() {
@@ -79,11 +79,11 @@ pub(super) fn document() -> Value {
 }
 
 /// Adds the security requirement and the refusals to an operation.
-fn complete(operation: &mut Map<String, Value>, policy: Policy) {
+fn complete(operation: &mut Map<String, Value>, policy: RoutePolicy) {
     // The default tag is the name of the handler's module.
     operation.remove("tags");
     let security = match policy {
-        Policy::Open => json!([{}, {"api_key": []}, {"bearer": []}]),
+        RoutePolicy::Unauthenticated => json!([{}, {"api_key": []}, {"bearer": []}]),
         _ => json!([{"api_key": []}, {"bearer": []}]),
     };
     operation.insert("security".to_owned(), security);
@@ -120,7 +120,7 @@ fn complete(operation: &mut Map<String, Value>, policy: Policy) {
     }
 }
 
-fn refusals(policy: Policy) -> Vec<(u16, String)> {
+fn refusals(policy: RoutePolicy) -> Vec<(u16, String)> {
     let needs = |level| (401, format!("The request lacks {level} access."));
     let origin = (403, "The request comes from another origin.".to_owned());
     let rate = |limit| {
@@ -128,17 +128,21 @@ fn refusals(policy: Policy) -> Vec<(u16, String)> {
         (429, why)
     };
     match policy {
-        Policy::Open | Policy::Download | Policy::Internal => Vec::new(),
-        Policy::Read => vec![needs("read")],
-        Policy::ReadStore => vec![needs("read"), origin, rate(STORE_READS_PER_MINUTE)],
-        Policy::Manage => {
+        RoutePolicy::Unauthenticated
+        | RoutePolicy::BackupFileDownload
+        | RoutePolicy::BetweenTasks => Vec::new(),
+        RoutePolicy::Read => vec![needs("read")],
+        RoutePolicy::RateLimitedStoreRead => {
+            vec![needs("read"), origin, rate(STORE_READS_PER_MINUTE)]
+        }
+        RoutePolicy::Manage => {
             let seconds = BODY_TIMEOUT.as_secs();
             vec![
                 (400, "The body is unreadable or is not JSON.".to_owned()),
                 needs("manage"),
                 origin,
                 (408, format!("The body did not arrive within {seconds} s.")),
-                (413, format!("The body exceeds {BODY_KIB} KiB.")),
+                (413, format!("The body exceeds {MAX_BODY_KIB} KiB.")),
                 rate(CHANGES_PER_MINUTE),
             ]
         }

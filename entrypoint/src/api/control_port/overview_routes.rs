@@ -16,12 +16,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::{Caller, OwnerQuery, Shared};
+use super::{Caller, OperatorNameQuery, Shared};
 use crate::api::change_log::ChangeLog;
 use crate::api::metrics;
-use crate::api::metrics::QdrantMetrics;
+use crate::api::metrics::QdrantMetricsCache;
 use crate::api::overview::peers;
-use crate::api::overview::peers::Ports;
+use crate::api::overview::peers::QdrantPorts;
 use crate::api::{overview, page};
 use crate::canary::Canary;
 use crate::config::Secret;
@@ -30,36 +30,36 @@ use crate::platform::discovery::Prober;
 use crate::platform::tls::Tls;
 use crate::repair::saved_points::SavedPoints;
 use crate::repair::shown_plan;
-use crate::task::RescueOrder;
+use crate::task::QueuedRemedy;
 
 /// The timeout of a forwarded request that the leader serves from memory.
 pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a forwarded canary request. It is long because a run waits for several consensus operations.
 const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The request with which a task forwards a canary run to the leader.
-pub(super) const FORWARDED_CANARY: &str = "/v1/canary?own=true";
+pub(super) const FORWARDED_CANARY_PATH: &str = "/v1/canary?own=true";
 
 /// State for the monitoring routes.
 #[derive(Clone)]
-pub(crate) struct Monitoring {
+pub(crate) struct MonitoringState {
     /// Grants access to the read-only routes.
     pub read_only_key: Option<Secret>,
     /// Whether Qdrant accepts JWTs, and therefore the management API too.
     pub jwt_rbac: bool,
     /// The Markdown that the status page includes.
     pub runbook: &'static str,
-    pub changes: ChangeLog,
+    pub change_log: ChangeLog,
     pub saved_points: SavedPoints,
     /// Hands remedies to the reconcile loop.
-    pub rescue_orders: mpsc::Sender<RescueOrder>,
+    pub rescue_orders: mpsc::Sender<QueuedRemedy>,
     /// Calls the other tasks.
     pub prober: Prober,
     pub canary: Canary,
     /// Cached values from Qdrant's own `/metrics`.
-    pub qdrant: QdrantMetrics,
-    pub ports: Ports,
+    pub qdrant_metrics: QdrantMetricsCache,
+    pub qdrant_ports: QdrantPorts,
     /// Qdrant's data directory.
-    pub storage: std::path::PathBuf,
+    pub storage_dir: std::path::PathBuf,
     /// The control port number, which is the same on every task.
     pub control_port: u16,
     /// The TLS configuration, if TLS is enabled.
@@ -70,7 +70,7 @@ pub(crate) struct Monitoring {
 pub(super) async fn page(State(shared): State<Shared>) -> Response {
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
-        (CONTENT_SECURITY_POLICY, page::POLICY.as_str()),
+        (CONTENT_SECURITY_POLICY, page::CSP_HEADER_VALUE.as_str()),
         // The page can change with every deployment.
         (CACHE_CONTROL, "no-cache"),
     ];
@@ -78,13 +78,22 @@ pub(super) async fn page(State(shared): State<Shared>) -> Response {
 }
 
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
-    let qdrant = shared.backups.monitoring.qdrant.recent().await;
+    let qdrant = shared
+        .backups
+        .monitoring
+        .qdrant_metrics
+        .get_and_refresh_if_due()
+        .await;
     let samples = metrics::collect(
         &shared.shared_state.borrow().status,
         qdrant,
         Timestamp::now(),
     );
-    ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], samples.text()).into_response()
+    (
+        [(CONTENT_TYPE, metrics::MEDIA_TYPE)],
+        samples.to_prometheus_text(),
+    )
+        .into_response()
 }
 
 /// Shows the state and the alarms of the task that responds.
@@ -124,7 +133,7 @@ pub(super) async fn plan(State(shared): State<Shared>, Query(query): Query<PlanQ
     if let Some(plan) = plan.as_object_mut() {
         plan.insert(
             "divergence".to_owned(),
-            shared_state.status.comparison.divergence.clone(),
+            shared_state.status.comparison.differing_shards_json.clone(),
         );
     }
     Json(plan).into_response()
@@ -136,7 +145,8 @@ pub(super) async fn plan(State(shared): State<Shared>, Query(query): Query<PlanQ
 pub(super) struct ForwardQuery {
     /// Respond locally, even if another task is the leader. This prevents forwarding loops.
     #[serde(default)]
-    pub own: bool,
+    #[serde(rename = "own")]
+    pub respond_locally: bool,
 }
 
 /// Shows the whole cluster, as the status page does.
@@ -147,13 +157,14 @@ pub(super) async fn overview(
     State(shared): State<Shared>,
     Query(query): Query<ForwardQuery>,
 ) -> Response {
-    let mut ours = overview::of(&shared.shared_state.borrow().status);
+    let mut ours = overview::build_overview(&shared.shared_state.borrow().status);
     if let Some(fields) = ours.as_object_mut() {
         let monitoring = &shared.backups.monitoring;
-        let ports = json!({"http": monitoring.ports.http, "control": monitoring.control_port});
+        let ports =
+            json!({"http": monitoring.qdrant_ports.http, "control": monitoring.control_port});
         fields.insert("ports".to_owned(), ports);
     }
-    if query.own {
+    if query.respond_locally {
         return Json(ours).into_response();
     }
     match forward_to_leader(
@@ -178,10 +189,10 @@ pub(super) async fn overview(
 
 /// Lists the recent events of the task that responds.
 #[utoipa::path(get, path = "/v1/events", responses(
-    (status = 200, description = "The events, oldest first.", body = Vec<recent_events::Line>),
+    (status = 200, description = "The events, oldest first.", body = Vec<recent_events::LoggedEvent>),
 ))]
 pub(super) async fn events() -> Response {
-    Json(recent_events::lines()).into_response()
+    Json(recent_events::buffered_events()).into_response()
 }
 
 /// Lists every node with its zone, address and readiness.
@@ -190,9 +201,9 @@ pub(super) async fn events() -> Response {
     (status = 503, description = "The task is not a cluster member."),
 ))]
 pub(super) async fn peers(State(shared): State<Shared>) -> Response {
-    match peers::of(
+    match peers::known_endpoints(
         &shared.shared_state.borrow().status,
-        shared.backups.monitoring.ports,
+        shared.backups.monitoring.qdrant_ports,
     ) {
         Some(peers) => Json(peers).into_response(),
         None => {
@@ -203,7 +214,7 @@ pub(super) async fn peers(State(shared): State<Shared>) -> Response {
 }
 
 /// Runs the canary now.
-#[utoipa::path(post, path = "/v1/canary", params(ForwardQuery, OwnerQuery), responses(
+#[utoipa::path(post, path = "/v1/canary", params(ForwardQuery, OperatorNameQuery), responses(
     (status = 200, description = "The result of the run, which may have failed.", body = Object),
     (status = 409, description = "The canary cannot run now."),
     (status = 502, description = "The leader is unreachable."),
@@ -212,18 +223,18 @@ pub(super) async fn canary(
     State(shared): State<Shared>,
     caller: Caller,
     Query(query): Query<ForwardQuery>,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
 ) -> Response {
-    let response = run_canary(&shared, query.own).await;
+    let response = run_canary(&shared, query.respond_locally).await;
     if response.status().is_success() {
-        caller.record(by.name(), "ran the canary").await;
+        caller.record_change(by.name(), "ran the canary").await;
     }
     response
 }
 
 async fn run_canary(shared: &Shared, own: bool) -> Response {
     if !own {
-        match forward_to_leader(shared, Method::POST, FORWARDED_CANARY, CANARY_TIMEOUT).await {
+        match forward_to_leader(shared, Method::POST, FORWARDED_CANARY_PATH, CANARY_TIMEOUT).await {
             None => {}
             Some(Ok((code, Value::String(text)))) => return (code, text).into_response(),
             Some(Ok((code, outcome))) => return (code, Json(outcome)).into_response(),
@@ -256,9 +267,9 @@ pub(super) async fn forward_to_leader(
     timeout: Duration,
 ) -> Option<Result<(StatusCode, Value)>> {
     let port = shared.backups.monitoring.control_port;
-    let at = overview::controller(&shared.shared_state.borrow().status, port)?;
+    let at = overview::remote_leader_address(&shared.shared_state.borrow().status, port)?;
     let tls = shared.backups.monitoring.tls.as_ref();
-    let scheme = match tls.and_then(Tls::between_tasks) {
+    let scheme = match tls.and_then(Tls::control_port_client_config) {
         Some(_) => "https",
         None => "http",
     };

@@ -4,9 +4,9 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 
-use super::{Caller, OwnerQuery, Shared};
+use super::{Caller, OperatorNameQuery, Shared};
 use crate::events;
-use crate::log::printable::short_line;
+use crate::log::printable::truncated_line;
 use crate::runtime::pause::{self, PauseError};
 
 /// Pauses the controller, replacing any existing pause.
@@ -21,8 +21,8 @@ pub(super) async fn set_pause(
     Json(request): Json<pause::Request>,
 ) -> (StatusCode, String) {
     let (owner, reason) = (
-        short_line(&request.owner, pause::MAX_SHOWN_CHARS),
-        short_line(&request.reason, pause::MAX_SHOWN_CHARS),
+        truncated_line(&request.owner, pause::MAX_SHOWN_CHARS),
+        truncated_line(&request.reason, pause::MAX_SHOWN_CHARS),
     );
     match pause::set(&shared.qdrant, request).await {
         Ok(until) => {
@@ -32,7 +32,7 @@ pub(super) async fn set_pause(
                 "Controller paused until {until}: {reason}"
             );
             let what = format!("paused the controller until {until:.0}: {reason}");
-            caller.record(&owner, &what).await;
+            caller.record_change(&owner, &what).await;
             (StatusCode::OK, format!("paused until {until}\n"))
         }
         Err(error) => refused(&error),
@@ -40,19 +40,21 @@ pub(super) async fn set_pause(
 }
 
 /// Resumes the controller.
-#[utoipa::path(delete, path = "/v1/pause", params(OwnerQuery), responses(
+#[utoipa::path(delete, path = "/v1/pause", params(OperatorNameQuery), responses(
     (status = 200, description = "The controller is not paused."),
     (status = 503, description = "Qdrant is unreachable or has no quorum."),
 ))]
 pub(super) async fn end_pause(
     State(shared): State<Shared>,
     caller: Caller,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
 ) -> (StatusCode, String) {
     match pause::resume(&shared.qdrant).await {
         Ok(()) => {
             tracing::info!(event = events::RESUMED, "Controller resumed");
-            caller.record(by.name(), "resumed the controller").await;
+            caller
+                .record_change(by.name(), "resumed the controller")
+                .await;
             (StatusCode::OK, "resumed\n".to_owned())
         }
         Err(error) => refused(&error),

@@ -13,41 +13,43 @@ use futures::stream;
 use planner::ids::TaskId;
 use tokio::sync::mpsc;
 
-use super::rescue_routes::{address_of_other, call, conflict, ensure_is_local};
-use super::{Caller, OwnerQuery, Shared};
+use super::rescue_routes::{
+    address_of_other_task, call_other_task, conflict_response, ensure_meant_for_this_task,
+};
+use super::{Caller, OperatorNameQuery, Shared};
 use crate::platform::disk::rescue::archive_quarantine;
 
 pub(super) const INTERNAL_ROUTE: &str = "/v1/quarantined-data";
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Downloads a task's quarantined data.
-#[utoipa::path(get, path = "/v1/rescue/{task}", params(OwnerQuery, ("task" = String, Path, description = "The task ID.")), responses(
+#[utoipa::path(get, path = "/v1/rescue/{task}", params(OperatorNameQuery, ("task" = String, Path, description = "The task ID.")), responses(
     (status = 200, description = "A tar archive. After an error, the connection is closed before its end.", content_type = "application/x-tar", body = String),
     (status = 409, description = "The task is unreachable, or has no quarantined data."),
 ))]
 pub(super) async fn download_quarantined_data(
     State(shared): State<Shared>,
     caller: Caller,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
     Path(task): Path<TaskId>,
 ) -> Response {
     let what = format!("the quarantined data of task {:?}", task.0);
     match archive_of(&shared, &task).await {
         Ok(archive) => {
             caller
-                .record(by.name(), &format!("downloaded {what}"))
+                .record_change(by.name(), &format!("downloaded {what}"))
                 .await;
             ([(CONTENT_TYPE, "application/x-tar")], archive).into_response()
         }
-        Err(why) => conflict(&why.context(format!("cannot download {what}"))),
+        Err(why) => conflict_response(&why.context(format!("cannot download {what}"))),
     }
 }
 
 async fn archive_of(shared: &Shared, task: &TaskId) -> Result<Body> {
-    let Some(address) = address_of_other(shared, task)? else {
+    let Some(address) = address_of_other_task(shared, task)? else {
         return local_archive(shared, task);
     };
-    let answer = call(shared, address, INTERNAL_ROUTE, task).await?;
+    let answer = call_other_task(shared, address, INTERNAL_ROUTE, task).await?;
     let chunks = stream::try_unfold(answer.without_end(), |mut answer| async move {
         let chunk = answer.piece().await;
         chunk.map(|chunk| chunk.map(|chunk| (chunk, answer)))
@@ -59,16 +61,17 @@ pub(super) async fn quarantined_data(
     State(shared): State<Shared>,
     Json(task): Json<TaskId>,
 ) -> Response {
-    local_archive(&shared, &task).map_or_else(|why| conflict(&why), IntoResponse::into_response)
+    local_archive(&shared, &task)
+        .map_or_else(|why| conflict_response(&why), IntoResponse::into_response)
 }
 
 fn local_archive(shared: &Shared, task: &TaskId) -> Result<Body> {
-    ensure_is_local(shared, task)?;
+    ensure_meant_for_this_task(shared, task)?;
     ensure!(
-        shared.shared_state.borrow().status.quarantined,
+        shared.shared_state.borrow().status.has_quarantined_data,
         "it has none"
     );
-    let storage = shared.backups.monitoring.storage.clone();
+    let storage = shared.backups.monitoring.storage_dir.clone();
     let (chunks, mut received) = mpsc::channel(2);
     tokio::task::spawn_blocking(move || {
         let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(&chunks));

@@ -9,14 +9,14 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use planner::ids::TaskId;
-use planner::membership::rescue::targets;
+use planner::membership::rescue::select_target_tasks;
 use planner::records::Remedy;
 use qdrant_api::wire::Answer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{Caller, OwnerQuery, Shared};
-use crate::task::RescueOrder;
+use super::{Caller, OperatorNameQuery, Shared};
+use crate::task::QueuedRemedy;
 
 pub(super) const INTERNAL_ROUTE: &str = "/v1/remedies";
 /// Longer than an iteration that waits for a hung store, and shorter than a load balancer's idle timeout.
@@ -41,18 +41,19 @@ pub(crate) struct RescueOutcome {
     pub task: TaskId,
     pub accepted: bool,
     /// What the task does, or why it has not confirmed the order.
-    pub text: String,
+    #[serde(rename = "text")]
+    pub explanation: String,
 }
 
 /// Sets a collection aside or skips a Raft entry on the tasks whose Qdrant keeps failing, or releases a waiting task.
-#[utoipa::path(post, path = "/v1/rescue", params(OwnerQuery), request_body = RescueRequest, responses(
+#[utoipa::path(post, path = "/v1/rescue", params(OperatorNameQuery), request_body = RescueRequest, responses(
     (status = 200, description = "At least one task has accepted the order.", body = Vec<RescueOutcome>),
     (status = 409, description = "No task needs the remedy, or none has accepted it."),
 ))]
 pub(super) async fn rescue(
     State(shared): State<Shared>,
     caller: Caller,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
     Json(request): Json<RescueRequest>,
 ) -> Response {
     let remedy = &request.remedy;
@@ -60,25 +61,25 @@ pub(super) async fn rescue(
         Ok(outcomes) => {
             if !request.dry_run {
                 let what = format!("ordered the tasks to {remedy}");
-                caller.record(by.name(), &what).await;
+                caller.record_change(by.name(), &what).await;
             }
             Json(outcomes).into_response()
         }
-        Err(why) => conflict(&why.context(format!("cannot {remedy}"))),
+        Err(why) => conflict_response(&why.context(format!("cannot {remedy}"))),
     }
 }
 
 async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<RescueOutcome>> {
-    let own = shared.shared_state.borrow().status.report();
+    let own = shared.shared_state.borrow().status.node_report();
     let others = shared
         .shared_state
         .borrow()
         .status
         .observations
-        .tasks
+        .other_node_reports
         .clone();
     let reports: Vec<_> = others.values().chain([&own]).collect();
-    let targets = targets(&request.remedy, &reports).map_err(anyhow::Error::msg)?;
+    let targets = select_target_tasks(&request.remedy, &reports).map_err(anyhow::Error::msg)?;
     let mut tasks: Vec<_> = targets.iter().map(|report| report.task.clone()).collect();
     tasks.sort();
     let outcomes = futures::future::join_all(tasks.into_iter().map(|task| async move {
@@ -86,21 +87,23 @@ async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<Rescu
         RescueOutcome {
             task,
             accepted: outcome.is_ok(),
-            text: outcome.unwrap_or_else(|why| format!("{why:#}")),
+            explanation: outcome.unwrap_or_else(|why| format!("{why:#}")),
         }
     }))
     .await;
     match outcomes.first() {
         Some(first) if !outcomes.iter().any(|outcome| outcome.accepted) => {
-            bail!("task {}: {}", first.task, first.text)
+            bail!("task {}: {}", first.task, first.explanation)
         }
         _ => Ok(outcomes),
     }
 }
 
 async fn order(shared: &Shared, task: &TaskId, request: &RescueRequest) -> Result<String> {
-    match address_of_other(shared, task)? {
-        Some(address) => text(call(shared, address, INTERNAL_ROUTE, &(task, request)).await?).await,
+    match address_of_other_task(shared, task)? {
+        Some(address) => {
+            text(call_other_task(shared, address, INTERNAL_ROUTE, &(task, request)).await?).await
+        }
         None => order_here(shared, task, request).await,
     }
 }
@@ -110,16 +113,16 @@ pub(super) async fn remedies(
     Json((task, request)): Json<(TaskId, RescueRequest)>,
 ) -> Response {
     let outcome = order_here(&shared, &task, &request).await;
-    outcome.map_or_else(|why| conflict(&why), IntoResponse::into_response)
+    outcome.map_or_else(|why| conflict_response(&why), IntoResponse::into_response)
 }
 
 async fn order_here(shared: &Shared, task: &TaskId, request: &RescueRequest) -> Result<String> {
-    ensure_is_local(shared, task)?;
-    let (outcome, applied) = oneshot::channel();
-    let order = RescueOrder {
+    ensure_meant_for_this_task(shared, task)?;
+    let (outcome_sender, applied) = oneshot::channel();
+    let order = QueuedRemedy {
         remedy: request.remedy.clone(),
         dry_run: request.dry_run,
-        outcome,
+        outcome_sender,
     };
     let queued = shared.backups.monitoring.rescue_orders.try_send(order);
     ensure!(queued.is_ok(), "it is busy with other orders; try again");
@@ -131,18 +134,18 @@ async fn order_here(shared: &Shared, task: &TaskId, request: &RescueRequest) -> 
 }
 
 /// Addresses are reused, so a request that is meant for another task can arrive here.
-pub(super) fn ensure_is_local(shared: &Shared, task: &TaskId) -> Result<()> {
+pub(super) fn ensure_meant_for_this_task(shared: &Shared, task: &TaskId) -> Result<()> {
     let is_local = shared.shared_state.borrow().status.task == *task;
     ensure!(is_local, "another task has its address now");
     Ok(())
 }
 
 /// Returns `None` for this task.
-pub(super) fn address_of_other(shared: &Shared, task: &TaskId) -> Result<Option<IpAddr>> {
+pub(super) fn address_of_other_task(shared: &Shared, task: &TaskId) -> Result<Option<IpAddr>> {
     let status = &shared.shared_state.borrow().status;
     let found = status
         .observations
-        .tasks
+        .other_node_reports
         .iter()
         .find(|(_, it)| it.task == *task);
     match found {
@@ -153,7 +156,7 @@ pub(super) fn address_of_other(shared: &Shared, task: &TaskId) -> Result<Option<
 }
 
 /// Returns another task's successful response.
-pub(super) async fn call(
+pub(super) async fn call_other_task(
     shared: &Shared,
     address: IpAddr,
     route: &str,
@@ -175,6 +178,6 @@ async fn text(answer: Answer) -> Result<String> {
     Ok(String::from_utf8_lossy(&body).trim().to_owned())
 }
 
-pub(super) fn conflict(why: &anyhow::Error) -> Response {
+pub(super) fn conflict_response(why: &anyhow::Error) -> Response {
     (StatusCode::CONFLICT, format!("{why:#}\n")).into_response()
 }

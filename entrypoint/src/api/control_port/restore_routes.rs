@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use planner::backup::restore::decision::RestoreChoice;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::{NameChange, RestoreJob};
+use planner::records::{NameTakeover, RestoreJob};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -21,7 +21,7 @@ use super::{Caller, Shared};
 use crate::events;
 use crate::log::error_chain;
 use crate::restore::request::{
-    AcceptedRequest, CancelRestore, DeletedCollection, LocalView, RequestError, RestoreReport,
+    AcceptedRequest, CancelRestore, CollectionToDelete, LocalView, RequestError, RestoreReport,
     RestoreRequest, RestoreResponse, RestoredBytes,
 };
 
@@ -73,7 +73,7 @@ struct StartedRestore {
     #[schema(value_type = Option<Object>)]
     decision: Option<Value>,
     /// In a dry run, the collections that would be deleted, if there are any.
-    deletes: Option<Vec<DeletedCollection>>,
+    deletes: Option<Vec<CollectionToDelete>>,
 }
 
 /// Starts a restore, or decides a disaster recovery that is waiting.
@@ -91,15 +91,15 @@ pub(super) async fn start(
 ) -> Response {
     let (owner, dry_run) = (body.owner.clone(), body.dry_run);
     let request = RestoreRequest {
-        owner: body.owner,
+        requested_by: body.owner,
         backup: body.set,
-        from: body.from,
+        source_store_url: body.from,
         collection: body.collection.map(CollectionName),
         new_name: body.new_name.map(CollectionName),
         switch_alias: body.switch,
-        replace: body.replace,
+        replace_existing: body.replace,
         accept_loss: body.accept_loss,
-        newer_qdrant: body.newer_qdrant,
+        allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
     };
     let here = {
@@ -109,13 +109,13 @@ pub(super) async fn start(
             .peers
             .iter()
             .flat_map(|peers| peers.values());
-        let others = peers.filter(|peer| peer.is_eligible());
+        let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         LocalView {
             disks: tasks.map(|task| task.resources.disk()).collect(),
-            store: status.store_id.clone(),
-            oldest_qdrant: status.oldest_qdrant.clone(),
-            outdated_member: status.outdated_member.clone(),
+            store_id: status.store_id.clone(),
+            oldest_qdrant_version: status.oldest_qdrant_version.clone(),
+            member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
         }
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
@@ -127,28 +127,28 @@ pub(super) async fn start(
         Err(error) => return refused(&membership, &error),
     };
     if dry_run {
-        return match requests.deletes(&taken).await {
-            Ok(deletes) => Json(RestoreResponse {
+        return match requests.collections_to_delete(&taken).await {
+            Ok(would_delete) => Json(RestoreResponse {
                 accepted: taken,
-                deletes,
+                would_delete,
             })
             .into_response(),
             Err(error) => refused(&membership, &error),
         };
     }
     tracing::info!(event = events::RESTORE_ASKED, "{}", taken.summary());
-    caller.record(&owner, &describe(&taken)).await;
+    caller.record_change(&owner, &describe(&taken)).await;
     (StatusCode::ACCEPTED, Json(taken)).into_response()
 }
 
 /// Describes an accepted request for the change log.
 fn describe(taken: &AcceptedRequest) -> String {
     let decision = match taken {
-        AcceptedRequest::Job(job) => return describe_job(job),
-        AcceptedRequest::Decision(decision) => decision,
+        AcceptedRequest::ManualRestore(job) => return describe_job(job),
+        AcceptedRequest::OperatorDecision(decision) => decision,
     };
     let lost: Vec<_> = decision
-        .lost_collections
+        .collections_accepted_as_lost
         .iter()
         .map(ToString::to_string)
         .collect();
@@ -166,19 +166,21 @@ fn describe_job(job: &RestoreJob) -> String {
     let pieces = job
         .collections
         .iter()
-        .map(|(name, piece)| match piece.name_change {
-            NameChange::Nothing => format!("{} as {name}", piece.from),
-            NameChange::TakeFreeName => piece.existing_name().to_string(),
-            NameChange::SwitchAlias => format!(
+        .map(|(name, piece)| match piece.name_takeover {
+            NameTakeover::NoTakeover => format!("{} as {name}", piece.name_in_backup),
+            NameTakeover::AliasUnusedOriginalName => piece.existing_name().to_string(),
+            NameTakeover::SwitchAlias => format!(
                 "{} as {name} (switching its aliases)",
                 piece.existing_name()
             ),
-            NameChange::Replace { .. } => format!("{} (replacing it)", piece.existing_name()),
+            NameTakeover::ReplaceExisting { .. } => {
+                format!("{} (replacing it)", piece.existing_name())
+            }
         });
     format!(
         "requested a restore from backup {}{}: {}",
         job.backup,
-        job.in_store(),
+        job.source_store_message_suffix(),
         pieces.collect::<Vec<_>>().join(", ")
     )
 }
@@ -196,15 +198,15 @@ pub(super) async fn cancel(
     Json(by): Json<CancelRestore>,
 ) -> Response {
     let membership = Membership::of(&shared);
-    match shared.backups.restore_requests.cancel(&by.owner).await {
+    match shared.backups.restore_requests.cancel(&by.requester).await {
         Ok(job) => {
             tracing::info!(
                 event = events::RESTORE_ASKED,
                 "Restore cancelled by {}",
-                by.owner
+                by.requester
             );
             let what = format!("cancelled the restore from backup {}", job.backup);
-            caller.record(&by.owner, &what).await;
+            caller.record_change(&by.requester, &what).await;
             (StatusCode::ACCEPTED, Json(job)).into_response()
         }
         Err(error) => refused(&membership, &error),
@@ -221,8 +223,9 @@ pub(super) async fn progress(
     State(shared): State<Shared>,
     Query(query): Query<ForwardQuery>,
 ) -> Response {
-    if !query.own
-        && let Some(report) = from_leader::<RestoreReport>(&shared, "/v1/restores?own=true").await
+    if !query.respond_locally
+        && let Some(report) =
+            fetch_from_leader::<RestoreReport>(&shared, "/v1/restores?own=true").await
     {
         return Json(report).into_response();
     }
@@ -234,12 +237,16 @@ pub(super) async fn progress(
         .disaster_recovery
         .as_ref()
         .is_some_and(|it| !it.finished);
-    let running = recovering || records.job.as_ref().is_some_and(|job| !job.has_ended());
+    let running = recovering
+        || records
+            .latest_manual_restore
+            .as_ref()
+            .is_some_and(|job| !job.has_ended());
     let restore = shared.shared_state.borrow().status.restore.clone();
-    let bytes = restore.bytes.filter(|_| running);
+    let bytes = restore.loaded_and_total_bytes.filter(|_| running);
     Json(RestoreReport {
         records,
-        needs_decision: restore.needs_decision.filter(|_| recovering),
+        needs_decision_reason: restore.operator_wait_reason.filter(|_| recovering),
         activity: restore.activity,
         bytes: bytes.map(|(done, total)| RestoredBytes { done, total }),
         from_leader: is_leader(&shared),
@@ -248,7 +255,7 @@ pub(super) async fn progress(
 }
 
 fn refused(membership: &Membership, error: &RequestError) -> Response {
-    membership.error(error.code(), &error_chain(error))
+    membership.error_response(error.http_status(), &error_chain(error))
 }
 
 pub(super) fn is_leader(shared: &Shared) -> bool {
@@ -263,7 +270,7 @@ pub(super) fn is_leader(shared: &Shared) -> bool {
 
 /// The leader's answer to a GET request. `None` if this task has to answer itself: it is the leader, or the leader is
 /// unknown, unreachable or of a release that lacks the route.
-pub(super) async fn from_leader<T: serde::de::DeserializeOwned>(
+pub(super) async fn fetch_from_leader<T: serde::de::DeserializeOwned>(
     shared: &Shared,
     path: &str,
 ) -> Option<T> {
@@ -281,22 +288,22 @@ pub(super) async fn from_leader<T: serde::de::DeserializeOwned>(
 pub(super) enum Membership {
     Member,
     /// Holds what the task is waiting for.
-    Outside(String),
+    NotMember(String),
 }
 
 impl Membership {
     pub(super) fn of(shared: &Shared) -> Self {
         let status = &shared.shared_state.borrow().status;
-        match status.role {
+        match status.raft_role {
             Some(_) => Self::Member,
-            None => Self::Outside(status.reason.clone()),
+            None => Self::NotMember(status.phase_reason.clone()),
         }
     }
 
     /// An error response. A task outside the cluster cannot have changed anything, so it asks the client to retry.
-    pub(super) fn error(&self, code: StatusCode, why: &str) -> Response {
+    pub(super) fn error_response(&self, code: StatusCode, why: &str) -> Response {
         match self {
-            Self::Outside(reason) if code == StatusCode::SERVICE_UNAVAILABLE => {
+            Self::NotMember(reason) if code == StatusCode::SERVICE_UNAVAILABLE => {
                 let line = format!(
                     "this task is not a cluster member at the moment ({reason}); retry, so that another task answers: {why}\n"
                 );
@@ -309,7 +316,7 @@ impl Membership {
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(start, cancel, progress))]
-pub(super) struct Api;
+pub(super) struct RestoreApiDoc;
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use axum::http::Method;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{self, MethodRouter};
 
-use super::guard::{self, Policy};
+use super::guard::{self, RoutePolicy};
 use super::{
     Shared, access, catalog_routes, changes, health_routes, internal_routes, openapi,
     overview_routes, pause_routes, quarantine_routes, rescue_routes, restore_routes,
@@ -21,26 +21,26 @@ use crate::restore::{serve_file, serve_other_store};
 pub(super) struct Route {
     pub method: Method,
     pub path: &'static str,
-    pub policy: Policy,
+    pub policy: RoutePolicy,
     handler: MethodRouter<Shared>,
 }
 
 #[rustfmt::skip]
 pub(super) fn all() -> Vec<Route> {
-    use Policy::{Download, Internal, Manage, Open, Read, ReadStore};
+    use RoutePolicy::{BackupFileDownload, BetweenTasks, Manage, Unauthenticated, Read, RateLimitedStoreRead};
     vec![
         // The status page contains no data. It fetches the data with the user's key.
-        get("/", Open, overview_routes::page),
+        get("/", Unauthenticated, overview_routes::page),
         // The load balancer routes `/` to Qdrant, so the page needs a second path.
-        get("/status", Open, overview_routes::page),
-        get("/livez", Open, health_routes::livez),
-        get("/readyz", Open, health_routes::readyz),
-        post(grpc_health::ROUTE, Open, health_routes::grpc_ready),
+        get("/status", Unauthenticated, overview_routes::page),
+        get("/livez", Unauthenticated, health_routes::livez),
+        get("/readyz", Unauthenticated, health_routes::readyz),
+        post(grpc_health::ROUTE, Unauthenticated, health_routes::grpc_ready),
         get("/metrics", Read, overview_routes::metrics),
 
-        get("/v1/openapi.json", Open, openapi::openapi),
-        get("/v1/access", Open, access::access),
-        get("/v1/changes", ReadStore, changes::changes),
+        get("/v1/openapi.json", Unauthenticated, openapi::openapi),
+        get("/v1/access", Unauthenticated, access::access),
+        get("/v1/changes", RateLimitedStoreRead, changes::changes),
         get("/v1/status", Read, overview_routes::status),
         get("/v1/plan", Read, overview_routes::plan),
         get("/v1/overview", Read, overview_routes::overview),
@@ -50,8 +50,8 @@ pub(super) fn all() -> Vec<Route> {
         post("/v1/pause", Manage, pause_routes::set_pause),
         delete("/v1/pause", Manage, pause_routes::end_pause),
 
-        get("/v1/catalog", ReadStore, catalog_routes::list),
-        get("/v1/catalog/{backup}", ReadStore, catalog_routes::details),
+        get("/v1/catalog", RateLimitedStoreRead, catalog_routes::list),
+        get("/v1/catalog/{backup}", RateLimitedStoreRead, catalog_routes::details),
         post("/v1/catalog/{backup}/pin", Manage, catalog_routes::pin),
         delete("/v1/catalog/{backup}/pin", Manage, catalog_routes::unpin),
         post("/v1/verifications", Manage, catalog_routes::verify),
@@ -64,35 +64,39 @@ pub(super) fn all() -> Vec<Route> {
         get("/v1/restores", Read, restore_routes::progress),
         post("/v1/restores", Manage, restore_routes::start),
         delete("/v1/restores", Manage, restore_routes::cancel),
-        get("/v1/saved-points", ReadStore, saved_points_routes::saved_points),
+        get("/v1/saved-points", RateLimitedStoreRead, saved_points_routes::saved_points),
         post("/v1/saved-points", Manage, saved_points_routes::put_points_back),
         post("/v1/rescue", Manage, rescue_routes::rescue),
         get("/v1/rescue/{task}", Manage, quarantine_routes::download_quarantined_data),
 
-        get("/v1/hello", Internal, internal_routes::report),
-        post(digest::ROUTE, Internal, internal_routes::digests),
-        post(local_sizes::ROUTE, Internal, internal_routes::replica_sizes),
-        post(loader::ROUTE, Internal, internal_routes::replica_loads),
-        post(rescue_routes::INTERNAL_ROUTE, Internal, rescue_routes::remedies),
-        post(quarantine_routes::INTERNAL_ROUTE, Internal, quarantine_routes::quarantined_data),
-        get("/v1/backups/{*file}", Download, internal_routes::backup_file),
-        get(serve_file::ROUTE, Download, internal_routes::backup_file),
-        get(serve_other_store::ROUTE, Internal, internal_routes::other_store_file),
+        get("/v1/hello", BetweenTasks, internal_routes::report),
+        post(digest::ROUTE, BetweenTasks, internal_routes::digests),
+        post(local_sizes::ROUTE, BetweenTasks, internal_routes::replica_sizes),
+        post(loader::ROUTE, BetweenTasks, internal_routes::replica_loads),
+        post(rescue_routes::INTERNAL_ROUTE, BetweenTasks, rescue_routes::remedies),
+        post(quarantine_routes::INTERNAL_ROUTE, BetweenTasks, quarantine_routes::quarantined_data),
+        get("/v1/backups/{*file}", BackupFileDownload, internal_routes::backup_file),
+        get(serve_file::ROUTE, BackupFileDownload, internal_routes::backup_file),
+        get(serve_other_store::ROUTE, BetweenTasks, internal_routes::other_store_file),
     ]
 }
 
 pub(super) fn router(shared: Shared) -> Router {
     let mut router = Router::new();
     for route in all() {
-        let guard = from_fn_with_state((shared.clone(), route.policy), guard::guard);
+        let guard = from_fn_with_state((shared.clone(), route.policy), guard::enforce_route_policy);
         router = router.route(route.path, route.handler.route_layer(guard));
     }
     router
-        .layer(map_response(guard::add_headers))
+        .layer(map_response(guard::add_security_headers))
         .with_state(shared)
 }
 
-fn get<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T, Shared>) -> Route {
+fn get<T: 'static>(
+    path: &'static str,
+    policy: RoutePolicy,
+    handler: impl Handler<T, Shared>,
+) -> Route {
     Route {
         method: Method::GET,
         path,
@@ -101,7 +105,11 @@ fn get<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T, 
     }
 }
 
-fn post<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T, Shared>) -> Route {
+fn post<T: 'static>(
+    path: &'static str,
+    policy: RoutePolicy,
+    handler: impl Handler<T, Shared>,
+) -> Route {
     Route {
         method: Method::POST,
         path,
@@ -112,7 +120,7 @@ fn post<T: 'static>(path: &'static str, policy: Policy, handler: impl Handler<T,
 
 fn delete<T: 'static>(
     path: &'static str,
-    policy: Policy,
+    policy: RoutePolicy,
     handler: impl Handler<T, Shared>,
 ) -> Route {
     Route {

@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use super::{Caller, OwnerQuery, Shared};
+use super::{Caller, OperatorNameQuery, Shared};
 use crate::repair::saved_points::{Entry, Outcome, PutBackError, Request};
 
 /// Lists the values that repairs have overwritten, or found without a majority, in the last week.
@@ -24,7 +24,7 @@ pub(super) async fn saved_points(State(shared): State<Shared>) -> Response {
 }
 
 /// Writes saved points back to all replicas. Repeat the request with `offset` while the response has `next`.
-#[utoipa::path(post, path = "/v1/saved-points", params(OwnerQuery), request_body = Request, responses(
+#[utoipa::path(post, path = "/v1/saved-points", params(OperatorNameQuery), request_body = Request, responses(
     (status = 200, description = "These points are done.", body = Outcome),
     (status = 404, description = "The entry or its collection does not exist."),
     (status = 503, description = "The store is unreadable, or Qdrant has not accepted the points. Repeating the request is safe."),
@@ -32,7 +32,7 @@ pub(super) async fn saved_points(State(shared): State<Shared>) -> Response {
 pub(super) async fn put_points_back(
     State(shared): State<Shared>,
     caller: Caller,
-    Query(by): Query<OwnerQuery>,
+    Query(by): Query<OperatorNameQuery>,
     Json(request): Json<Request>,
 ) -> Response {
     let saved_points = &shared.backups.monitoring.saved_points;
@@ -42,7 +42,7 @@ pub(super) async fn put_points_back(
             if !request.dry_run && request.offset == 0 {
                 let (id, name) = (&request.id, &outcome.collection);
                 let what = format!("put the saved points {id} back into collection {name}");
-                caller.record(by.name(), &what).await;
+                caller.record_change(by.name(), &what).await;
             }
             Json(outcome).into_response()
         }

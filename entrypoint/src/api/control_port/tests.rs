@@ -27,13 +27,13 @@ pub(crate) fn shared_status() -> SharedState {
     let status = Status {
         state: TaskState::Empty,
         ready_reason: "not yet".to_owned(),
-        oldest_qdrant: Observed::Known("1.19.0".to_owned()),
+        oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
         ..Status::starting("vectors", &"t".into(), address, "http://127.0.0.1:6335")
     };
     SharedState {
         signals: Default::default(),
         status,
-        last_progress: Instant::now(),
+        last_loop_progress_at: Instant::now(),
     }
 }
 
@@ -57,8 +57,8 @@ async fn start(
 }
 
 /// State for the monitoring routes, with a control port on which no other task listens.
-pub(crate) fn watching(qdrant: &Client) -> Monitoring {
-    Monitoring {
+pub(crate) fn watching(qdrant: &Client) -> MonitoringState {
+    MonitoringState {
         runbook: "# Runbook",
         read_only_key: Some(Secret::new("reader")),
         jwt_rbac: true,
@@ -75,23 +75,23 @@ pub(crate) fn watching(qdrant: &Client) -> Monitoring {
         )
         .unwrap(),
         // No directory can be created below a file, so this store always fails.
-        changes: ChangeLog::new(Arc::new(DirectoryStore::new("/dev/null/store")), TIMEOUT),
+        change_log: ChangeLog::new(Arc::new(DirectoryStore::new("/dev/null/store")), TIMEOUT),
         saved_points: crate::repair::saved_points::tests::open(
             "/dev/null/store".as_ref(),
             "password",
         ),
         canary: crate::canary::Canary::new(
             qdrant.clone(),
-            crate::config::Period::Off,
+            crate::config::JobInterval::Off,
             watch::channel(shared_status()).0,
             watch::channel(None).1,
         ),
-        qdrant: crate::api::metrics::QdrantMetrics::new(qdrant.clone()),
-        ports: crate::api::overview::peers::Ports {
+        qdrant_metrics: crate::api::metrics::QdrantMetricsCache::new(qdrant.clone()),
+        qdrant_ports: crate::api::overview::peers::QdrantPorts {
             http: 6333,
             grpc: 6334,
         },
-        storage: "/dev/null/storage".into(),
+        storage_dir: "/dev/null/storage".into(),
         control_port: 1,
         tls: None,
     }
@@ -115,7 +115,7 @@ pub(super) async fn serve_adjusted(
     timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
-    adjust: impl FnOnce(&mut BackupHandles),
+    adjust: impl FnOnce(&mut SubsystemHandles),
 ) -> (String, watch::Sender<SharedState>) {
     let (sender, reader) = watch::channel(shared_state);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
@@ -125,18 +125,18 @@ pub(super) async fn serve_adjusted(
     // These tests never request a backup file.
     let nothing = DirectoryStore::new("/nonexistent");
     let backup_store = BackupStore::new(Arc::new(nothing), timeout, crate::backup::OPEN);
-    let sources = RestoreSources::new(&config(env), backup_store.clone());
-    let restoring = RestoreRequests::new(&config(env), qdrant.clone(), sources.clone());
+    let restore_sources = RestoreSources::new(&config(env), backup_store.clone());
+    let restoring = RestoreRequests::new(&config(env), qdrant.clone(), restore_sources.clone());
     let inventory = Inventory::new(&config(env), backup_store.clone());
     let file_server = FileServer::new(backup_store);
-    let loader = ReplicaLoader::new(qdrant.clone(), 0, None);
-    let mut handles = BackupHandles {
+    let replica_loader = ReplicaLoader::new(qdrant.clone(), 0, None);
+    let mut handles = SubsystemHandles {
         file_server,
-        loader,
+        replica_loader,
         backup_requests: asking,
         inventory,
         restore_requests: restoring,
-        sources,
+        restore_sources,
         monitoring: watching(&qdrant),
     };
     adjust(&mut handles);
@@ -277,10 +277,10 @@ async fn the_plan_of_a_follower_names_the_leader() {
     one.status.observations.raft = Some(crate::runtime::status::Raft {
         term: 1,
         commit_index: 9,
-        committed: Instant::now(),
-        pending: 0,
+        commit_index_changed_at: Instant::now(),
+        unapplied_entries: 0,
         leader: Some(leader),
-        failing_peers: 0,
+        peers_with_send_failures: 0,
     });
     one.status.peers = vec![crate::runtime::status::Peer {
         id: leader,
@@ -305,10 +305,10 @@ async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
     let raft = crate::runtime::status::Raft {
         term: 1,
         commit_index: 9,
-        committed: Instant::now(),
-        pending: 0,
+        commit_index_changed_at: Instant::now(),
+        unapplied_entries: 0,
         leader: Some(planner::ids::PeerId(7)),
-        failing_peers: 0,
+        peers_with_send_failures: 0,
     };
     one.status.observations.raft = Some(raft);
     one.status.peers = vec![crate::runtime::status::Peer {
@@ -432,13 +432,13 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     let one = r#"{"owner":"on call","collection":"notes"}"#;
     let (code, text) = post(url(), "key", one).await;
     assert_eq!(code, 202, "{text}");
-    let record: crate::backup::request::Record = serde_json::from_str(&text).unwrap();
+    let record: crate::backup::request::BackupRequestRecord = serde_json::from_str(&text).unwrap();
     assert_eq!(get(url(), header).await, (200, text));
     let stored = keys.lock().unwrap().get("entrypoint.take").cloned();
     assert_eq!(stored.unwrap(), serde_json::to_value(&record).unwrap());
     let (code, text) = post(url(), "key", ALL).await;
     assert_eq!(code, 409);
-    let since = record.at.to_string();
+    let since = record.requested_at.to_string();
     for part in ["on call", "collection notes", &since] {
         assert!(text.contains(part), "{text}");
     }

@@ -11,18 +11,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::list::ALL;
-use super::samples::Samples;
-use crate::config::{Period as Pause, SafeName};
+use super::samples::MetricSamples;
+use crate::config::{JobInterval as Pause, SafeName};
 use crate::log;
 use crate::runtime::status::SharedState;
 
 /// The prefix of alarm metrics. They are sent only while the alarm is active, so inactive alarms cost nothing.
-pub(crate) const ALARM_PREFIX: &str = "alarm_";
-/// The metric of `OtherAlarm` in the templates. It is sent while any alarm is active that [`is_shared`].
-pub(super) const SHARED_ALARM: &str = "alarm_other";
+pub(crate) const ALARM_METRIC_PREFIX: &str = "alarm_";
+/// The metric of `OtherAlarm` in the templates. It is sent while any alarm is active that [`uses_catch_all_alarm`].
+pub(super) const CATCH_ALL_ALARM_METRIC: &str = "alarm_other";
 
 /// Whether the templates watch this alarm through `OtherAlarm`, instead of through a CloudWatch alarm of its own.
-pub(super) fn is_shared(alarm: AlarmName) -> bool {
+pub(super) fn uses_catch_all_alarm(alarm: AlarmName) -> bool {
     alarm >= AlarmName::JobStalled
 }
 
@@ -34,14 +34,14 @@ pub(crate) async fn run(
 ) {
     let Pause::Every(pause) = pause else { return };
     loop {
-        let raised = raised_within(&mut shared_state, pause).await;
+        let raised = alarms_active_during(&mut shared_state, pause).await;
         let now = Timestamp::now();
         let line = {
             let status = &shared_state.borrow().status;
             let namespace = namespace
                 .as_ref()
                 .map_or(&*status.service, SafeName::as_str);
-            line(&raised, &super::collect(status, None, now), namespace, now)
+            render_emf_line(&raised, &super::collect(status, None, now), namespace, now)
         };
         log::write_verbatim(&line);
     }
@@ -49,7 +49,7 @@ pub(crate) async fn run(
 
 /// Collects every alarm that is active at any moment of the interval. Some alarms, such as cluster loss, clear too
 /// quickly to be caught by sampling.
-pub(crate) async fn raised_within(
+pub(crate) async fn alarms_active_during(
     shared_state: &mut watch::Receiver<SharedState>,
     pause: Duration,
 ) -> BTreeSet<AlarmName> {
@@ -74,9 +74,9 @@ pub(crate) async fn raised_within(
 }
 
 /// Renders one log line in the embedded metric format.
-pub(crate) fn line(
+pub(crate) fn render_emf_line(
     raised: &BTreeSet<AlarmName>,
-    samples: &Samples,
+    samples: &MetricSamples,
     namespace: &str,
     now: Timestamp,
 ) -> String {
@@ -86,15 +86,15 @@ pub(crate) fn line(
         values.insert(name, json!(value));
     };
     for metric in ALL {
-        if let (Some(unit), [sample]) = (metric.cloudwatch, samples.of(metric)) {
+        if let (Some(unit), [sample]) = (metric.cloudwatch_unit, samples.for_metric(metric)) {
             add(metric.name.to_owned(), unit.name(), sample.value);
         }
     }
     for alarm in raised {
-        add(format!("{ALARM_PREFIX}{alarm}"), "Count", 1.0);
+        add(format!("{ALARM_METRIC_PREFIX}{alarm}"), "Count", 1.0);
     }
-    if raised.iter().copied().any(is_shared) {
-        add(SHARED_ALARM.to_owned(), "Count", 1.0);
+    if raised.iter().copied().any(uses_catch_all_alarm) {
+        add(CATCH_ALL_ALARM_METRIC.to_owned(), "Count", 1.0);
     }
     let directive = json!({
         "Namespace": namespace,

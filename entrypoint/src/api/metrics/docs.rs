@@ -5,9 +5,9 @@ use std::fmt::Write;
 
 use planner::alarms::{AlarmDefinition, AlarmName};
 
-use super::cloudwatch::{SHARED_ALARM, is_shared};
-use super::list::{ALL, Scope};
-use super::rules::{self, CloudWatch};
+use super::cloudwatch::{CATCH_ALL_ALARM_METRIC, uses_catch_all_alarm};
+use super::list::{ALL, ExportedBy};
+use super::rules::{self, CloudWatchAlarm};
 
 const HEAD: &str = "\
 # Metrics
@@ -67,23 +67,26 @@ For your own templates, `entrypoint alarms --json` prints the properties of one 
 ";
 
 /// The text of `docs/metrics.md`.
-pub fn metrics() -> String {
+pub fn render_metrics_page() -> String {
     let mut text = HEAD.to_owned();
     for (scope, title) in [
-        (Scope::Task, "Task metrics"),
+        (ExportedBy::EveryTask, "Task metrics"),
         (
-            Scope::Member,
+            ExportedBy::EveryMember,
             "Member metrics: each node's view of the cluster",
         ),
-        (Scope::Controller, "Cluster metrics: reported by the leader"),
+        (
+            ExportedBy::Controller,
+            "Cluster metrics: reported by the leader",
+        ),
     ] {
         // Writing to a String cannot fail.
         let _ = write!(
             text,
             "\n## {title}\n\n| Metric | Type | Description |\n|---|---|---|\n"
         );
-        for metric in ALL.iter().filter(|metric| metric.scope == scope) {
-            let sent = if metric.cloudwatch.is_some() {
+        for metric in ALL.iter().filter(|metric| metric.exported_by == scope) {
+            let sent = if metric.cloudwatch_unit.is_some() {
                 " ☁"
             } else {
                 ""
@@ -98,7 +101,7 @@ pub fn metrics() -> String {
 }
 
 /// Returns the runbook with the first paragraph of each alarm's section up to date, or `None` if a section is missing.
-pub fn runbook(page: &str) -> Option<String> {
+pub fn updated_runbook(page: &str) -> Option<String> {
     rules::all()
         .iter()
         .try_fold(page.to_owned(), |page, alarm| {
@@ -106,32 +109,34 @@ pub fn runbook(page: &str) -> Option<String> {
                 name,
                 severity,
                 condition,
-                meaning,
-                action,
-            } = alarm.entry;
-            let text = format!("{severity}*: {condition} {meaning} **{action}**");
+                impact,
+                operator_action,
+            } = alarm.definition;
+            let text = format!("{severity}*: {condition} {impact} **{operator_action}**");
             between(&page, &format!("\n## {name}\n\n*"), "\n\n", &text)
         })
 }
 
 /// `deploy/source/alarms.yaml`, the alarms of the CloudFormation templates.
-pub fn template() -> String {
+pub fn render_cloudformation_alarms() -> String {
     let mut text = "\
 # CloudWatch alarms for the alarms in docs/runbook.md. Generated from planner/src/alarms.rs:
 # UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 Resources:
 "
     .to_owned();
-    let shared = AlarmName::ALL.iter().filter(|alarm| is_shared(**alarm));
+    let shared = AlarmName::ALL
+        .iter()
+        .filter(|alarm| uses_catch_all_alarm(**alarm));
     let shared: Vec<_> = shared.map(|alarm| alarm.entry()).collect();
     let own = rules::all()
         .into_iter()
-        .filter(|it| !shared.contains(&it.entry));
-    let own = own.map(|it| (it.prometheus.alert, it.entry.condition, it.cloudwatch));
+        .filter(|it| !shared.contains(&it.definition));
+    let own = own.map(|it| (it.prometheus.alert, it.definition.condition, it.cloudwatch));
     let other = (
         "OtherAlarm".to_owned(),
         "The status page and the log name the active alarm.",
-        CloudWatch::while_sent(SHARED_ALARM.to_owned(), false),
+        CloudWatchAlarm::firing_while_metric_sent(CATCH_ALL_ALARM_METRIC.to_owned(), false),
     );
     for (name, description, alarm) in own.chain([other]) {
         let (period, periods) = (alarm.period, alarm.evaluation_periods);

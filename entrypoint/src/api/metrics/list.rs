@@ -7,7 +7,7 @@
 
 /// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricType {
     /// A value that can rise and fall.
     Gauge,
     /// A value that only rises, until the process restarts.
@@ -16,7 +16,7 @@ pub enum Kind {
     Untyped,
 }
 
-impl Kind {
+impl MetricType {
     /// The type's name in the Prometheus text format.
     pub fn name(self) -> &'static str {
         match self {
@@ -29,27 +29,24 @@ impl Kind {
 
 /// Which tasks export a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum ExportedBy {
     /// Every task exports the metric about itself.
-    Task,
+    EveryTask,
     /// Every member exports the metric from its own view of the cluster.
-    Member,
+    EveryMember,
     /// Only the leader exports the metric, for the whole cluster.
     Controller,
 }
 
-/// The unit of a metric that is sent to CloudWatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
+pub enum CloudWatchUnit {
     /// A dimensionless number.
     Count,
-    /// A size in bytes.
     Bytes,
-    /// A duration in seconds.
     Seconds,
 }
 
-impl Unit {
+impl CloudWatchUnit {
     /// The unit's name in CloudWatch.
     pub fn name(self) -> &'static str {
         match self {
@@ -66,11 +63,10 @@ pub struct Metric {
     /// The name in Prometheus and CloudWatch.
     pub name: &'static str,
     /// The Prometheus type.
-    pub kind: Kind,
-    /// Which tasks export the metric.
-    pub scope: Scope,
+    pub kind: MetricType,
+    pub exported_by: ExportedBy,
     /// The CloudWatch unit, or `None` if the metric is not sent to CloudWatch.
-    pub cloudwatch: Option<Unit>,
+    pub cloudwatch_unit: Option<CloudWatchUnit>,
     /// The description for the `# HELP` line and the documentation.
     pub help: &'static str,
 }
@@ -80,7 +76,7 @@ macro_rules! unit {
         None
     };
     ($unit:ident) => {
-        Some(Unit::$unit)
+        Some(CloudWatchUnit::$unit)
     };
 }
 
@@ -90,9 +86,9 @@ macro_rules! metrics {
             #[doc = $help]
             pub static $name: Metric = Metric {
                 name: $text,
-                kind: Kind::$kind,
-                scope: Scope::$scope,
-                cloudwatch: unit!($($unit)?),
+                kind: MetricType::$kind,
+                exported_by: ExportedBy::$scope,
+                cloudwatch_unit: unit!($($unit)?),
                 help: $help,
             };
         )*
@@ -103,63 +99,63 @@ macro_rules! metrics {
 }
 
 metrics! {
-    READY = "entrypoint_ready" Gauge Task [Count]
+    READY = "entrypoint_ready" Gauge EveryTask [Count]
         "1 while /readyz returns 200";
-    ALARMS = "entrypoint_alarms" Gauge Task [Count]
+    ALARMS = "entrypoint_alarms" Gauge EveryTask [Count]
         "Number of active alarms, including warnings";
-    ALARM = "entrypoint_alarm" Gauge Task []
+    ALARM = "entrypoint_alarm" Gauge EveryTask []
         "1 for each active alarm, labelled with its name in the runbook";
-    INFO = "entrypoint_info" Gauge Task []
+    INFO = "entrypoint_info" Gauge EveryTask []
         "Always 1, labelled with the entrypoint version, the Qdrant version and the zone";
-    LOST_LOG_LINES = "entrypoint_lost_log_lines_total" Counter Task []
+    LOST_LOG_LINES = "entrypoint_lost_log_lines_total" Counter EveryTask []
         "Log lines dropped because standard output was blocked";
-    EVENTS = "entrypoint_events_total" Counter Task []
+    EVENTS = "entrypoint_events_total" Counter EveryTask []
         "Log lines per event (docs/events.md) since this process started";
-    QDRANT_RESTARTS = "entrypoint_qdrant_restarts_total" Counter Task []
+    QDRANT_RESTARTS = "entrypoint_qdrant_restarts_total" Counter EveryTask []
         "Restarts of Qdrant after an unexpected exit";
-    OOM_KILLS = "entrypoint_oom_kills_total" Counter Task []
+    OOM_KILLS = "entrypoint_oom_kills_total" Counter EveryTask []
         "Processes in this container killed by the kernel's OOM killer";
-    MEMORY_LIMIT = "entrypoint_memory_limit_bytes" Gauge Task [Bytes]
+    MEMORY_LIMIT = "entrypoint_memory_limit_bytes" Gauge EveryTask [Bytes]
         "Memory limit of this container";
-    DISK_SIZE = "entrypoint_disk_size_bytes" Gauge Task []
+    DISK_SIZE = "entrypoint_disk_size_bytes" Gauge EveryTask []
         "Size of the file system that holds Qdrant's data (storage), its temporary files, or the backups (repository)";
-    DISK_FREE = "entrypoint_disk_free_bytes" Gauge Task []
+    DISK_FREE = "entrypoint_disk_free_bytes" Gauge EveryTask []
         "Free space on the file system that holds Qdrant's data, its temporary files, or the backups";
-    DESCRIPTORS_LIMIT = "entrypoint_file_descriptors_limit" Gauge Task []
+    DESCRIPTORS_LIMIT = "entrypoint_file_descriptors_limit" Gauge EveryTask []
         "Qdrant's limit on open files and sockets";
-    STORE_WRITE = "entrypoint_store_write_seconds" Gauge Task [Seconds]
+    STORE_WRITE = "entrypoint_store_write_seconds" Gauge EveryTask [Seconds]
         "Latency of the last heartbeat write to the store";
-    DNS_ADDRESSES = "entrypoint_dns_addresses" Gauge Task []
+    DNS_ADDRESSES = "entrypoint_dns_addresses" Gauge EveryTask []
         "Number of addresses in the last DNS answer";
-    DNS_FAILS = "entrypoint_dns_fails" Gauge Task []
+    DNS_FAILS = "entrypoint_dns_fails" Gauge EveryTask []
         "1 while DNS lookups fail";
-    BACKUP_READ = "entrypoint_backup_read_bytes_total" Counter Task []
+    BACKUP_READ = "entrypoint_backup_read_bytes_total" Counter EveryTask []
         "Bytes that this task has read from Qdrant for backups to the restic repository";
-    BACKUP_ADDED = "entrypoint_backup_added_bytes_total" Counter Task []
+    BACKUP_ADDED = "entrypoint_backup_added_bytes_total" Counter EveryTask []
         "Bytes that this task has added to the restic repository";
 
-    NODES = "entrypoint_nodes" Gauge Member []
+    NODES = "entrypoint_nodes" Gauge EveryMember []
         "Raft peers including this one, by state: alive, hung (the task responds but its Qdrant does not), unsure (unreachable but not confirmed dead), dead";
-    NODES_SILENT = "entrypoint_nodes_silent" Gauge Member [Count]
+    NODES_SILENT = "entrypoint_nodes_silent" Gauge EveryMember [Count]
         "Raft peers that are hung, unreachable or dead";
-    VOTERS = "entrypoint_voters" Gauge Member []
+    VOTERS = "entrypoint_voters" Gauge EveryMember []
         "Peers known to be Raft voters";
-    LEADS = "entrypoint_leads" Gauge Member []
+    LEADS = "entrypoint_leads" Gauge EveryMember []
         "1 if this task's Qdrant considers itself the Raft leader";
-    LEADER_KNOWN = "entrypoint_leader_known" Gauge Member []
+    LEADER_KNOWN = "entrypoint_leader_known" Gauge EveryMember []
         "1 while this task's Qdrant knows the Raft leader";
-    COMMIT_AGE = "entrypoint_last_commit_age_seconds" Gauge Member []
+    COMMIT_AGE = "entrypoint_last_commit_age_seconds" Gauge EveryMember []
         "Time since this task's Qdrant last saw a Raft commit; it also grows in an idle cluster";
-    FAILING_NODES = "entrypoint_failing_nodes" Gauge Member []
+    FAILING_NODES = "entrypoint_failing_nodes" Gauge EveryMember []
         "Peers to which this task's Qdrant failed to send its last Raft message";
-    GENERATION = "entrypoint_generation" Gauge Member []
+    GENERATION = "entrypoint_generation" Gauge EveryMember []
         "Number of the cluster generation that this task belongs to";
 
     DEAD = "entrypoint_nodes_dead_total" Counter Controller []
         "Peers declared dead while this task was the leader";
     REMOVED = "entrypoint_nodes_removed_total" Counter Controller []
         "Dead peers removed from Raft while this task was the leader";
-    JOINED = "entrypoint_joined_total" Counter Task []
+    JOINED = "entrypoint_joined_total" Counter EveryTask []
         "Number of times that this task's Qdrant has joined a cluster since this process started";
     SHARDS = "entrypoint_shards" Gauge Controller []
         "Shards in all collections whose state could be read";
@@ -224,65 +220,65 @@ metrics! {
     CANARY_STEP = "entrypoint_canary_step_seconds" Gauge Controller []
         "Duration of each step of the last canary run, on the slowest node";
 
-    APP_INFO = "app_info" Gauge Task []
+    APP_INFO = "app_info" Gauge EveryTask []
         "Always 1, labelled with the Qdrant version";
-    RECOVERY_MODE = "app_status_recovery_mode" Gauge Task []
+    RECOVERY_MODE = "app_status_recovery_mode" Gauge EveryTask []
         "1 while Qdrant runs in recovery mode";
-    COLLECTIONS = "collections_total" Untyped Task []
+    COLLECTIONS = "collections_total" Untyped EveryTask []
         "Number of collections, as reported by this task's Qdrant";
-    VECTORS = "collections_vector_total" Untyped Task []
+    VECTORS = "collections_vector_total" Untyped EveryTask []
         "Number of vectors in all collections, as reported by this task's Qdrant";
-    CLUSTER_ENABLED = "cluster_enabled" Gauge Task []
+    CLUSTER_ENABLED = "cluster_enabled" Gauge EveryTask []
         "Always 1, because every task runs in distributed mode";
-    CLUSTER_PEERS = "cluster_peers_total" Untyped Member []
+    CLUSTER_PEERS = "cluster_peers_total" Untyped EveryMember []
         "Number of peers that this task's Qdrant lists";
-    CLUSTER_PENDING = "cluster_pending_operations_total" Untyped Member []
+    CLUSTER_PENDING = "cluster_pending_operations_total" Untyped EveryMember []
         "Raft entries that are committed but not yet applied on this node";
-    CLUSTER_TERM = "cluster_term" Gauge Member []
+    CLUSTER_TERM = "cluster_term" Gauge EveryMember []
         "Current Raft term";
-    CLUSTER_COMMIT = "cluster_commit" Gauge Member []
+    CLUSTER_COMMIT = "cluster_commit" Gauge EveryMember []
         "Raft commit index on this node";
-    CLUSTER_VOTER = "cluster_voter" Gauge Member []
+    CLUSTER_VOTER = "cluster_voter" Gauge EveryMember []
         "1 while this task's Qdrant is a Raft voter";
-    CPU = "container_cpu_usage_seconds_total" Counter Task []
+    CPU = "container_cpu_usage_seconds_total" Counter EveryTask []
         "CPU time used by this container";
-    CPU_PERIODS = "container_cpu_cfs_periods_total" Counter Task []
+    CPU_PERIODS = "container_cpu_cfs_periods_total" Counter EveryTask []
         "Elapsed CPU quota periods";
-    CPU_THROTTLED = "container_cpu_cfs_throttled_periods_total" Counter Task []
+    CPU_THROTTLED = "container_cpu_cfs_throttled_periods_total" Counter EveryTask []
         "CPU quota periods in which this container was throttled";
-    CPU_HELD_BACK = "container_cpu_cfs_throttled_seconds_total" Counter Task []
+    CPU_HELD_BACK = "container_cpu_cfs_throttled_seconds_total" Counter EveryTask []
         "Total time for which this container was throttled";
-    DESCRIPTORS = "container_file_descriptors" Gauge Task []
+    DESCRIPTORS = "container_file_descriptors" Gauge EveryTask []
         "Files and sockets that Qdrant has open";
-    MEMORY_CACHE = "container_memory_cache" Gauge Task []
+    MEMORY_CACHE = "container_memory_cache" Gauge EveryTask []
         "Bytes in the page cache";
-    MEMORY_MAPPED = "container_memory_mapped_file" Gauge Task []
+    MEMORY_MAPPED = "container_memory_mapped_file" Gauge EveryTask []
         "Bytes of memory-mapped files";
-    MEMORY_RSS = "container_memory_rss" Gauge Task [Bytes]
+    MEMORY_RSS = "container_memory_rss" Gauge EveryTask [Bytes]
         "Bytes of anonymous memory, which counts towards an OOM kill";
-    MEMORY_WORKING_SET = "container_memory_working_set_bytes" Gauge Task []
+    MEMORY_WORKING_SET = "container_memory_working_set_bytes" Gauge EveryTask []
         "Memory in use, excluding inactive page cache";
-    RSS_ANON = "qdrant_node_rssanon_bytes" Gauge Task []
+    RSS_ANON = "qdrant_node_rssanon_bytes" Gauge EveryTask []
         "Anonymous memory of the Qdrant process";
-    RECEIVED = "container_network_receive_bytes_total" Counter Task []
+    RECEIVED = "container_network_receive_bytes_total" Counter EveryTask []
         "Bytes received over the network";
-    SENT = "container_network_transmit_bytes_total" Counter Task []
+    SENT = "container_network_transmit_bytes_total" Counter EveryTask []
         "Bytes sent over the network";
-    VOLUME_SIZE = "kubelet_volume_stats_capacity_bytes" Gauge Task []
+    VOLUME_SIZE = "kubelet_volume_stats_capacity_bytes" Gauge EveryTask []
         "Size of Qdrant's data disk";
-    VOLUME_USED = "kubelet_volume_stats_used_bytes" Gauge Task []
+    VOLUME_USED = "kubelet_volume_stats_used_bytes" Gauge EveryTask []
         "Used space on Qdrant's data disk";
-    VOLUME_FREE = "kubelet_volume_stats_available_bytes" Gauge Task [Bytes]
+    VOLUME_FREE = "kubelet_volume_stats_available_bytes" Gauge EveryTask [Bytes]
         "Available space on Qdrant's data disk";
-    VOLUME_INODES = "kubelet_volume_stats_inodes" Gauge Task []
+    VOLUME_INODES = "kubelet_volume_stats_inodes" Gauge EveryTask []
         "Total inodes on Qdrant's data disk";
-    VOLUME_INODES_USED = "kubelet_volume_stats_inodes_used" Gauge Task []
+    VOLUME_INODES_USED = "kubelet_volume_stats_inodes_used" Gauge EveryTask []
         "Used inodes on Qdrant's data disk";
-    LIMITS = "kube_pod_container_resource_limits" Gauge Task []
+    LIMITS = "kube_pod_container_resource_limits" Gauge EveryTask []
         "Resource limits of this task (resource memory, unit byte)";
-    POD_READY = "kube_pod_status_ready" Gauge Task []
+    POD_READY = "kube_pod_status_ready" Gauge EveryTask []
         "Same as entrypoint_ready, by condition (true, false)";
-    POD_RESTARTS = "kube_pod_container_status_restarts_total" Counter Task []
+    POD_RESTARTS = "kube_pod_container_status_restarts_total" Counter EveryTask []
         "Same as entrypoint_qdrant_restarts_total, because the container itself is never restarted";
 }
 

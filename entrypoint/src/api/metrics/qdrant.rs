@@ -14,7 +14,7 @@ const MAX_AGE: Duration = Duration::from_secs(180);
 
 /// Values read from Qdrant's own `/metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct QdrantValues {
+pub struct QdrantMetricValues {
     /// The number of collections.
     pub collections: Option<f64>,
     /// The number of vectors in all collections.
@@ -23,7 +23,7 @@ pub struct QdrantValues {
     pub recovery_mode: Option<f64>,
 }
 
-impl QdrantValues {
+impl QdrantMetricValues {
     /// Parses the Prometheus text format. Missing or malformed metrics are `None`.
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
@@ -42,7 +42,7 @@ impl QdrantValues {
 
 /// A cache of the local Qdrant's metrics.
 #[derive(Clone)]
-pub(crate) struct QdrantMetrics {
+pub(crate) struct QdrantMetricsCache {
     client: Client,
     last: Arc<Mutex<Last>>,
 }
@@ -50,10 +50,10 @@ pub(crate) struct QdrantMetrics {
 #[derive(Default)]
 struct Last {
     begun: Option<Instant>,
-    answer: Option<(Instant, QdrantValues)>,
+    answer: Option<(Instant, QdrantMetricValues)>,
 }
 
-impl QdrantMetrics {
+impl QdrantMetricsCache {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
@@ -62,7 +62,7 @@ impl QdrantMetrics {
     }
 
     /// Returns the cached values, and starts a background refresh if one is due.
-    pub(crate) async fn recent(&self) -> Option<QdrantValues> {
+    pub(crate) async fn get_and_refresh_if_due(&self) -> Option<QdrantMetricValues> {
         let mut last = self.last.lock().await;
         if last
             .begun
@@ -73,7 +73,7 @@ impl QdrantMetrics {
             tokio::spawn(async move {
                 // On failure, keep the cached values until they expire.
                 if let Ok(text) = this.client.metrics().await {
-                    let answer = Some((Instant::now(), QdrantValues::parse(&text)));
+                    let answer = Some((Instant::now(), QdrantMetricValues::parse(&text)));
                     this.last.lock().await.answer = answer;
                 }
             });
@@ -91,8 +91,11 @@ mod tests {
     fn valid_metrics_are_read_even_if_others_are_malformed() {
         let text =
             "# TYPE collections_total gauge\ncollections_total 3\ncollections_vector_total x\n";
-        let values = QdrantValues::parse(text);
+        let values = QdrantMetricValues::parse(text);
         assert_eq!((values.collections, values.vectors), (Some(3.0), None));
-        assert_eq!(QdrantValues::parse("<html>"), QdrantValues::default());
+        assert_eq!(
+            QdrantMetricValues::parse("<html>"),
+            QdrantMetricValues::default()
+        );
     }
 }

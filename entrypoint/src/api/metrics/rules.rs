@@ -6,7 +6,7 @@ use std::fmt::Write;
 use planner::alarms::{AlarmDefinition, AlarmName, Severity};
 use serde::Serialize;
 
-use super::cloudwatch::ALARM_PREFIX;
+use super::cloudwatch::ALARM_METRIC_PREFIX;
 use super::list::READY;
 
 /// An alarm with its rules for external monitoring systems.
@@ -14,16 +14,14 @@ use super::list::READY;
 pub struct AlarmRules {
     /// The alarm's name, severity and documentation.
     #[serde(flatten)]
-    pub entry: AlarmDefinition,
-    /// The Prometheus rule.
-    pub prometheus: Prometheus,
+    pub definition: AlarmDefinition,
+    pub prometheus: PrometheusRule,
     /// The CloudWatch alarm, which requires `ENTRYPOINT_CLOUDWATCH`.
-    pub cloudwatch: CloudWatch,
+    pub cloudwatch: CloudWatchAlarm,
 }
 
-/// A Prometheus alerting rule.
 #[derive(Debug, Serialize)]
-pub struct Prometheus {
+pub struct PrometheusRule {
     /// The name of the alert.
     pub alert: String,
     /// The PromQL expression.
@@ -36,7 +34,7 @@ pub struct Prometheus {
 /// The properties of an `AWS::CloudWatch::Alarm`. Its metric has no dimensions.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct CloudWatch {
+pub struct CloudWatchAlarm {
     /// The metric, in the namespace of ENTRYPOINT_CLOUDWATCH_NAMESPACE.
     pub metric_name: String,
     /// The statistic that is compared with the threshold.
@@ -60,8 +58,8 @@ const NO_METRICS: AlarmDefinition = AlarmDefinition {
     name: "no_task_answers",
     severity: Severity::Critical,
     condition: "No task has reported metrics for two minutes.",
-    meaning: "The service is down, or its metrics are not being collected.",
-    action: "Check in ECS whether tasks are running, and why the last ones stopped.",
+    impact: "The service is down, or its metrics are not being collected.",
+    operator_action: "Check in ECS whether tasks are running, and why the last ones stopped.",
 };
 
 /// The alarm that fires when tasks report metrics but none is ready.
@@ -69,28 +67,32 @@ const UNREADY: AlarmDefinition = AlarmDefinition {
     name: "no_task_ready",
     severity: Severity::Critical,
     condition: "No task has been ready for two minutes.",
-    meaning: "The load balancer has no healthy target.",
-    action: "Find the reason on any task's status page, or run `entrypoint status`.",
+    impact: "The load balancer has no healthy target.",
+    operator_action: "Find the reason on any task's status page, or run `entrypoint status`.",
 };
 
 /// Every alarm, in the order of the documentation.
 pub fn all() -> Vec<AlarmRules> {
     let raised = AlarmName::ALL.iter().map(|alarm| {
-        let entry = alarm.entry();
+        let definition = alarm.entry();
         AlarmRules {
-            prometheus: Prometheus {
-                alert: title(entry.name),
+            prometheus: PrometheusRule {
+                alert: title(definition.name),
                 expr: format!(
                     "max by (name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
-                    entry.name
+                    definition.name
                 ),
-                pending_period: if alarm.is_routine() { "2m" } else { "0m" },
+                pending_period: if alarm.is_routine_warning() {
+                    "2m"
+                } else {
+                    "0m"
+                },
             },
-            cloudwatch: CloudWatch::while_sent(
-                format!("{ALARM_PREFIX}{}", entry.name),
-                alarm.is_routine(),
+            cloudwatch: CloudWatchAlarm::firing_while_metric_sent(
+                format!("{ALARM_METRIC_PREFIX}{}", definition.name),
+                alarm.is_routine_warning(),
             ),
-            entry,
+            definition,
         }
     });
     let outside = [
@@ -99,27 +101,27 @@ pub fn all() -> Vec<AlarmRules> {
     ];
     let outside = outside
         .into_iter()
-        .map(|(entry, expr, treat_missing_data)| AlarmRules {
-            prometheus: Prometheus {
-                alert: title(entry.name),
+        .map(|(definition, expr, treat_missing_data)| AlarmRules {
+            prometheus: PrometheusRule {
+                alert: title(definition.name),
                 expr,
                 pending_period: "2m",
             },
-            cloudwatch: CloudWatch {
+            cloudwatch: CloudWatchAlarm {
                 metric_name: READY.name.to_owned(),
                 comparison_operator: "LessThanThreshold",
                 datapoints_to_alarm: 2,
                 treat_missing_data,
-                ..CloudWatch::new()
+                ..CloudWatchAlarm::new()
             },
-            entry,
+            definition,
         });
     outside.chain(raised).collect()
 }
 
-impl CloudWatch {
+impl CloudWatchAlarm {
     /// An alarm that fires while the tasks send the metric.
-    pub(super) fn while_sent(metric_name: String, is_routine: bool) -> Self {
+    pub(super) fn firing_while_metric_sent(metric_name: String, is_routine: bool) -> Self {
         Self {
             metric_name,
             comparison_operator: "GreaterThanThreshold",
@@ -154,7 +156,7 @@ fn title(name: &str) -> String {
 }
 
 /// Renders the Prometheus rules file. Strings are quoted as JSON, which is valid YAML.
-pub fn prometheus() -> String {
+pub fn render_prometheus_rules() -> String {
     let mut text = "\
 # Prometheus alerts, one for each alarm in docs/runbook.md. Generated from planner/src/alarms.rs: edit that file
 # and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
@@ -165,7 +167,9 @@ groups:
     .to_owned();
     for alarm in all() {
         let AlarmRules {
-            entry, prometheus, ..
+            definition,
+            prometheus,
+            ..
         } = alarm;
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         // Writing to a String cannot fail.
@@ -177,12 +181,12 @@ groups:
             prometheus.alert,
             quoted(&prometheus.expr),
             prometheus.pending_period,
-            entry.severity,
-            entry.name,
-            quoted(entry.condition),
-            quoted(entry.meaning),
-            quoted(entry.action),
-            entry.name,
+            definition.severity,
+            definition.name,
+            quoted(definition.condition),
+            quoted(definition.impact),
+            quoted(definition.operator_action),
+            definition.name,
         );
     }
     text

@@ -10,9 +10,8 @@ use super::list::{ALL, Metric};
 /// A label and its value.
 pub(crate) type Label<'a> = (&'static str, &'a str);
 
-/// One value of a metric.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
+pub struct MetricSample {
     /// The labels that distinguish this sample from others of the same metric.
     pub labels: Vec<(&'static str, String)>,
     /// The sample's value, which is always finite.
@@ -64,11 +63,11 @@ impl MetricValue for Duration {
 
 /// The samples of one scrape, by metric name.
 #[derive(Debug, Default)]
-pub struct Samples {
-    all: HashMap<&'static str, Vec<Sample>>,
+pub struct MetricSamples {
+    all: HashMap<&'static str, Vec<MetricSample>>,
 }
 
-impl Samples {
+impl MetricSamples {
     /// Adds a sample without labels. `None` adds nothing.
     pub fn put<F: MetricValue>(&mut self, metric: &'static Metric, value: Option<F>) {
         self.put_labeled(metric, &[], value);
@@ -90,11 +89,10 @@ impl Samples {
             .map(|(name, value)| (*name, (*value).to_owned()));
         let labels = labels.collect();
         let samples = self.all.entry(metric.name).or_default();
-        samples.push(Sample { labels, value });
+        samples.push(MetricSample { labels, value });
     }
 
-    /// Returns the samples of a metric.
-    pub fn of(&self, metric: &Metric) -> &[Sample] {
+    pub fn for_metric(&self, metric: &Metric) -> &[MetricSample] {
         self.all.get(metric.name).map_or(&[], Vec::as_slice)
     }
 
@@ -102,10 +100,10 @@ impl Samples {
     ///
     /// This is handwritten because the library that Qdrant uses cannot write untyped metrics, and the OpenMetrics
     /// library writes counter names that `promtool check metrics` rejects.
-    pub fn text(&self) -> String {
+    pub fn to_prometheus_text(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
         for metric in ALL {
-            let samples = self.of(metric);
+            let samples = self.for_metric(metric);
             if samples.is_empty() {
                 continue;
             }
@@ -147,9 +145,9 @@ mod tests {
 
     #[test]
     fn label_values_are_escaped() {
-        let mut samples = Samples::default();
+        let mut samples = MetricSamples::default();
         samples.put_labeled(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
-        let text = samples.text();
+        let text = samples.to_prometheus_text();
         let last = text.lines().last().unwrap();
         assert_eq!(last, r#"entrypoint_alarm{name="a\"} 1\nb\\"} 1"#);
         assert_eq!(text.lines().count(), 3);
@@ -157,9 +155,9 @@ mod tests {
 
     #[test]
     fn unknown_values_are_omitted() {
-        let mut samples = Samples::default();
+        let mut samples = MetricSamples::default();
         samples.put(&list::READY, None::<u64>);
         samples.put(&list::SET_AGE, Some(f64::NAN));
-        assert_eq!(samples.text(), "");
+        assert_eq!(samples.to_prometheus_text(), "");
     }
 }

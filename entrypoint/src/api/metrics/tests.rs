@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName};
-use planner::backup::verify::plan::VerificationAges;
+use planner::backup::verify::plan::VerificationRecency;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, VerificationLevel};
+use planner::records::backup::{BackupTrigger, VerificationLevel};
 use planner::repair::cluster_view::{
     ClusterView, Collection, Replica, ReplicaState, ServiceView, Shard,
 };
@@ -22,8 +22,8 @@ use planner::time::Utc;
 
 use super::*;
 use crate::api::control_port::tests::shared_status;
-use crate::platform::vitals::{DirectoryRole, Disk, Memory};
-use crate::runtime::cluster::PlannedCluster;
+use crate::platform::vitals::{DirectoryRole, DiskSpace, Memory};
+use crate::runtime::cluster::ClusterAtPlanning;
 use crate::runtime::cluster::count_replicas;
 use crate::runtime::status::Backup;
 use crate::runtime::status::{BackupSummary, Raft, Status};
@@ -32,17 +32,17 @@ fn at(seconds: u64) -> Utc {
     Utc::from_unix(seconds).unwrap()
 }
 
-fn backup(missing: usize, origin: BackupOrigin) -> Backup {
-    let id = BackupId::at(at(1_800_000_000));
+fn backup(missing: usize, origin: BackupTrigger) -> Backup {
+    let id = BackupId::from_time(at(1_800_000_000));
     Backup {
         id,
-        at: id.time().unix(),
+        started_at_unix_secs: id.time().unix_seconds(),
         complete: Some(false),
-        missing: Some(missing),
+        incomplete_collections: Some(missing),
         bytes: Some(1 << 30),
-        seconds: Some(40),
+        duration_seconds: Some(40),
         origin: Some(origin),
-        verified: None,
+        verified_level: None,
         is_corrupt: false,
         pinned: false,
         is_being_deleted: false,
@@ -51,15 +51,15 @@ fn backup(missing: usize, origin: BackupOrigin) -> Backup {
 
 fn text(status: &Status) -> String {
     let now = Timestamp::from_second(1_800_000_600).unwrap();
-    collect(status, None, now).text()
+    collect(status, None, now).to_prometheus_text()
 }
 
 /// The status of a controller with `shards` shards. Each has three replicas, one of which is Dead.
 pub(crate) fn controller(shards: u32) -> Status {
     let replica = |state: &str| Replica {
         state: ReplicaState::parse(state),
-        bytes: None,
-        memory: None,
+        disk_bytes: None,
+        estimated_memory_bytes: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     };
@@ -71,7 +71,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     };
     let collection = Collection {
         replication_factor: 3,
-        busy_with: None,
+        running_operation: None,
         shards: (0..shards).map(|id| (ShardId(id), shard.clone())).collect(),
         transfers: Vec::new(),
     };
@@ -83,7 +83,7 @@ pub(crate) fn controller(shards: u32) -> Status {
         paused: None,
         desired_tasks: Some(3),
         peers: [1, 2, 3].map(|id| (PeerId(id), peer.clone())).into(),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         collections: Observed::Known([(name, Observed::Known(collection))].into()),
         lost_shards: Default::default(),
         service: ServiceView::default(),
@@ -93,35 +93,37 @@ pub(crate) fn controller(shards: u32) -> Status {
     let mut others = view.peers.clone();
     others.remove(&view.local_peer);
     status.observations.peers = Some(Arc::new(others));
-    status.controller.record_view(Some(Arc::new(PlannedCluster {
-        replicas: count_replicas::count(&view),
-        report: ClusterReport {
-            collections_read: true,
-            shards: shards as usize,
-            ..ClusterReport::default()
-        },
-        view,
-        at: Timestamp::UNIX_EPOCH,
-    })));
+    status
+        .controller
+        .record_view(Some(Arc::new(ClusterAtPlanning {
+            replica_counts: count_replicas::count(&view),
+            report: ClusterReport {
+                is_collection_list_known: true,
+                shards: shards as usize,
+                ..ClusterReport::default()
+            },
+            view,
+            read_at: Timestamp::UNIX_EPOCH,
+        })));
     status
 }
 
 /// A status with data for every group of metrics.
 fn full() -> Status {
     let mut status = controller(10);
-    status.details.qdrant = Some("1.19.0".to_owned());
+    status.details.qdrant_version = Some("1.19.0".to_owned());
     status.active_alarms = vec![
         ActiveAlarm::new(AlarmName::DiskHigh, "a"),
         ActiveAlarm::new(AlarmName::DiskHigh, "b"),
     ];
-    status.alarms = vec!["a".to_owned(), "b".to_owned()];
+    status.alarm_texts = vec!["a".to_owned(), "b".to_owned()];
     status.vitals.memory = Some(Memory {
         used: 900,
         limit: Some(1000),
         anonymous: Some(300),
         ..Memory::default()
     });
-    let disk = Disk {
+    let disk = DiskSpace {
         size: 100,
         free: 40,
         inodes: 0,
@@ -131,32 +133,35 @@ fn full() -> Status {
     status.observations.raft = Some(Raft {
         term: 3,
         commit_index: 99,
-        committed: Instant::now(),
-        pending: 0,
+        commit_index_changed_at: Instant::now(),
+        unapplied_entries: 0,
         leader: Some(PeerId(1)),
-        failing_peers: 0,
+        peers_with_send_failures: 0,
     });
     status.backups.summary = Some(BackupSummary {
-        newest: Some(BackupId::at(at(1_800_000_000))),
-        missed: 3,
+        newest_complete: Some(BackupId::from_time(at(1_800_000_000))),
+        missed_scheduled_backups: 3,
         all: vec![
-            backup(5, BackupOrigin::Scheduled),
-            backup(7, BackupOrigin::Manual),
+            backup(5, BackupTrigger::Scheduled),
+            backup(7, BackupTrigger::Manual),
         ],
     });
-    let mut verifications = VerificationAges::default();
+    let mut verifications = VerificationRecency::default();
+    verifications.newest_passed_by_level.insert(
+        VerificationLevel::L0,
+        BackupId::from_time(at(1_800_000_000)),
+    );
     verifications
-        .newest
-        .insert(VerificationLevel::L0, BackupId::at(at(1_800_000_000)));
-    verifications
-        .last_passed
+        .last_pass_time_by_level
         .insert(VerificationLevel::L2, at(1_799_999_000));
-    status.verification.ages = Some(verifications);
+    status.verification.time_since_verified = Some(verifications);
     status.restore.activity = "b is filled".to_owned();
-    status.restore.progress = Some((1, 3));
-    status.observations.dns = Some(Observed::Known(6));
-    status.observations.backup_bytes =
-        Some(crate::runtime::status::BackupBytes { read: 9, added: 2 });
+    status.restore.restored_and_total_collections = Some((1, 3));
+    status.observations.dns_address_count = Some(Observed::Known(6));
+    status.observations.backup_bytes = Some(crate::runtime::status::BackupBytes {
+        read_from_qdrant: 9,
+        added_to_repository: 2,
+    });
     status
 }
 
@@ -209,7 +214,7 @@ fn each_known_value_is_exported_once() {
 #[test]
 fn a_backup_dated_in_the_future_has_a_negative_age() {
     let behind = Timestamp::from_second(1_799_999_940).unwrap();
-    let text = collect(&full(), None, behind).text();
+    let text = collect(&full(), None, behind).to_prometheus_text();
     assert!(text.contains("entrypoint_set_age_seconds -60\n"), "{text}");
 }
 
@@ -248,10 +253,14 @@ fn promtool_finds_nothing_wrong() {
 #[test]
 fn every_rule_fires_for_its_alarm_and_for_no_other() {
     let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("rules.yaml"), rules::prometheus()).unwrap();
+    std::fs::write(
+        folder.path().join("rules.yaml"),
+        rules::render_prometheus_rules(),
+    )
+    .unwrap();
     let mut tests = "rule_files: [rules.yaml]\nevaluation_interval: 1m\ntests:\n".to_owned();
     for alarm in rules::all() {
-        let name = alarm.entry.name;
+        let name = alarm.definition.name;
         let series = match name {
             "no_task_answers" => String::new(),
             "no_task_ready" => {
@@ -283,10 +292,15 @@ fn every_rule_fires_for_its_alarm_and_for_no_other() {
 
 #[test]
 fn every_alarm_sends_a_metric_that_exactly_one_alarm_of_the_templates_watches() {
-    let template = docs::template();
-    let samples = Samples::default();
+    let template = docs::render_cloudformation_alarms();
+    let samples = MetricSamples::default();
     for alarm in AlarmName::ALL {
-        let line = cloudwatch::line(&[*alarm].into(), &samples, "search", Timestamp::UNIX_EPOCH);
+        let line = cloudwatch::render_emf_line(
+            &[*alarm].into(),
+            &samples,
+            "search",
+            Timestamp::UNIX_EPOCH,
+        );
         let sent: BTreeMap<String, serde_json::Value> = serde_json::from_str(&line).unwrap();
         let watchers = |name| template.matches(&format!("MetricName: {name},")).count();
         assert_eq!(sent.keys().map(watchers).sum::<usize>(), 1, "{line}");
@@ -300,7 +314,7 @@ fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
     let status = full();
     let all = AlarmName::ALL.iter().copied().collect();
     let now = Timestamp::from_second(1_800_000_600).unwrap();
-    let line = cloudwatch::line(&all, &collect(&status, None, now), "search", now);
+    let line = cloudwatch::render_emf_line(&all, &collect(&status, None, now), "search", now);
     assert!(
         line.len() < 16 << 10 && !line.contains('\n'),
         "{}",
@@ -326,7 +340,7 @@ fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
 async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
     let (sender, mut receiver) = tokio::sync::watch::channel(shared_status());
     let alarm = AlarmName::ALL[0];
-    let collects = cloudwatch::raised_within(&mut receiver, Duration::from_millis(200));
+    let collects = cloudwatch::alarms_active_during(&mut receiver, Duration::from_millis(200));
     let raises = async {
         sender.send_modify(|shared_status| {
             shared_status.status.active_alarms = vec![ActiveAlarm::new(alarm, "for a moment")]
@@ -339,7 +353,7 @@ async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
     let (all, ()) = tokio::join!(collects, raises);
     assert_eq!(all, [alarm].into());
     assert!(
-        cloudwatch::raised_within(&mut receiver, Duration::ZERO)
+        cloudwatch::alarms_active_during(&mut receiver, Duration::ZERO)
             .await
             .is_empty()
     );

@@ -10,12 +10,12 @@ use planner::repair::cluster_view::CollectionOperation::{Resharding, Restore, Sn
 use planner::repair::cluster_view::{Collection, ReplicaState, Shard};
 use serde_json::{Value, json};
 
-use crate::runtime::cluster::PlannedCluster;
+use crate::runtime::cluster::ClusterAtPlanning;
 
 type Index = BTreeMap<PeerId, usize>;
 
 /// Encodes the cluster as JSON. `nodes` maps each peer to its index in the node list.
-pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
+pub(crate) fn cluster_json(seen: &ClusterAtPlanning, nodes: &Index) -> Value {
     let (view, report) = (&seen.view, &seen.report);
     let collections = match &view.collections {
         Observed::Unknown(why) => json!({ "unknown": why }),
@@ -28,16 +28,16 @@ pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
             .collect(),
     };
     json!({
-        "at": seen.at,
+        "at": seen.read_at,
         "wanted_tasks": view.desired_tasks,
         "scale_out_limit": scale_out::why_more_tasks_cannot_help(view),
         "paused": view.paused.as_ref().map(|pause| {
-            json!({ "owner": pause.owner, "reason": pause.reason })
+            json!({ "owner": pause.requested_by, "reason": pause.reason })
         }),
-        "copies": { "wanted": seen.replicas.desired, "active": seen.replicas.active },
+        "copies": { "wanted": seen.replica_counts.desired, "active": seen.replica_counts.active },
         "shards": {
             "all": report.shards,
-            "incomplete": seen.replicas.under_replicated,
+            "incomplete": seen.replica_counts.under_replicated,
             "one_copy": report.single_replica_shards,
             "zone_short": report.zone_imbalanced_shards,
             "unavailable": report.unavailable_shards.len(),
@@ -47,7 +47,12 @@ pub(crate) fn of(seen: &PlannedCluster, nodes: &Index) -> Value {
     })
 }
 
-fn collection(seen: &PlannedCluster, name: &str, collection: &Collection, nodes: &Index) -> Value {
+fn collection(
+    seen: &ClusterAtPlanning,
+    name: &str,
+    collection: &Collection,
+    nodes: &Index,
+) -> Value {
     let place = |peer: &PeerId| nodes.get(peer);
     let lost = |id| {
         let mut losses = seen.view.lost_shards.iter();
@@ -57,8 +62,8 @@ fn collection(seen: &PlannedCluster, name: &str, collection: &Collection, nodes:
     json!({
         "name": name,
         "factor": collection.replication_factor,
-        "resharding": collection.busy_with == Some(Resharding),
-        "restoring": matches!(collection.busy_with, Some(Restore | SnapshotRecovery)),
+        "resharding": collection.running_operation == Some(Resharding),
+        "restoring": matches!(collection.running_operation, Some(Restore | SnapshotRecovery)),
         "shards": shards.map(|(id, shard)| json!({
             "id": id,
             "key": shard.key,
@@ -95,7 +100,7 @@ mod tests {
     #[test]
     fn a_restore_is_not_shown_as_resharding() {
         let status = crate::api::metrics::tests::controller(1);
-        let mut cluster = PlannedCluster::clone(&status.controller.cluster.unwrap());
+        let mut cluster = ClusterAtPlanning::clone(&status.controller.cluster.unwrap());
         let name = cluster
             .view
             .readable_collections()
@@ -103,8 +108,8 @@ mod tests {
             .unwrap()
             .0
             .clone();
-        cluster.view.mark_restoring(&name);
-        let shown = &of(&cluster, &Index::new())["collections"][0];
+        cluster.view.flag_collection_restoring(&name);
+        let shown = &cluster_json(&cluster, &Index::new())["collections"][0];
         assert_eq!(shown["restoring"], true);
         assert_eq!(shown["resharding"], false);
     }

@@ -9,21 +9,29 @@ use crate::runtime::status::Status;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TaskDisk {
     pub task: TaskId,
-    pub cluster: Option<StoreId>,
+    #[serde(rename = "cluster")]
+    pub store_id: Option<StoreId>,
     pub generation: Option<GenerationId>,
     /// Whether that is the highest formed generation in the store; `None` if either is unknown.
-    pub is_current: Option<bool>,
+    #[serde(rename = "is_current")]
+    pub is_current_generation: Option<bool>,
     /// The state of Qdrant, as a phrase.
-    pub qdrant: String,
+    #[serde(rename = "qdrant")]
+    pub qdrant_state_text: String,
     pub quarantined: bool,
-    pub waits_for_claim: bool,
+    #[serde(rename = "waits_for_claim")]
+    pub stopped_for_quorum_recovery: bool,
     #[serde(flatten)]
     pub rescue: RescueStatus,
 }
 
 pub(super) fn all(status: &Status) -> Vec<TaskDisk> {
-    let own = status.report();
-    let reports = status.observations.tasks.values().chain([&own]);
+    let own = status.node_report();
+    let reports = status
+        .observations
+        .other_node_reports
+        .values()
+        .chain([&own]);
     let mut disks: Vec<_> = reports.map(|report| of(report, status)).collect();
     disks.sort_by(|one, other| one.task.cmp(&other.task));
     disks
@@ -31,9 +39,9 @@ pub(super) fn all(status: &Status) -> Vec<TaskDisk> {
 
 fn of(report: &NodeReport, status: &Status) -> TaskDisk {
     let rescue = report.details.rescue.clone();
-    let waits_for_claim = report.details.recovery.stopped_for_claim.is_some();
-    let qdrant = match (rescue.failing, &rescue.cause) {
-        _ if waits_for_claim => "is stopped for a quorum recovery".to_owned(),
+    let stopped_for_quorum_recovery = report.details.recovery.stopped_for_recovery_claim.is_some();
+    let qdrant_state_text = match (rescue.is_failing_despite_restarts, &rescue.crash_cause) {
+        _ if stopped_for_quorum_recovery => "is stopped for a quorum recovery".to_owned(),
         (true, Some(cause)) => format!("keeps failing while {cause}"),
         (true, None) => "keeps failing; its log shows why".to_owned(),
         (false, Some(cause)) => format!("has failed while {cause}"),
@@ -43,15 +51,15 @@ fn of(report: &NodeReport, status: &Status) -> TaskDisk {
     let generations = report
         .generation
         .as_ref()
-        .zip(status.observations.formed.as_ref());
+        .zip(status.observations.highest_formed_generation.as_ref());
     TaskDisk {
         task: report.task.clone(),
-        cluster: report.store_id.clone(),
+        store_id: report.store_id.clone(),
         generation: report.generation.clone(),
-        is_current: generations.map(|(own, formed)| own == formed),
-        qdrant,
-        quarantined: report.quarantined,
-        waits_for_claim,
+        is_current_generation: generations.map(|(own, formed)| own == formed),
+        qdrant_state_text,
+        quarantined: report.has_quarantined_data,
+        stopped_for_quorum_recovery,
         rescue,
     }
 }

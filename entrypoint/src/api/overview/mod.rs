@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 
 pub(crate) use self::disks::TaskDisk;
 use crate::log::recent_events;
-use crate::platform::discovery::host_of;
+use crate::platform::discovery::ip_of_peer_uri;
 use crate::runtime::status::Status;
 
 /// The number of recent events in the overview.
 const EVENTS: usize = 80;
 
 /// Builds the overview from this task's own status.
-pub(crate) fn of(status: &Status) -> Value {
+pub(crate) fn build_overview(status: &Status) -> Value {
     let nodes = nodes::all(status);
     let index: BTreeMap<_, _> = nodes
         .iter()
@@ -39,26 +39,26 @@ pub(crate) fn of(status: &Status) -> Value {
             "task": status.task,
             "controller": seen.is_some(),
             "phase": status.phase,
-            "reason": status.reason,
+            "reason": status.phase_reason,
             "ready": status.ready,
             "ready_reason": status.ready_reason,
         },
         "alarms": alarms(status),
         "nodes": nodes,
         "disks": disks::all(status),
-        "cluster": seen.map(|seen| cluster::of(seen, &index)),
+        "cluster": seen.map(|seen| cluster::cluster_json(seen, &index)),
         "plan": seen.map(|_| &status.controller.plan),
-        "divergence": status.comparison.divergence,
+        "divergence": status.comparison.differing_shards_json,
         "repair": {
             "running_seconds": status.controller.under_replication.since.map(|since| since.elapsed().as_secs()),
-            "last_seconds": status.controller.under_replication.last.map(|last| last.as_secs()),
+            "last_seconds": status.controller.under_replication.previous_duration.map(|last| last.as_secs()),
         },
         "backups": {
             "kept": status.backups.summary,
             "making": status.backups.running,
             "says": status.backups.wait_reason,
             "verification": status.verification.wait_reason,
-            "proofs": status.verification.ages,
+            "proofs": status.verification.time_since_verified,
         },
         "restore": status.restore.activity,
         "canary": { "last": status.canary.last, "rests": status.canary.skip_reason },
@@ -75,9 +75,9 @@ fn alarms(status: &Status) -> Vec<Value> {
         json!({
             "name": entry.name,
             "severity": entry.severity,
-            "text": alarm.text,
-            "meaning": entry.meaning,
-            "action": entry.action,
+            "text": alarm.message,
+            "meaning": entry.impact,
+            "action": entry.operator_action,
         })
     });
     shown.collect()
@@ -89,20 +89,20 @@ fn entry_of(name: &str) -> Option<planner::alarms::AlarmDefinition> {
     all.find(|entry| entry.name == name)
 }
 
-fn events() -> Vec<recent_events::Line> {
-    let mut lines = recent_events::lines();
+fn events() -> Vec<recent_events::LoggedEvent> {
+    let mut lines = recent_events::buffered_events();
     lines.drain(..lines.len().saturating_sub(EVENTS));
     lines
 }
 
 /// The address of the leader's control port, if another task is the leader.
-pub(crate) fn controller(status: &Status, port: u16) -> Option<SocketAddr> {
+pub(crate) fn remote_leader_address(status: &Status, port: u16) -> Option<SocketAddr> {
     let leader = status.observations.raft.as_ref()?.leader?;
     if status.peer_id == Some(leader) {
         return None;
     }
     let peer = status.peers.iter().find(|peer| peer.id == leader)?;
-    let host: IpAddr = host_of(&peer.uri)?;
+    let host: IpAddr = ip_of_peer_uri(&peer.uri)?;
     Some(SocketAddr::new(host, port))
 }
 

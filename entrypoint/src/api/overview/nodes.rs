@@ -18,7 +18,8 @@ pub(crate) struct Node {
     #[serde(serialize_with = "as_text")]
     pub peer: Option<PeerId>,
     /// Qdrant's peer-to-peer URI.
-    pub uri: Option<String>,
+    #[serde(rename = "uri")]
+    pub peer_uri: Option<String>,
     pub zone: Option<String>,
     /// `alive`, `hung`, `unsure`, `dead`, or `outside` for a task that has not joined the cluster.
     pub state: &'static str,
@@ -33,15 +34,15 @@ pub(crate) struct Node {
     /// Whether the task is being stopped or drained.
     #[serde(rename = "leaving")]
     pub draining: bool,
-    /// The task definition revision.
-    pub revision: Option<String>,
-    /// The Qdrant version.
-    pub qdrant: Option<String>,
+    #[serde(rename = "revision")]
+    pub task_definition_revision: Option<String>,
+    #[serde(rename = "qdrant")]
+    pub qdrant_version: Option<String>,
     /// Disk and memory usage, and the names of the task's alarms.
     #[serde(rename = "room")]
     pub resources: NodeResources,
-    /// Whether the task has a critical alarm.
-    pub critical: bool,
+    #[serde(rename = "critical")]
+    pub has_critical_alarm: bool,
 }
 
 fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok, S::Error> {
@@ -61,14 +62,14 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
     let ourselves = Node {
         task: Some(status.task.clone()),
         peer: status.peer_id,
-        uri: Some(status.uri.clone()),
+        peer_uri: Some(status.uri.clone()),
         zone: status.zone.clone(),
         state: match status.observations.raft {
             Some(_) => "alive",
             None if status.peer_id.is_some() => "hung",
             None => "outside",
         },
-        state_text: format!("{}: {}", status.phase, status.reason),
+        state_text: format!("{}: {}", status.phase, status.phase_reason),
         ready: status.ready,
         is_leader: status.peer_id.is_some() && status.peer_id == leader,
         draining: status.details.is_stopping,
@@ -92,7 +93,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
         .controller
         .cluster
         .iter()
-        .flat_map(|seen| &seen.view.service.waiting_tasks);
+        .flat_map(|seen| &seen.view.service.non_member_tasks);
     let outside = outside.map(|(task, other)| Node {
         task: Some(task.clone()),
         peer: None,
@@ -112,16 +113,16 @@ fn listed(id: PeerId, peer: &Peer, leader: Option<PeerId>, leaving: bool) -> Nod
     Node {
         task: peer.task.clone(),
         peer: Some(id),
-        uri: Some(peer.uri.clone()),
+        peer_uri: Some(peer.uri.clone()),
         zone: peer.zone.as_ref().map(|zone| zone.0.clone()),
         state: match peer.liveness {
             Liveness::Alive => "alive",
             Liveness::Hung { .. } => "hung",
-            Liveness::Unsure { .. } => "unsure",
+            Liveness::SuspectedDead { .. } => "unsure",
             Liveness::Dead { .. } => "dead",
         },
         state_text: peer.liveness.to_string(),
-        ready: peer.details.ready && peer.liveness == Liveness::Alive,
+        ready: peer.details.is_admitted_to_serve && peer.liveness == Liveness::Alive,
         is_leader: leader == Some(id),
         draining: leaving || peer.details.is_stopping,
         ..details(&peer.details)
@@ -138,17 +139,17 @@ fn details(details: &NodeDetails) -> Node {
     Node {
         task: None,
         peer: None,
-        uri: None,
+        peer_uri: None,
         zone: None,
         state: "outside",
         state_text: String::new(),
-        ready: details.ready,
+        ready: details.is_admitted_to_serve,
         is_leader: false,
         draining: details.is_stopping,
-        revision: details.revision.clone(),
-        qdrant: details.qdrant.clone(),
+        task_definition_revision: details.revision.clone(),
+        qdrant_version: details.qdrant_version.clone(),
         resources: details.resources.clone(),
-        critical: critical
+        has_critical_alarm: critical
             .into_iter()
             .any(|entry| entry.severity == planner::alarms::Severity::Critical),
     }

@@ -9,32 +9,31 @@ use planner::repair::liveness::Liveness;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::platform::discovery::host_of;
-use crate::runtime::leader::{LeaderJob, Next};
+use crate::platform::discovery::ip_of_peer_uri;
+use crate::runtime::leader::{LeaderJob, NextStep};
 use crate::runtime::status::{SharedState, Status};
 use crate::store::records::StoreRecords;
-use crate::store::{Key, StoreHandle, Write};
+use crate::store::{Key, StoreHandle, WriteState};
 
 /// The body of `/v1/peers` and the contents of `peers.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Peers {
+pub(crate) struct PeerEndpoints {
     /// The format version of this record.
     pub format: u32,
     pub service: String,
     /// The cluster's nodes, sorted by zone and then by address.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<PeerEndpoint>,
 }
 
 /// The client endpoint of one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Peer {
+pub(crate) struct PeerEndpoint {
     /// The Availability Zone, if the task has reported it.
     pub zone: Option<String>,
     /// The private IP address.
     pub address: IpAddr,
     /// The port of the REST API.
     pub http_port: u16,
-    /// The port of the gRPC API.
     pub grpc_port: u16,
     /// Whether the node is reachable and ready for traffic.
     pub ready: bool,
@@ -46,15 +45,15 @@ pub(crate) struct Peer {
 
 /// The ports of Qdrant, which are the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ports {
+pub(crate) struct QdrantPorts {
     pub http: u16,
     pub grpc: u16,
 }
 
 /// Lists the nodes that this task knows. Returns `None` if it is not a member or its Qdrant is not responding.
-pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
+pub(crate) fn known_endpoints(status: &Status, ports: QdrantPorts) -> Option<PeerEndpoints> {
     let seen = status.observations.peers.as_deref()?;
-    let peer = |id: PeerId, address, zone, ready, task| Peer {
+    let peer = |id: PeerId, address, zone, ready, task| PeerEndpoint {
         zone,
         address,
         http_port: ports.http,
@@ -72,11 +71,12 @@ pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     );
     let others = seen.iter().filter_map(|(id, other)| {
         let zone = other.zone.as_ref().map(|zone| zone.0.clone());
-        let ready =
-            other.liveness == Liveness::Alive && other.details.ready && !other.details.is_stopping;
+        let ready = other.liveness == Liveness::Alive
+            && other.details.is_admitted_to_serve
+            && !other.details.is_stopping;
         Some(peer(
             *id,
-            host_of(&other.uri)?,
+            ip_of_peer_uri(&other.uri)?,
             zone,
             ready,
             other.task.clone(),
@@ -84,7 +84,7 @@ pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     });
     let mut peers: Vec<_> = others.chain([ourselves]).collect();
     peers.sort();
-    Some(Peers {
+    Some(PeerEndpoints {
         format: FORMAT,
         service: status.service.clone(),
         peers,
@@ -98,18 +98,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Keeps `peers.json` in the store up to date while this task is the leader. Only clients read that file, so a failed
 /// write is simply retried; store outages are reported elsewhere.
 #[derive(Clone)]
-pub(crate) struct PeersFile {
+pub(crate) struct PeersFileUpdater {
     store: StoreHandle,
     shared_state: watch::Receiver<SharedState>,
-    ports: Ports,
-    written: Option<Peers>,
+    ports: QdrantPorts,
+    written: Option<PeerEndpoints>,
 }
 
-impl PeersFile {
+impl PeersFileUpdater {
     pub(crate) fn new(
         store: StoreHandle,
         shared_state: watch::Receiver<SharedState>,
-        ports: Ports,
+        ports: QdrantPorts,
     ) -> Self {
         Self {
             store,
@@ -120,31 +120,32 @@ impl PeersFile {
     }
 }
 
-impl LeaderJob for PeersFile {
-    async fn step(&mut self) -> Next {
+impl LeaderJob for PeersFileUpdater {
+    async fn step(&mut self) -> NextStep {
         let (peers, ours, task) = {
             let status = &self.shared_state.borrow().status;
-            let peers = of(status, self.ports).filter(|_| status.controller.cluster.is_some());
+            let peers =
+                known_endpoints(status, self.ports).filter(|_| status.controller.cluster.is_some());
             (peers, status.store_id.clone(), status.task.clone())
         };
         if let (Some(peers), Some(ours)) = (peers, ours)
             && self.written.as_ref() != Some(&peers)
         {
-            self.written = write(&self.store, &task, &ours, &peers)
+            self.written = write_peers_file(&self.store, &task, &ours, &peers)
                 .await
                 .ok()
                 .map(|()| peers);
         }
-        Next::After(POLL_INTERVAL)
+        NextStep::AfterDelay(POLL_INTERVAL)
     }
 }
 
 /// Writes `peers.json`, unless the store has been replaced with another cluster's store since this task started.
-pub(super) async fn write(
+pub(super) async fn write_peers_file(
     store: &StoreHandle,
     task: &TaskId,
     ours: &StoreId,
-    peers: &Peers,
+    peers: &PeerEndpoints,
 ) -> anyhow::Result<()> {
     let found = StoreRecords::new(store.clone(), task.clone())
         .store_id()
@@ -157,7 +158,7 @@ pub(super) async fn write(
         .put(&Key::new(FILE)?, serde_json::to_vec_pretty(peers)?)
         .await?
     {
-        Write::Written(()) => Ok(()),
-        Write::Pending(_) => anyhow::bail!("the result of writing {FILE} is unknown"),
+        WriteState::Written(()) => Ok(()),
+        WriteState::Pending(_) => anyhow::bail!("the result of writing {FILE} is unknown"),
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 use planner::ids::{PeerId, StoreId, TaskId};
 use serde_json::json;
 
-use super::peers::{Peers, Ports, of as peers, write};
+use super::peers::{PeerEndpoints, QdrantPorts, known_endpoints as peers, write_peers_file};
 use super::*;
 use crate::api::control_port::tests::shared_status;
 use crate::api::metrics::tests::controller;
@@ -13,7 +13,7 @@ use crate::store::{DirectoryStore, StoreHandle};
 
 #[test]
 fn replicas_refer_to_their_nodes_and_show_abnormal_states() {
-    let overview = of(&controller(2));
+    let overview = build_overview(&controller(2));
     let nodes = overview["nodes"].as_array().unwrap();
     assert_eq!(
         nodes[0]["peer"], "1",
@@ -38,7 +38,7 @@ fn the_overview_says_when_more_tasks_cannot_add_capacity() {
         let mut status = controller(shards);
         let cluster = Arc::get_mut(status.controller.cluster.as_mut().unwrap()).unwrap();
         cluster.view.desired_tasks = Some(tasks);
-        let overview = of(&status);
+        let overview = build_overview(&status);
         overview["cluster"]["scale_out_limit"]
             .as_str()
             .map(str::to_owned)
@@ -52,7 +52,7 @@ fn the_overview_says_when_more_tasks_cannot_add_capacity() {
 
 #[test]
 fn unknown_values_are_null() {
-    let overview = of(&shared_status().status);
+    let overview = build_overview(&shared_status().status);
     for unknown in ["cluster", "plan", "generation"] {
         assert_eq!(overview[unknown], Value::Null, "{unknown}");
     }
@@ -62,13 +62,13 @@ fn unknown_values_are_null() {
 
 #[test]
 fn the_overview_of_a_thousand_shards_stays_small() {
-    let text = of(&controller(1000)).to_string();
+    let text = build_overview(&controller(1000)).to_string();
     assert!(text.len() < 100_000, "{}", text.len());
 }
 
 #[test]
 fn only_members_list_peer_addresses() {
-    let ports = Ports {
+    let ports = QdrantPorts {
         http: 6333,
         grpc: 6334,
     };
@@ -78,7 +78,7 @@ fn only_members_list_peer_addresses() {
     others.retain(|id, _| *id == PeerId(2));
     for peer in others.values_mut() {
         peer.uri = "http://10.0.0.2:6335".to_owned();
-        peer.details.ready = true;
+        peer.details.is_admitted_to_serve = true;
     }
     status.observations.peers = Some(others.into());
     let all = peers(&status, ports).unwrap();
@@ -101,7 +101,7 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
     let folder = tempfile::tempdir().unwrap();
     let place = Arc::new(DirectoryStore::open(folder.path()).unwrap());
     let store = StoreHandle::new(place, Duration::from_secs(10));
-    let ports = Ports {
+    let ports = QdrantPorts {
         http: 6333,
         grpc: 6334,
     };
@@ -109,7 +109,7 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
     let file = folder.path().join("peers.json");
     let (task, ours) = (TaskId::from("t"), StoreId::from("ours"));
     assert!(
-        write(&store, &task, &ours, &all).await.is_err(),
+        write_peers_file(&store, &task, &ours, &all).await.is_err(),
         "the store has no identity yet"
     );
     let mut store_records = StoreRecords::new(store.clone(), task.clone());
@@ -118,9 +118,13 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
         .await
         .unwrap();
     let theirs = StoreId::from("theirs");
-    assert!(write(&store, &task, &theirs, &all).await.is_err());
+    assert!(
+        write_peers_file(&store, &task, &theirs, &all)
+            .await
+            .is_err()
+    );
     assert!(!file.exists());
-    write(&store, &task, &ours, &all).await.unwrap();
-    let written: Peers = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    write_peers_file(&store, &task, &ours, &all).await.unwrap();
+    let written: PeerEndpoints = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     assert_eq!(written, all);
 }

@@ -4,10 +4,9 @@
 //! GNU's variant, which Qdrant writes, the GNU tar manual, "Basic Tar Format" and "Storing Sparse
 //! Files" (old GNU format).
 
-use super::Fault;
+use super::DefectKind;
 
-/// The size of a tar block in bytes.
-pub(super) const BLOCK: usize = 512;
+pub(super) const BLOCK_BYTES: usize = 512;
 /// The number of sparse map entries in the header block, and in each extension block.
 const MAP_IN_HEADER: usize = 4;
 const MAP_IN_BLOCK: usize = 21;
@@ -17,19 +16,18 @@ const MAP_ENTRY: usize = 24;
 /// The parsed fields of a tar header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
-    /// The type flag.
-    pub(super) kind: u8,
+    pub(super) type_flag: u8,
     /// The entry name, including the ustar prefix if there is one.
     pub(super) name: Vec<u8>,
     /// The number of data bytes that follow the header.
     pub(super) size: u64,
     /// For a sparse file, its real size and the start of its sparse map.
-    pub(super) sparse: Option<Sparse>,
+    pub(super) sparse: Option<SparseFileFields>,
 }
 
 /// The additional header fields of a sparse file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sparse {
+pub(super) struct SparseFileFields {
     /// The file size including holes.
     pub(super) real_size: u64,
     pub(super) map: SparseMap,
@@ -46,27 +44,27 @@ pub(super) struct SparseMap {
 
 impl Header {
     /// Parses a header block. The block must not be all zeros.
-    pub(super) fn read(block: &[u8; BLOCK]) -> Result<Self, Fault> {
+    pub(super) fn parse(block: &[u8; BLOCK_BYTES]) -> Result<Self, DefectKind> {
         if stated_sum(field(block, 148, 8)) != Some(sum(block)) {
-            return Err(Fault::Checksum);
+            return Err(DefectKind::HeaderChecksumMismatch);
         }
         let gnu = match field(block, 257, 8) {
             b"ustar  \0" => true,
             b"ustar\x0000" => false,
-            _ => return Err(Fault::Format),
+            _ => return Err(DefectKind::UnsupportedTarFormat),
         };
         let mut name = text(field(block, 0, 100)).to_vec();
         let prefix = text(field(block, 345, 155));
         if !gnu && !prefix.is_empty() {
             name = [prefix, b"/", &name].concat();
         }
-        let kind = field(block, 156, 1).first().copied().unwrap_or_default();
-        let sparse = if kind == b'S' {
+        let type_flag = field(block, 156, 1).first().copied().unwrap_or_default();
+        let sparse = if type_flag == b'S' {
             if !gnu {
-                return Err(Fault::Format);
+                return Err(DefectKind::UnsupportedTarFormat);
             }
-            Some(Sparse {
-                real_size: number(field(block, 483, 12), "real size")?,
+            Some(SparseFileFields {
+                real_size: parse_numeric_field(field(block, 483, 12), "real size")?,
                 map: map(
                     field(block, 386, MAP_IN_HEADER * MAP_ENTRY),
                     field(block, 482, 1),
@@ -76,29 +74,29 @@ impl Header {
             None
         };
         Ok(Self {
-            kind,
+            type_flag,
             name,
-            size: number(field(block, 124, 12), "size")?,
+            size: parse_numeric_field(field(block, 124, 12), "size")?,
             sparse,
         })
     }
 }
 
 /// Parses an extension block of a sparse map.
-pub(super) fn map_block(block: &[u8; BLOCK]) -> Result<SparseMap, Fault> {
+pub(super) fn parse_sparse_map_block(block: &[u8; BLOCK_BYTES]) -> Result<SparseMap, DefectKind> {
     const LENGTH: usize = MAP_IN_BLOCK * MAP_ENTRY;
     map(field(block, 0, LENGTH), field(block, LENGTH, 1))
 }
 
-fn map(entries: &[u8], more: &[u8]) -> Result<SparseMap, Fault> {
+fn map(entries: &[u8], more: &[u8]) -> Result<SparseMap, DefectKind> {
     let mut regions = Vec::with_capacity(MAP_IN_BLOCK);
     let (chunks, _) = entries.as_chunks::<MAP_ENTRY>();
     // The first empty entry terminates the map.
     for entry in chunks.iter().take_while(|entry| entry.first() != Some(&0)) {
         let (offset, length) = entry.split_at(MAP_ENTRY / 2);
         regions.push((
-            number(offset, "sparse offset")?,
-            number(length, "sparse length")?,
+            parse_numeric_field(offset, "sparse offset")?,
+            parse_numeric_field(length, "sparse length")?,
         ));
     }
     match more {
@@ -110,12 +108,12 @@ fn map(entries: &[u8], more: &[u8]) -> Result<SparseMap, Fault> {
             regions,
             is_continued: true,
         }),
-        _ => Err(Fault::Number("sparse map extension flag")),
+        _ => Err(DefectKind::InvalidNumericField("sparse map extension flag")),
     }
 }
 
 /// The header checksum: the sum of all bytes, with the checksum field counted as spaces.
-fn sum(block: &[u8; BLOCK]) -> u32 {
+fn sum(block: &[u8; BLOCK_BYTES]) -> u32 {
     let add = |sum: u32, (at, byte): (usize, &u8)| {
         let byte = if (148..156).contains(&at) {
             b' '
@@ -138,8 +136,8 @@ fn stated_sum(field: &[u8]) -> Option<u32> {
 
 /// Parses a numeric field: octal digits terminated by NUL or space, or big-endian binary if the top bit is set (the GNU
 /// extension for large values).
-pub(super) fn number(field: &[u8], what: &'static str) -> Result<u64, Fault> {
-    let bad = Fault::Number(what);
+pub(super) fn parse_numeric_field(field: &[u8], what: &'static str) -> Result<u64, DefectKind> {
+    let bad = DefectKind::InvalidNumericField(what);
     if let Some((0x80, rest)) = field.split_first() {
         let (high, low) = rest.split_last_chunk::<8>().ok_or(bad.clone())?;
         return match high.iter().all(|byte| *byte == 0) {
@@ -172,6 +170,6 @@ fn text(field: &[u8]) -> &[u8] {
     field.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-fn field(block: &[u8; BLOCK], from: usize, length: usize) -> &[u8] {
+fn field(block: &[u8; BLOCK_BYTES], from: usize, length: usize) -> &[u8] {
     block.get(from..from + length).unwrap_or_default()
 }

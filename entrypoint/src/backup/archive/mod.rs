@@ -20,7 +20,7 @@ pub(crate) mod tests;
 
 use std::io::{self, Read};
 
-pub use refusal::{Fault, Refusal};
+pub use refusal::{ArchiveDefect, DefectKind};
 pub(super) use split::{EntryPart, Splitter};
 
 /// The size of the read buffer in [`verify`].
@@ -30,13 +30,13 @@ const CHUNK: usize = 256 * 1024;
 #[derive(Debug, Clone, Default)]
 pub struct Verifier {
     tar: tar::Reader,
-    shard: shard::Shard,
-    refused: Option<Refusal>,
+    shard: shard::ShardEntryValidator,
+    refused: Option<ArchiveDefect>,
 }
 
 /// Statistics of a valid archive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct ArchiveStats {
     /// The size of the archive.
     pub bytes: u64,
     /// The number of files and directories.
@@ -44,7 +44,7 @@ pub struct Summary {
     /// The number of segments.
     pub segments: u64,
     /// The number of unrecognized entries, which a later Qdrant version may add.
-    pub unknown: u64,
+    pub unrecognized_entries: u64,
 }
 
 /// The error of [`verify`].
@@ -52,7 +52,7 @@ pub struct Summary {
 pub enum VerifyError {
     /// The input is not a complete shard snapshot.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    InvalidSnapshot(#[from] ArchiveDefect),
     /// The input could not be read.
     #[error("cannot read the archive")]
     Read(#[source] io::Error),
@@ -68,8 +68,8 @@ impl Verifier {
     /// Validates the next bytes of the archive.
     ///
     /// # Errors
-    /// Returns a [`Refusal`] as soon as the archive is known to be invalid, and on every later call.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    /// Returns a [`ArchiveDefect`] as soon as the archive is known to be invalid, and on every later call.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), ArchiveDefect> {
         if let Some(refusal) = &self.refused {
             return Err(refusal.clone());
         }
@@ -80,8 +80,8 @@ impl Verifier {
     /// Signals the end of the input.
     ///
     /// # Errors
-    /// Returns a [`Refusal`] if the archive is truncated or a required file is missing.
-    pub fn finish(self) -> Result<Summary, Refusal> {
+    /// Returns a [`ArchiveDefect`] if the archive is truncated or a required file is missing.
+    pub fn finish(self) -> Result<ArchiveStats, ArchiveDefect> {
         if let Some(refusal) = self.refused {
             return Err(refusal);
         }
@@ -89,8 +89,8 @@ impl Verifier {
         let found = self
             .shard
             .finish()
-            .map_err(|fault| Refusal::new(bytes, fault))?;
-        Ok(Summary { bytes, ..found })
+            .map_err(|fault| ArchiveDefect::new(bytes, fault))?;
+        Ok(ArchiveStats { bytes, ..found })
     }
 }
 
@@ -98,7 +98,7 @@ impl Verifier {
 ///
 /// # Errors
 /// Fails if the archive is invalid or cannot be read.
-pub fn verify(mut reader: impl Read) -> Result<Summary, VerifyError> {
+pub fn verify(mut reader: impl Read) -> Result<ArchiveStats, VerifyError> {
     let mut verifier = Verifier::new();
     let mut buffer = vec![0; CHUNK];
     loop {

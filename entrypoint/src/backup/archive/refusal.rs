@@ -2,45 +2,41 @@
 
 /// A defect in an archive, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid archive at byte {at}: {fault}")]
-pub struct Refusal {
+#[error("invalid archive at byte {block_offset}: {kind}")]
+pub struct ArchiveDefect {
     /// The offset of the block in which the defect was detected.
-    pub at: u64,
-    /// The kind of defect.
-    pub fault: Fault,
+    pub block_offset: u64,
+    pub kind: DefectKind,
 }
 
-impl Refusal {
-    pub(super) fn new(at: u64, fault: Fault) -> Self {
-        Self { at, fault }
+impl ArchiveDefect {
+    pub(super) fn new(block_offset: u64, kind: DefectKind) -> Self {
+        Self { block_offset, kind }
     }
 }
 
-/// What is wrong with an archive.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Fault {
+pub enum DefectKind {
     /// The input ends before the archive does.
     #[error("the archive is truncated")]
     Truncated,
     /// The input continues after the end blocks.
     #[error("unexpected data after the end of the archive")]
-    Trailing,
+    TrailingData,
     /// The archive ends with one zero block instead of two.
     #[error("the archive ends with one zero block instead of two")]
-    HalfEnd,
-    /// A header's checksum does not match its contents.
+    MissingSecondEndBlock,
     #[error("header checksum mismatch")]
-    Checksum,
+    HeaderChecksumMismatch,
     /// A header uses a tar format that Qdrant does not write.
     #[error("unsupported tar header format")]
-    Format,
-    /// A numeric header field cannot be parsed.
+    UnsupportedTarFormat,
     #[error("a header's {0} is not a valid number")]
-    Number(&'static str),
+    InvalidNumericField(&'static str),
     /// A GNU long name or pax record is invalid.
     #[error("an extended header {0}")]
-    Extended(&'static str),
+    InvalidExtendedHeader(&'static str),
     /// An entry name is invalid, or could escape the target directory.
     #[error("the name {path:?} {why}")]
     InvalidName {
@@ -51,15 +47,14 @@ pub enum Fault {
     },
     /// A link, device, or anything else that is neither a file nor a directory.
     #[error("{path:?} is neither a file nor a directory (type {kind:?})")]
-    Kind {
+    UnsupportedEntryType {
         /// The entry's path.
         path: String,
         /// The type flag of its header.
         kind: char,
     },
-    /// The sparse map of a file is invalid.
     #[error("the map of the sparse file {path:?} {why}")]
-    Sparse {
+    InvalidSparseMap {
         /// The entry's path.
         path: String,
         /// Why the map is invalid.
@@ -67,13 +62,13 @@ pub enum Fault {
     },
     /// The padding after a file is not zero: the file was longer than its header states.
     #[error("{path:?} is longer than its header states; it may have grown while it was archived")]
-    Padding {
+    NonZeroPadding {
         /// The entry's path.
         path: String,
     },
     /// An entry is not valid at its position in a shard snapshot.
     #[error("{path:?} {why}")]
-    Misplaced {
+    MisplacedEntry {
         /// The entry's path.
         path: String,
         /// Why the entry is invalid.
@@ -81,16 +76,15 @@ pub enum Fault {
     },
     /// A metadata file does not contain the expected JSON.
     #[error("{path:?} does not contain the expected JSON")]
-    Json {
+    InvalidMetadataJson {
         /// The entry's path.
         path: String,
     },
     /// A part of the snapshot that a restore requires is missing.
     #[error("{0} is missing")]
-    Missing(&'static str),
-    /// A required file of a segment is missing.
+    MissingRequiredEntry(&'static str),
     #[error("segment {segment} has no {what}")]
-    Segment {
+    MissingSegmentFile {
         /// The segment id.
         segment: String,
         /// The name of the missing file.
@@ -98,10 +92,10 @@ pub enum Fault {
     },
     /// The snapshot was taken on a node that holds no local data for the shard.
     #[error("the snapshot was taken on a node without a local replica")]
-    NotLocal,
+    NoLocalShardData,
     /// The archive has an implausible number of segments.
     #[error("the archive has too many segments")]
-    TooMany,
+    TooManySegments,
 }
 
 /// Truncates a name so that it fits in a log line.

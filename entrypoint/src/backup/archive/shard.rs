@@ -12,8 +12,8 @@ use serde::de::IgnoredAny;
 use uuid::Uuid;
 
 use super::refusal::truncate_name;
-use super::tar::{Entry, Reader, Sink};
-use super::{Fault, Summary};
+use super::tar::{Entry, EntrySink, Reader};
+use super::{ArchiveStats, DefectKind};
 
 /// JSON files up to this size are parsed. Qdrant's own are a few hundred bytes.
 const MAX_JSON: u64 = 256 * 1024;
@@ -39,8 +39,8 @@ enum Step {
 
 /// The validation state for the entries seen so far.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shard {
-    found: Summary,
+pub(super) struct ShardEntryValidator {
+    found: ArchiveStats,
     step: Step,
     seen: Vec<Step>,
     segment: Option<Segment>,
@@ -86,9 +86,9 @@ struct ReplicaState {
     is_local: bool,
 }
 
-impl Shard {
+impl ShardEntryValidator {
     /// Checks at the end of the archive that nothing required is missing.
-    pub(super) fn finish(mut self) -> Result<Summary, Fault> {
+    pub(super) fn finish(mut self) -> Result<ArchiveStats, DefectKind> {
         self.close_segment()?;
         // The clock files are optional, because Qdrant v1.18.3 sends only those that are already on disk. If archiving
         // them fails, the stream ends before the WAL, so the failure is still detected.
@@ -102,18 +102,20 @@ impl Shard {
             .into_iter()
             .find(|(step, _)| !self.seen.contains(step))
         {
-            Some((_, what)) => Err(Fault::Missing(what)),
-            None if self.found.segments == 0 => Err(Fault::Missing("every segment")),
+            Some((_, what)) => Err(DefectKind::MissingRequiredEntry(what)),
+            None if self.found.segments == 0 => {
+                Err(DefectKind::MissingRequiredEntry("every segment"))
+            }
             // A restore ignores all data in a snapshot whose replica state is not local.
-            None if !self.local => Err(Fault::NotLocal),
+            None if !self.local => Err(DefectKind::NoLocalShardData),
             None => Ok(self.found),
         }
     }
 
     /// Advances to section `step`. Sections must appear in order.
-    fn reach(&mut self, step: Step, entry: &Entry) -> Result<(), Fault> {
+    fn reach(&mut self, step: Step, entry: &Entry) -> Result<(), DefectKind> {
         let bad = |why| {
-            Err(Fault::Misplaced {
+            Err(DefectKind::MisplacedEntry {
                 path: truncate_name(&entry.path),
                 why,
             })
@@ -133,7 +135,7 @@ impl Shard {
         Ok(())
     }
 
-    fn close_segment(&mut self) -> Result<(), Fault> {
+    fn close_segment(&mut self) -> Result<(), DefectKind> {
         let Some(segment) = self.segment.take() else {
             return Ok(());
         };
@@ -141,8 +143,8 @@ impl Shard {
     }
 
     /// Switches to segment `id`. The entries of a segment must be contiguous.
-    fn enter_segment(&mut self, id: &str, entry: &Entry) -> Result<&mut Segment, Fault> {
-        let bad = |why| Fault::Misplaced {
+    fn enter_segment(&mut self, id: &str, entry: &Entry) -> Result<&mut Segment, DefectKind> {
+        let bad = |why| DefectKind::MisplacedEntry {
             path: truncate_name(&entry.path),
             why,
         };
@@ -150,7 +152,7 @@ impl Shard {
         if self.segment.as_ref().is_none_or(|segment| segment.id != id) {
             self.close_segment()?;
             if self.earlier.len() >= MAX_SEGMENTS {
-                return Err(Fault::TooMany);
+                return Err(DefectKind::TooManySegments);
             }
             if !self.earlier.insert(id) {
                 return Err(bad("belongs to a segment that has already ended"));
@@ -163,17 +165,17 @@ impl Shard {
         }))
     }
 
-    fn in_segments(&mut self, below: &[&str], entry: &Entry) -> Result<(), Fault> {
+    fn in_segments(&mut self, below: &[&str], entry: &Entry) -> Result<(), DefectKind> {
         let bad = |why| {
-            Err(Fault::Misplaced {
+            Err(DefectKind::MisplacedEntry {
                 path: truncate_name(&entry.path),
                 why,
             })
         };
         match below {
-            [] if entry.directory => Ok(()),
+            [] if entry.is_directory => Ok(()),
             [] => bad("is not a directory"),
-            [_] | [_, _] if entry.directory => Ok(()),
+            [_] | [_, _] if entry.is_directory => Ok(()),
             [file] => {
                 let Some(id) = file.strip_suffix(".tar") else {
                     return bad("is not a segment archive");
@@ -202,7 +204,7 @@ impl Shard {
                     _ if segment.state => return bad("appears after the end of its segment"),
                     _ => return Ok(()),
                 };
-                if entry.directory || entry.size == 0 {
+                if entry.is_directory || entry.size == 0 {
                     return bad("is empty");
                 }
                 if std::mem::replace(closing, true) {
@@ -217,8 +219,8 @@ impl Shard {
     }
 }
 
-impl Sink for Shard {
-    fn begin(&mut self, entry: &Entry) -> Result<(), Fault> {
+impl EntrySink for ShardEntryValidator {
+    fn begin(&mut self, entry: &Entry) -> Result<(), DefectKind> {
         self.found.entries += 1;
         self.current = EntryHandling::Skip;
         let parts: Vec<&str> = entry.path.split('/').collect();
@@ -235,7 +237,7 @@ impl Sink for Shard {
             ["replica_state.json"] => Step::ReplicaState,
             ["shard_config.json"] => Step::ShardConfig,
             _ => {
-                self.found.unknown += 1;
+                self.found.unrecognized_entries += 1;
                 return Ok(());
             }
         };
@@ -244,22 +246,22 @@ impl Sink for Shard {
         Ok(())
     }
 
-    fn data(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+    fn data(&mut self, bytes: &[u8]) -> Result<(), DefectKind> {
         match &mut self.current {
             EntryHandling::Skip => Ok(()),
             EntryHandling::Json { bytes: so_far, .. } => {
                 so_far.extend_from_slice(bytes);
                 Ok(())
             }
-            EntryHandling::Nested { tar, files, .. } => tar.push(bytes, files).map_err(|r| r.fault),
+            EntryHandling::Nested { tar, files, .. } => tar.push(bytes, files).map_err(|r| r.kind),
         }
     }
 
-    fn end(&mut self) -> Result<(), Fault> {
+    fn end(&mut self) -> Result<(), DefectKind> {
         match std::mem::take(&mut self.current) {
             EntryHandling::Skip => Ok(()),
             EntryHandling::Json { path, step, bytes } => {
-                let bad = |_| Fault::Json {
+                let bad = |_| DefectKind::InvalidMetadataJson {
                     path: truncate_name(&path),
                 };
                 if step == Some(Step::ReplicaState) {
@@ -274,7 +276,7 @@ impl Sink for Shard {
             EntryHandling::Nested { path, tar, files } => {
                 // Qdrant writes nested archives without end blocks (segment/snapshot.rs, `take_snapshot`).
                 if !tar.is_between_entries() {
-                    return Err(Fault::Truncated);
+                    return Err(DefectKind::Truncated);
                 }
                 complete(&truncate_name(&path), files.state, files.version)
             }
@@ -282,8 +284,8 @@ impl Sink for Shard {
     }
 }
 
-impl Sink for Files {
-    fn begin(&mut self, entry: &Entry) -> Result<(), Fault> {
+impl EntrySink for Files {
+    fn begin(&mut self, entry: &Entry) -> Result<(), DefectKind> {
         match entry.path.strip_prefix("snapshot/files/") {
             Some(STATE) => self.state = entry.size > 0,
             Some(VERSION) => self.version = entry.size > 0,
@@ -292,22 +294,22 @@ impl Sink for Files {
         Ok(())
     }
 
-    fn data(&mut self, _: &[u8]) -> Result<(), Fault> {
+    fn data(&mut self, _: &[u8]) -> Result<(), DefectKind> {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Fault> {
+    fn end(&mut self) -> Result<(), DefectKind> {
         Ok(())
     }
 }
 
-fn complete(segment: &str, state: bool, version: bool) -> Result<(), Fault> {
+fn complete(segment: &str, state: bool, version: bool) -> Result<(), DefectKind> {
     let what = match (state, version) {
         (true, true) => return Ok(()),
         (false, _) => STATE,
         (true, false) => VERSION,
     };
-    Err(Fault::Segment {
+    Err(DefectKind::MissingSegmentFile {
         segment: segment.to_owned(),
         what,
     })
@@ -315,14 +317,14 @@ fn complete(segment: &str, state: bool, version: bool) -> Result<(), Fault> {
 
 /// Starts buffering a JSON file for validation. A large or sparse file is skipped, unless it is the replica state,
 /// which must be parsed.
-fn json(entry: &Entry, step: Option<Step>) -> Result<EntryHandling, Fault> {
+fn json(entry: &Entry, step: Option<Step>) -> Result<EntryHandling, DefectKind> {
     let path = entry.path.clone();
-    if entry.size <= MAX_JSON && !entry.sparse {
+    if entry.size <= MAX_JSON && !entry.is_sparse {
         let bytes = Vec::new();
         return Ok(EntryHandling::Json { path, step, bytes });
     }
     match step {
-        Some(Step::ReplicaState) => Err(Fault::Json {
+        Some(Step::ReplicaState) => Err(DefectKind::InvalidMetadataJson {
             path: truncate_name(&path),
         }),
         _ => Ok(EntryHandling::Skip),

@@ -1,19 +1,18 @@
 //! Splits a tar stream into its entries, preserving every byte.
 
-use super::tar::{Entry, Reader, Sink};
-use super::{Fault, Refusal};
+use super::tar::{Entry, EntrySink, Reader};
+use super::{ArchiveDefect, DefectKind};
 
 /// A contiguous part of the archive.
 pub(crate) enum EntryPart<'a> {
     /// All headers of an entry that has `size` bytes of data.
-    Head {
+    Headers {
         path: &'a str,
         size: u64,
         bytes: &'a [u8],
     },
     /// Part of the entry's data, or of the padding after it.
     Body(&'a [u8]),
-    /// The end of the entry.
     End,
 }
 
@@ -32,13 +31,13 @@ impl Splitter {
     pub(crate) fn push<E>(
         &mut self,
         mut bytes: &[u8],
-        refused: impl Fn(Refusal) -> E,
+        refused: impl Fn(ArchiveDefect) -> E,
         mut take: impl FnMut(EntryPart<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         while !bytes.is_empty() {
             let mut begun: Option<Entry> = None;
-            let length = self.reader.step(bytes, &mut begun);
-            let length = length.map_err(|fault| refused(Refusal::new(self.read, fault)))?;
+            let length = self.reader.consume_some_bytes(bytes, &mut begun);
+            let length = length.map_err(|fault| refused(ArchiveDefect::new(self.read, fault)))?;
             let taken = bytes.split_off(..length).unwrap_or_default();
             self.read += length as u64;
             match self.in_entry {
@@ -46,7 +45,7 @@ impl Splitter {
                 false => self.head.extend_from_slice(taken),
             }
             if let Some(Entry { path, size, .. }) = begun {
-                take(EntryPart::Head {
+                take(EntryPart::Headers {
                     path: &path,
                     size,
                     bytes: &self.head,
@@ -67,23 +66,22 @@ impl Splitter {
         &self.head
     }
 
-    /// The number of bytes received so far.
-    pub(crate) fn read(&self) -> u64 {
+    pub(crate) fn bytes_received(&self) -> u64 {
         self.read
     }
 }
 
-impl Sink for Option<Entry> {
-    fn begin(&mut self, entry: &Entry) -> Result<(), Fault> {
+impl EntrySink for Option<Entry> {
+    fn begin(&mut self, entry: &Entry) -> Result<(), DefectKind> {
         *self = Some(entry.clone());
         Ok(())
     }
 
-    fn data(&mut self, _: &[u8]) -> Result<(), Fault> {
+    fn data(&mut self, _: &[u8]) -> Result<(), DefectKind> {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Fault> {
+    fn end(&mut self) -> Result<(), DefectKind> {
         Ok(())
     }
 }

@@ -1,21 +1,21 @@
 //! A strict streaming tar parser: anything that Qdrant does not write is an error and is never skipped. See
 //! [`super::header`] for the format's specification.
 
-use super::header::{self, BLOCK, Header, SparseMap};
+use super::header::{self, BLOCK_BYTES, Header, SparseMap};
 use super::refusal::truncate_name;
-use super::{Fault, Refusal};
+use super::{ArchiveDefect, DefectKind};
 
 /// The maximum size of a GNU long name or a pax header.
 const MAX_EXTENDED: u64 = 64 * 1024;
 
 /// Receives the entries of an archive as they are parsed.
-pub(super) trait Sink {
+pub(super) trait EntrySink {
     /// Called at the start of each entry.
-    fn begin(&mut self, entry: &Entry) -> Result<(), Fault>;
+    fn begin(&mut self, entry: &Entry) -> Result<(), DefectKind>;
     /// Called with each chunk of the entry's data. The holes of a sparse file are omitted.
-    fn data(&mut self, bytes: &[u8]) -> Result<(), Fault>;
+    fn data(&mut self, bytes: &[u8]) -> Result<(), DefectKind>;
     /// Called at the end of each entry.
-    fn end(&mut self) -> Result<(), Fault>;
+    fn end(&mut self) -> Result<(), DefectKind>;
 }
 
 /// A file or a directory in an archive.
@@ -23,9 +23,9 @@ pub(super) trait Sink {
 pub(super) struct Entry {
     /// A relative path without `.`, `..` or empty components.
     pub(super) path: String,
-    pub(super) directory: bool,
+    pub(super) is_directory: bool,
     /// Whether the file has holes, which are not stored in the archive.
-    pub(super) sparse: bool,
+    pub(super) is_sparse: bool,
     /// The number of data bytes stored in the archive.
     pub(super) size: u64,
 }
@@ -63,7 +63,7 @@ struct Pending {
 #[derive(Debug, Clone)]
 pub(super) struct Reader {
     state: State,
-    block: [u8; BLOCK],
+    block: [u8; BLOCK_BYTES],
     filled: usize,
     read: u64,
     /// The size of the current entry or extended header, used to compute its padding.
@@ -79,7 +79,7 @@ impl Default for Reader {
     fn default() -> Self {
         Self {
             state: State::Header,
-            block: [0; BLOCK],
+            block: [0; BLOCK_BYTES],
             filled: 0,
             read: 0,
             size: 0,
@@ -92,14 +92,18 @@ impl Default for Reader {
 
 impl Reader {
     /// Parses the next bytes and passes their contents to `sink`.
-    pub(super) fn push(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Result<(), Refusal> {
+    pub(super) fn push(
+        &mut self,
+        bytes: &[u8],
+        sink: &mut dyn EntrySink,
+    ) -> Result<(), ArchiveDefect> {
         let mut rest = bytes;
         while !rest.is_empty() {
             // The offset of the block that the next bytes belong to.
             let at = self.read.saturating_sub(self.filled as u64);
             let taken = self
-                .step(rest, sink)
-                .map_err(|fault| Refusal::new(at, fault))?;
+                .consume_some_bytes(rest, sink)
+                .map_err(|fault| ArchiveDefect::new(at, fault))?;
             self.read += taken as u64;
             rest = rest.get(taken..).unwrap_or_default();
         }
@@ -107,11 +111,14 @@ impl Reader {
     }
 
     /// Checks that the archive is complete, and returns its size.
-    pub(super) fn finish(&self) -> Result<u64, Refusal> {
+    pub(super) fn finish(&self) -> Result<u64, ArchiveDefect> {
         match self.state {
             State::Ended => Ok(self.read),
-            State::Stopping => Err(Refusal::new(self.read, Fault::HalfEnd)),
-            _ => Err(Refusal::new(self.read, Fault::Truncated)),
+            State::Stopping => Err(ArchiveDefect::new(
+                self.read,
+                DefectKind::MissingSecondEndBlock,
+            )),
+            _ => Err(ArchiveDefect::new(self.read, DefectKind::Truncated)),
         }
     }
 
@@ -125,18 +132,22 @@ impl Reader {
     }
 
     /// Consumes at least one byte of `bytes`, and returns how many it consumed.
-    pub(super) fn step(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Result<usize, Fault> {
+    pub(super) fn consume_some_bytes(
+        &mut self,
+        bytes: &[u8],
+        sink: &mut dyn EntrySink,
+    ) -> Result<usize, DefectKind> {
         let up_to = |left: u64| usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
         match &mut self.state {
-            State::Ended => Err(Fault::Trailing),
+            State::Ended => Err(DefectKind::TrailingData),
             State::Header | State::Map(_) | State::Stopping => {
-                let taken = (BLOCK - self.filled).min(bytes.len());
+                let taken = (BLOCK_BYTES - self.filled).min(bytes.len());
                 let capacity = self.block.get_mut(self.filled..self.filled + taken);
                 if let (Some(capacity), Some(bytes)) = (capacity, bytes.get(..taken)) {
                     capacity.copy_from_slice(bytes);
                 }
                 self.filled += taken;
-                if self.filled == BLOCK {
+                if self.filled == BLOCK_BYTES {
                     self.complete_block(sink)?;
                     self.filled = 0;
                 }
@@ -171,7 +182,7 @@ impl Reader {
                 // POSIX does not require zero padding, but Qdrant always writes it. Other bytes come from a file that
                 // grew while it was being archived.
                 if bytes.iter().take(taken).any(|byte| *byte != 0) {
-                    return Err(Fault::Padding {
+                    return Err(DefectKind::NonZeroPadding {
                         path: truncate_name(&self.path),
                     });
                 }
@@ -186,26 +197,28 @@ impl Reader {
 
     /// Moves on to the padding after the current entry, or to the next header if there is none.
     fn pad(&mut self) {
-        let over = self.size % BLOCK as u64;
+        let over = self.size % BLOCK_BYTES as u64;
         self.state = match over {
             0 => State::Header,
             over => State::Padding {
-                left: BLOCK as u64 - over,
+                left: BLOCK_BYTES as u64 - over,
             },
         };
     }
 
-    fn complete_block(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
+    fn complete_block(&mut self, sink: &mut dyn EntrySink) -> Result<(), DefectKind> {
         let zeros = self.block.iter().all(|byte| *byte == 0);
         match std::mem::take(&mut self.state) {
             State::Stopping if zeros => self.state = State::Ended,
-            State::Stopping => return Err(Fault::HalfEnd),
+            State::Stopping => return Err(DefectKind::MissingSecondEndBlock),
             State::Map(pending) => {
-                let map = header::map_block(&self.block)?;
+                let map = header::parse_sparse_map_block(&self.block)?;
                 self.map(pending, &map, sink)?;
             }
             _ if zeros && (self.name.is_some() || self.long.is_some()) => {
-                return Err(Fault::Extended("is not followed by an entry"));
+                return Err(DefectKind::InvalidExtendedHeader(
+                    "is not followed by an entry",
+                ));
             }
             _ if zeros => self.state = State::Stopping,
             _ => self.header(sink)?,
@@ -213,15 +226,15 @@ impl Reader {
         Ok(())
     }
 
-    fn header(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
-        let header = Header::read(&self.block)?;
+    fn header(&mut self, sink: &mut dyn EntrySink) -> Result<(), DefectKind> {
+        let header = Header::parse(&self.block)?;
         self.size = header.size;
-        if let b'L' | b'x' = header.kind {
+        if let b'L' | b'x' = header.type_flag {
             if header.size == 0 || header.size > MAX_EXTENDED {
-                return Err(Fault::Extended("has an invalid size"));
+                return Err(DefectKind::InvalidExtendedHeader("has an invalid size"));
             }
             self.state = State::Extended {
-                kind: header.kind,
+                kind: header.type_flag,
                 left: header.size,
                 bytes: Vec::new(),
             };
@@ -230,28 +243,28 @@ impl Reader {
         let size = self.long.take().unwrap_or(header.size);
         self.size = size;
         let name = self.name.take().unwrap_or(header.name);
-        let directory = header.kind == b'5';
-        let path = checked(&name, directory)?;
+        let is_directory = header.type_flag == b'5';
+        let path = checked(&name, is_directory)?;
         self.path.clone_from(&path);
         // Files are '0' or, in the oldest archives, NUL.
-        if !matches!(header.kind, b'0' | 0 | b'5' | b'S') {
-            let kind = char::from(header.kind);
-            return Err(Fault::Kind {
+        if !matches!(header.type_flag, b'0' | 0 | b'5' | b'S') {
+            let kind = char::from(header.type_flag);
+            return Err(DefectKind::UnsupportedEntryType {
                 path: truncate_name(&path),
                 kind,
             });
         }
-        if directory && size != 0 {
+        if is_directory && size != 0 {
             let why = "is a directory entry with a non-zero size";
-            return Err(Fault::Misplaced {
+            return Err(DefectKind::MisplacedEntry {
                 path: truncate_name(&path),
                 why,
             });
         }
         let entry = Entry {
             path,
-            directory,
-            sparse: header.sparse.is_some(),
+            is_directory,
+            is_sparse: header.sparse.is_some(),
             size,
         };
         match header.sparse {
@@ -269,10 +282,15 @@ impl Reader {
     }
 
     /// Processes one block of a sparse map, and begins the entry after the last block.
-    fn map(&mut self, pending: Pending, map: &SparseMap, sink: &mut dyn Sink) -> Result<(), Fault> {
+    fn map(
+        &mut self,
+        pending: Pending,
+        map: &SparseMap,
+        sink: &mut dyn EntrySink,
+    ) -> Result<(), DefectKind> {
         let mut pending = pending;
         let path = truncate_name(&pending.entry.path);
-        let bad = |why| Fault::Sparse {
+        let bad = |why| DefectKind::InvalidSparseMap {
             path: path.clone(),
             why,
         };
@@ -302,7 +320,7 @@ impl Reader {
         self.entry(&pending.entry, sink)
     }
 
-    fn entry(&mut self, entry: &Entry, sink: &mut dyn Sink) -> Result<(), Fault> {
+    fn entry(&mut self, entry: &Entry, sink: &mut dyn EntrySink) -> Result<(), DefectKind> {
         sink.begin(entry)?;
         if entry.size == 0 {
             sink.end()?;
@@ -314,7 +332,7 @@ impl Reader {
     }
 
     /// Applies an extended header once it has been read completely.
-    fn extended(&mut self) -> Result<(), Fault> {
+    fn extended(&mut self) -> Result<(), DefectKind> {
         if let State::Extended { kind, bytes, .. } = std::mem::take(&mut self.state) {
             if kind == b'L' {
                 let name = bytes.strip_suffix(b"\0").unwrap_or(&bytes);
@@ -327,16 +345,16 @@ impl Reader {
         Ok(())
     }
 
-    fn set_name(&mut self, name: &[u8]) -> Result<(), Fault> {
+    fn set_name(&mut self, name: &[u8]) -> Result<(), DefectKind> {
         match self.name.replace(name.to_vec()) {
             None => Ok(()),
-            Some(_) => Err(Fault::Extended("names an entry twice")),
+            Some(_) => Err(DefectKind::InvalidExtendedHeader("names an entry twice")),
         }
     }
 
     /// Parses pax records of the form "length key=value\n". The decimal length includes its own digits.
-    fn pax(&mut self, records: &[u8]) -> Result<(), Fault> {
-        const BAD: Fault = Fault::Extended("has invalid pax records");
+    fn pax(&mut self, records: &[u8]) -> Result<(), DefectKind> {
+        const BAD: DefectKind = DefectKind::InvalidExtendedHeader("has invalid pax records");
         let mut rest = records;
         while !rest.is_empty() {
             let space = rest.iter().position(|byte| *byte == b' ').ok_or(BAD)?;
@@ -354,12 +372,14 @@ impl Reader {
                 b"size" => {
                     let size = decimal(value).ok_or(BAD)?;
                     if self.long.replace(size as u64).is_some() {
-                        return Err(Fault::Extended("states a size twice"));
+                        return Err(DefectKind::InvalidExtendedHeader("states a size twice"));
                     }
                 }
-                b"linkpath" => return Err(Fault::Extended("names a link")),
+                b"linkpath" => return Err(DefectKind::InvalidExtendedHeader("names a link")),
                 _ if key.starts_with(b"GNU.sparse.") => {
-                    return Err(Fault::Extended("uses an unsupported sparse file format"));
+                    return Err(DefectKind::InvalidExtendedHeader(
+                        "uses an unsupported sparse file format",
+                    ));
                 }
                 // Other pax keys, such as times, owners and comments, are ignored.
                 _ => {}
@@ -380,7 +400,7 @@ fn decimal(digits: &[u8]) -> Option<usize> {
 }
 
 /// Validates an entry name. It must not escape the target directory when a restore unpacks the archive.
-fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
+fn checked(name: &[u8], directory: bool) -> Result<String, DefectKind> {
     let path = String::from_utf8_lossy(name);
     let why = if name.is_empty() {
         "is empty"
@@ -404,7 +424,7 @@ fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
             Some(_) => "has an empty or `.` component",
         }
     };
-    Err(Fault::InvalidName {
+    Err(DefectKind::InvalidName {
         path: truncate_name(&path),
         why,
     })

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) use self::reader::FileReader;
 pub(super) use self::reader::Opener;
 pub(crate) use self::target::StoredShard;
-pub(super) use self::target::Target;
-use self::work::{Message, WriteJob};
+pub(super) use self::target::WriteDestination;
+use self::work::{WriteJob, WriterThreadInput};
 use super::FileError;
 use crate::platform::priority;
 use crate::store::Key;
@@ -32,7 +32,7 @@ const PIECES: usize = 4;
 pub struct FileWriter {
     job: Job<Result<StoredShard, FileError>>,
     /// Sends data to the writer thread. `None` once the write is aborted; closing the channel stops the thread.
-    pieces: Option<mpsc::Sender<Message>>,
+    pieces: Option<mpsc::Sender<WriterThreadInput>>,
     known: Option<KnownFiles>,
 }
 
@@ -41,7 +41,7 @@ impl FileWriter {
     pub(super) async fn begin(
         pool: &Pool,
         call: Call,
-        target: Target,
+        target: WriteDestination,
         key: Key,
         niceness: i32,
     ) -> Result<Self, FileError> {
@@ -50,7 +50,7 @@ impl FileWriter {
         let path = key.to_string();
         let job = pool.start(&call, move |progress| {
             // Hashing and copying gigabytes must not slow down the local Qdrant's responses.
-            priority::lower(niceness);
+            priority::set_thread_niceness(niceness);
             WriteJob {
                 target: &target,
                 key: &key,
@@ -59,11 +59,13 @@ impl FileWriter {
             .run(inbox, begun)
         });
         let mut file = Self {
-            job: job.await.map_err(|why| FileError::not_begun(path, why))?,
+            job: job
+                .await
+                .map_err(|why| FileError::from_start_failure(path, why))?,
             pieces: Some(pieces),
             known: None,
         };
-        match file.job.progress.watch(has_begun).await? {
+        match file.job.watchdog.await_unless_hung(has_begun).await? {
             Ok(known) => Ok(Self { known, ..file }),
             Err(_ended) => Err(file.verdict().await),
         }
@@ -71,19 +73,19 @@ impl FileWriter {
 
     /// The segment files that Qdrant may omit from a partial snapshot, or `None` if a full snapshot is required.
     #[must_use]
-    pub fn unchanged_files(&self) -> Option<&KnownFiles> {
+    pub fn omittable_segment_files(&self) -> Option<&KnownFiles> {
         self.known.as_ref()
     }
 
     #[cfg(test)]
     pub(super) fn path(&self) -> &str {
-        self.job.progress.path()
+        self.job.watchdog.path()
     }
 
     /// How long the current store call has been running; zero while the thread waits for pieces.
     #[cfg(test)]
-    pub(super) fn stalled(&self) -> std::time::Duration {
-        self.job.progress.step().since
+    pub(super) fn current_store_call_duration(&self) -> std::time::Duration {
+        self.job.watchdog.current_step().running_for
     }
 
     /// Appends `bytes`, waiting while the queue is full.
@@ -91,14 +93,14 @@ impl FileWriter {
     /// An error aborts the write. So does canceling this future, because a piece may then be missing.
     ///
     /// # Errors
-    /// [`FileError::Refused`] as soon as the archive is known to be invalid, [`FileError::TimedOut`], or a store error.
+    /// [`FileError::InvalidSnapshot`] as soon as the archive is known to be invalid, [`FileError::TimedOut`], or a store error.
     /// After any of them, every call returns [`FileError::Aborted`].
     pub async fn push(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
         // Take the sender, so that dropping this future aborts the write.
         let pieces = self.take()?;
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
-            self.send(&pieces, Message::Data(piece)).await?;
+            self.send(&pieces, WriterThreadInput::Data(piece)).await?;
         }
         self.pieces = Some(pieces);
         Ok(())
@@ -108,25 +110,30 @@ impl FileWriter {
     /// is read back.
     ///
     /// # Errors
-    /// As [`FileWriter::push`], plus [`FileError::Differs`], after which the file is visible. It may also be visible
+    /// As [`FileWriter::push`], plus [`FileError::ReadBackMismatch`], after which the file is visible. It may also be visible
     /// after an indeterminate error, or become visible later after [`FileError::TimedOut`].
     pub async fn finish(mut self) -> Result<StoredShard, FileError> {
         let pieces = self.take()?;
-        self.send(&pieces, Message::Finish).await?;
+        self.send(&pieces, WriterThreadInput::Finish).await?;
         // `pieces` must outlive this call, because closing it tells the thread to abort.
         self.answer().await
     }
 
-    fn take(&mut self) -> Result<mpsc::Sender<Message>, FileError> {
+    fn take(&mut self) -> Result<mpsc::Sender<WriterThreadInput>, FileError> {
         self.pieces.take().ok_or_else(|| self.over())
     }
 
     async fn send(
         &mut self,
-        pieces: &mpsc::Sender<Message>,
-        message: Message,
+        pieces: &mpsc::Sender<WriterThreadInput>,
+        message: WriterThreadInput,
     ) -> Result<(), FileError> {
-        match self.job.progress.watch(pieces.send(message)).await? {
+        match self
+            .job
+            .watchdog
+            .await_unless_hung(pieces.send(message))
+            .await?
+        {
             Ok(()) => Ok(()),
             Err(_ended) => Err(self.verdict().await),
         }
@@ -138,15 +145,18 @@ impl FileWriter {
     }
 
     async fn answer(&mut self) -> Result<StoredShard, FileError> {
-        let Job { progress, answer } = &mut self.job;
-        progress
-            .watch(answer)
+        let Job {
+            watchdog,
+            result_receiver,
+        } = &mut self.job;
+        watchdog
+            .await_unless_hung(result_receiver)
             .await?
-            .map_err(|_| progress.crashed())?
+            .map_err(|_| watchdog.panic_error())?
     }
 
     fn over(&self) -> FileError {
-        let path = self.job.progress.path().to_owned();
+        let path = self.job.watchdog.path().to_owned();
         FileError::Aborted { path }
     }
 }

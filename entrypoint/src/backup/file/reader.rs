@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backup::FileError;
-use crate::store::blocking::{Call, Pool, Progress};
+use crate::store::blocking::{Call, Pool, StepWatchdog};
 use crate::store::{BlobReader, Key, Op, StoreError};
 
 /// The maximum size of a piece of file data. A reader holds at most three pieces in memory, apart from the store's own
@@ -22,7 +22,7 @@ pub(in crate::backup) type Opener =
 pub struct FileReader {
     size: u64,
     given: u64,
-    progress: Arc<Progress>,
+    progress: Arc<StepWatchdog>,
     /// Receives data from the reader thread. Dropping this receiver stops the thread.
     pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
@@ -45,11 +45,13 @@ impl FileReader {
             piece_sender,
         };
         let job = pool.start(&call, |progress| order.run(progress)).await;
-        let progress = job.map_err(|why| FileError::not_begun(path, why))?.progress;
+        let progress = job
+            .map_err(|why| FileError::from_start_failure(path, why))?
+            .watchdog;
         let size = progress
-            .watch(opened)
+            .await_unless_hung(opened)
             .await?
-            .map_err(|_| progress.crashed())??;
+            .map_err(|_| progress.panic_error())??;
         Ok(size.map(|size| Self {
             size,
             given: 0,
@@ -74,18 +76,18 @@ impl FileReader {
     /// confirms the end of the file, so a consumer that counts bytes never accepts a longer file. Cancel-safe.
     ///
     /// # Errors
-    /// [`FileError::TimedOut`] or a store error, such as [`StoreError::Incomplete`] if the file has changed. The reader
+    /// [`FileError::TimedOut`] or a store error, such as [`StoreError::BlobSizeMismatch`] if the file has changed. The reader
     /// is unusable afterwards.
     pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, FileError> {
         let next = self.pieces.recv();
-        match self.progress.watch(next).await? {
+        match self.progress.await_unless_hung(next).await? {
             Some(piece) => {
                 let piece = piece?;
                 self.given += piece.len() as u64;
                 Ok(Some(piece))
             }
             None if self.given == self.size => Ok(None),
-            None => Err(self.progress.crashed().into()),
+            None => Err(self.progress.panic_error().into()),
         }
     }
 }
@@ -99,7 +101,7 @@ struct Order {
 }
 
 impl Order {
-    fn run(self, progress: &Progress) {
+    fn run(self, progress: &StepWatchdog) {
         let reader = match (self.source)(&self.key) {
             Ok(Some(reader)) => reader,
             absent_or_error => {
@@ -126,7 +128,7 @@ impl Order {
             }
         }
         // Closing the file may hang as well.
-        progress.enter(Op::Read);
+        progress.begin_step(Op::Read);
     }
 }
 
@@ -135,7 +137,7 @@ struct Source<'a> {
     reader: Box<dyn BlobReader>,
     /// The bytes still expected, according to the file's size.
     left: u64,
-    progress: &'a Progress,
+    progress: &'a StepWatchdog,
 }
 
 impl Source<'_> {
@@ -165,14 +167,14 @@ impl Source<'_> {
     }
 
     fn read(&mut self, capacity: &mut [u8]) -> Result<usize, StoreError> {
-        self.progress.enter(Op::Read);
+        self.progress.begin_step(Op::Read);
         self.reader.read(capacity)
     }
 
     /// The error for a size mismatch that the store did not report itself.
     fn incomplete(&self, more: u64) -> StoreError {
         let size = self.reader.size();
-        StoreError::Incomplete {
+        StoreError::BlobSizeMismatch {
             path: self.path.to_owned(),
             size,
             found: size.saturating_sub(self.left).saturating_add(more),

@@ -5,85 +5,83 @@ use std::sync::Arc;
 use planner::records::backup::ids::Sha256;
 use qdrant_api::KnownFiles;
 
-use crate::backup::increment::{Increment, LocalShard};
+use crate::backup::increment::{IncrementalUpload, LocalShard};
 use crate::backup::repository::{BackupRepository, to_store_error};
 use crate::store::{BlobWriter, Key, Store, StoreError};
 
-pub(in crate::backup) enum Target {
+pub(in crate::backup) enum WriteDestination {
     /// A plain file in the backup's directory.
-    File(Arc<dyn Store>),
+    PlainFile(Arc<dyn Store>),
     Repository(Arc<BackupRepository>, LocalShard),
 }
 
 /// The result of storing a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredShard {
-    /// The size of the shard's full snapshot.
-    pub size: u64,
+    pub full_snapshot_bytes: u64,
     /// The snapshot's hash, if it is stored as a plain file.
     pub sha256: Option<Sha256>,
     /// The restic tree that holds the snapshot, if it is stored in the repository.
-    pub tree: Option<Sha256>,
-    /// The number of snapshot bytes received from Qdrant.
-    pub read: u64,
-    /// The bytes added to the store.
-    pub added: u64,
+    pub restic_tree: Option<Sha256>,
+    pub bytes_from_qdrant: u64,
+    pub bytes_added_to_store: u64,
 }
 
-/// A shard being written.
-pub(super) enum OpenWrite {
-    File(Box<dyn BlobWriter>),
-    Repository(Arc<BackupRepository>, Box<Increment>),
+pub(super) enum OpenShardWrite {
+    PlainFile(Box<dyn BlobWriter>),
+    Repository(Arc<BackupRepository>, Box<IncrementalUpload>),
 }
 
-impl Target {
-    pub(super) fn begin(&self, key: &Key) -> Result<OpenWrite, StoreError> {
+impl WriteDestination {
+    pub(super) fn begin(&self, key: &Key) -> Result<OpenShardWrite, StoreError> {
         match self {
-            Self::File(store) => {
+            Self::PlainFile(store) => {
                 store.reserve()?;
-                store.begin(key).map(OpenWrite::File)
+                store.begin(key).map(OpenShardWrite::PlainFile)
             }
             Self::Repository(restic, local) => {
-                let shard = Box::new(restic.begin(local)?);
-                Ok(OpenWrite::Repository(Arc::clone(restic), shard))
+                let shard = Box::new(restic.begin_shard_upload(local)?);
+                Ok(OpenShardWrite::Repository(Arc::clone(restic), shard))
             }
         }
     }
 }
 
-impl OpenWrite {
-    pub(super) fn unchanged_files(&self) -> Option<KnownFiles> {
+impl OpenShardWrite {
+    pub(super) fn omittable_segment_files(&self) -> Option<KnownFiles> {
         match self {
-            Self::File(_) => None,
-            Self::Repository(_, shard) => Some(shard.unchanged_files()),
+            Self::PlainFile(_) => None,
+            Self::Repository(_, shard) => Some(shard.omittable_segment_files()),
         }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         match self {
-            Self::File(writer) => writer.write(bytes),
+            Self::PlainFile(writer) => writer.write(bytes),
             Self::Repository(_, shard) => shard.write(bytes).map_err(to_store_error),
         }
     }
 
     pub(super) fn finish(self) -> Result<StoredShard, StoreError> {
         match self {
-            Self::File(writer) => writer.finish().map(|stored| StoredShard {
-                size: stored.size,
+            Self::PlainFile(writer) => writer.finish().map(|stored| StoredShard {
+                full_snapshot_bytes: stored.size,
                 sha256: Some(stored.sha256),
-                tree: None,
-                read: stored.size,
-                added: stored.size,
+                restic_tree: None,
+                bytes_from_qdrant: stored.size,
+                bytes_added_to_store: stored.size,
             }),
             Self::Repository(restic, shard) => {
-                let read = shard.read();
-                restic.finish(*shard).map(|written| StoredShard {
-                    size: written.size,
-                    sha256: None,
-                    tree: Some(written.tree),
-                    read,
-                    added: written.added,
-                })
+                let bytes_from_qdrant = shard.bytes_from_qdrant();
+                restic
+                    .finish_shard_upload(*shard)
+                    .map(|written| StoredShard {
+                        full_snapshot_bytes: written.size,
+                        sha256: None,
+                        restic_tree: Some(written.tree),
+                        bytes_from_qdrant,
+                        bytes_added_to_store: written.added,
+                    })
             }
         }
     }

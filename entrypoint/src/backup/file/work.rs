@@ -5,54 +5,55 @@ use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 
-use super::target::{OpenWrite, StoredShard, Target};
+use super::target::{OpenShardWrite, StoredShard, WriteDestination};
 use crate::backup::FileError;
-use crate::backup::archive::{Refusal, Verifier};
-use crate::store::blocking::Progress;
-use crate::store::{Key, Op, Store, StoreError, StoredBlob, read_through};
+use crate::backup::archive::{ArchiveDefect, Verifier};
+use crate::store::blocking::StepWatchdog;
+use crate::store::{Key, Op, Store, StoreError, StoredBlob, read_and_checksum};
 
 /// Input for the writer thread. Closing the channel without `Finish` aborts the write.
 #[derive(Debug)]
-pub(super) enum Message {
+pub(super) enum WriterThreadInput {
     Data(Bytes),
     Finish,
 }
 
 pub(super) struct WriteJob<'a> {
-    pub(super) target: &'a Target,
+    pub(super) target: &'a WriteDestination,
     pub(super) key: &'a Key,
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a StepWatchdog,
 }
 
 impl WriteJob<'_> {
     pub(super) fn run(
         &self,
-        mut inbox: mpsc::Receiver<Message>,
+        mut inbox: mpsc::Receiver<WriterThreadInput>,
         begun: oneshot::Sender<Option<KnownFiles>>,
     ) -> Result<StoredShard, FileError> {
         let mut writer = self.target.begin(self.key)?;
         self.progress.suspend_timeout();
         // If the caller is gone, the inbox is closed too, which aborts the write below.
-        let _ = begun.send(writer.unchanged_files());
+        let _ = begun.send(writer.omittable_segment_files());
         let taken = self.take_in(&mut inbox, &mut writer);
         if let Err(error) = taken {
-            self.progress.enter(Op::Remove);
+            self.progress.begin_step(Op::Remove);
             drop(writer);
             return Err(error);
         }
-        self.progress.enter(Op::Publish);
+        self.progress.begin_step(Op::PublishBlob);
         let written = writer.finish()?;
         // Only a plain file is read back here. The restic repository reads back its new data itself.
-        let (Target::File(store), Some(sha256)) = (self.target, written.sha256) else {
+        let (WriteDestination::PlainFile(store), Some(sha256)) = (self.target, written.sha256)
+        else {
             return Ok(written);
         };
         let stored = StoredBlob {
-            size: written.size,
+            size: written.full_snapshot_bytes,
             sha256,
         };
         let read = self.read_back(store.as_ref(), &|| !inbox.is_closed())?;
         if read != stored {
-            return Err(FileError::Differs {
+            return Err(FileError::ReadBackMismatch {
                 path: self.key.to_string(),
                 written: stored,
                 read,
@@ -64,19 +65,19 @@ impl WriteJob<'_> {
     /// Writes the incoming pieces and checks that they form a complete archive.
     fn take_in(
         &self,
-        inbox: &mut mpsc::Receiver<Message>,
-        writer: &mut OpenWrite,
+        inbox: &mut mpsc::Receiver<WriterThreadInput>,
+        writer: &mut OpenShardWrite,
     ) -> Result<(), FileError> {
         let mut verifier = Verifier::new();
         loop {
             match inbox.blocking_recv() {
-                Some(Message::Data(bytes)) => {
+                Some(WriterThreadInput::Data(bytes)) => {
                     verifier.push(&bytes).map_err(|why| self.refused(why))?;
-                    self.progress.enter(Op::Write);
+                    self.progress.begin_step(Op::WriteBlob);
                     writer.write(&bytes)?;
                     self.progress.suspend_timeout();
                 }
-                Some(Message::Finish) => {
+                Some(WriterThreadInput::Finish) => {
                     verifier.finish().map_err(|why| self.refused(why))?;
                     return Ok(());
                 }
@@ -91,13 +92,13 @@ impl WriteJob<'_> {
         store: &dyn Store,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<StoredBlob, FileError> {
-        self.progress.enter(Op::Read);
+        self.progress.begin_step(Op::Read);
         let reader = store.blob(self.key)?;
-        let mut reader = reader.ok_or_else(|| StoreError::Vanished {
+        let mut reader = reader.ok_or_else(|| StoreError::MissingAfterCreate {
             path: self.key.to_string(),
         })?;
-        read_through(reader.as_mut(), |_| {
-            self.progress.enter(Op::Read);
+        read_and_checksum(reader.as_mut(), |_| {
+            self.progress.begin_step(Op::Read);
             match is_wanted() {
                 true => Ok(()),
                 false => Err(self.given_up()),
@@ -105,8 +106,8 @@ impl WriteJob<'_> {
         })
     }
 
-    fn refused(&self, refusal: Refusal) -> FileError {
-        FileError::Refused {
+    fn refused(&self, refusal: ArchiveDefect) -> FileError {
+        FileError::InvalidSnapshot {
             path: self.key.to_string(),
             refusal,
         }

@@ -4,15 +4,15 @@ use anyhow::{Result, bail};
 use planner::backup::folder::{RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::names::CollectionName;
-use planner::records::backup::CollectionEntry;
+use planner::records::backup::ManifestCollection;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Inventory;
-use crate::backup::error::Rejected;
-use crate::backup::pin::ensure_ours;
+use crate::backup::error::RequestRejection;
+use crate::backup::pin::read_own_cluster_backup;
 
 /// The response of `GET /v1/catalog/{backup}`.
 #[derive(Debug, Serialize, ToSchema)]
@@ -52,13 +52,14 @@ pub(crate) struct CollectionDetails {
     corrupt: bool,
     aliases: Vec<String>,
     /// Whether the cluster now has a collection or alias of this name. Null if this task cannot tell.
-    pub exists: Option<bool>,
+    #[serde(rename = "exists")]
+    pub name_exists_in_cluster: Option<bool>,
 }
 
 impl Inventory {
     /// Describes a finished backup of this cluster.
     pub(crate) async fn details(&self, ours: &StoreId, backup: BackupId) -> Result<BackupDetails> {
-        let folder = ensure_ours(&self.store, ours, backup).await?;
+        let folder = read_own_cluster_backup(&self.store, ours, backup).await?;
         let known = catalog_entry(&folder, ours, "");
         let (Some(contents), RecordRead::Valid(manifest)) = (known.contents(), folder.manifest)
         else {
@@ -66,11 +67,13 @@ impl Inventory {
                 true => "being deleted",
                 false => "not finished",
             };
-            bail!(Rejected::Conflict(format!("backup {backup} is {state}")));
+            bail!(RequestRejection::Conflict(format!(
+                "backup {backup} is {state}"
+            )));
         };
-        let pin = match self.store.pin(backup).await {
+        let pin = match self.store.read_pin(backup).await {
             RecordRead::Valid(pin) => Some(PinDetails {
-                by: pin.by,
+                by: pin.pinned_by,
                 why: pin.why,
                 at: pin.at,
             }),
@@ -94,7 +97,7 @@ impl Inventory {
             backup,
             started: manifest.started,
             ended: manifest.ended,
-            qdrant: manifest.source.qdrant,
+            qdrant: manifest.provenance.qdrant_version,
             bytes: contents.bytes,
             pin,
             collections: collections.collect(),
@@ -102,20 +105,25 @@ impl Inventory {
     }
 }
 
-fn collection(entry: CollectionEntry, corrupt: bool) -> CollectionDetails {
-    let points = entry.files.iter().map(|file| file.points_after.points);
+fn collection(entry: ManifestCollection, corrupt: bool) -> CollectionDetails {
+    let points = entry
+        .files
+        .iter()
+        .map(|file| file.points_after_snapshot.points);
     let bytes = entry.files.iter().map(|file| file.bytes);
     CollectionDetails {
         name: entry.name,
-        points: entry.complete.then(|| points.fold(0, u64::saturating_add)),
+        points: entry
+            .has_all_shards
+            .then(|| points.fold(0, u64::saturating_add)),
         bytes: bytes.fold(0, u64::saturating_add),
-        complete: entry.complete,
+        complete: entry.has_all_shards,
         corrupt,
         aliases: entry
             .description
             .into_iter()
             .flat_map(|it| it.aliases)
             .collect(),
-        exists: None,
+        name_exists_in_cluster: None,
     }
 }

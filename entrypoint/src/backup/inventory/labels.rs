@@ -12,13 +12,13 @@ const MAX_REASONS: usize = 3;
 /// Text for display. The wording may change between releases.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupLabels)]
-pub(crate) struct Labels {
+pub(crate) struct DisplayLabels {
     pub state: String,
     pub verified: String,
     pub retention: String,
 }
 
-impl Labels {
+impl DisplayLabels {
     pub(super) fn of(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Self {
         Self {
             state: state(backup),
@@ -33,12 +33,12 @@ fn state(backup: &CatalogedBackup) -> String {
         _ if backup.tombstoned => "deleting".to_owned(),
         BackupState::Finished(contents) => {
             let all = &contents.collections;
-            let complete = all.values().filter(|one| one.complete).count();
+            let complete = all.values().filter(|one| one.has_all_shards).count();
             format!("{complete}/{} complete", all.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
         BackupState::EmptyDirectory => "empty".to_owned(),
-        BackupState::Foreign(_) => "invalid".to_owned(),
+        BackupState::ForeignOrInvalid(_) => "invalid".to_owned(),
         BackupState::Unreadable(_) => "unreadable".to_owned(),
     }
 }
@@ -50,10 +50,10 @@ fn verification(contents: &BackupContents) -> &'static str {
     if all.clone().any(|one| one.failed_verification) {
         return "FAILED";
     }
-    if all.clone().any(|one| one.test_restore_failed) {
+    if all.clone().any(|one| one.failed_any_test_restore) {
         return "test restore FAILED";
     }
-    match all.map(|one| one.verified).min().flatten() {
+    match all.map(|one| one.verified_level).min().flatten() {
         Some(VerificationLevel::L0) => "checksums",
         Some(VerificationLevel::L1) => "structure",
         Some(VerificationLevel::L2) => "test restore",
@@ -77,7 +77,7 @@ fn retention(decision: &RetentionDecision) -> String {
             let action = if *now { "delete" } else { "delete later" };
             let why = match why {
                 DeleteReason::Tombstoned => "marked for deletion",
-                DeleteReason::Unfinished { .. } => "never finished",
+                DeleteReason::UnfinishedTooLong { .. } => "never finished",
                 DeleteReason::NoCompleteCollection => "no complete collection",
                 DeleteReason::Expired => "expired",
             };
@@ -89,19 +89,21 @@ fn retention(decision: &RetentionDecision) -> String {
 fn keep_label(reason: &KeepReason) -> &'static str {
     match reason {
         KeepReason::Pinned => "pinned",
-        KeepReason::Restoring => "being restored",
+        KeepReason::BeingRestored => "being restored",
         KeepReason::EmptyDirectory => "nothing to delete",
-        KeepReason::Foreign(_) | KeepReason::Unreadable(_) => "see --json for the error",
-        KeepReason::Manual => "manual",
+        KeepReason::ForeignOrInvalid(_) | KeepReason::Unreadable(_) => "see --json for the error",
+        KeepReason::ManualBackup => "manual",
         KeepReason::Unfinished { .. } => "may still finish",
-        KeepReason::RetentionTier(_, tier, _) | KeepReason::Suspect(_, tier, _) => match tier {
-            RetentionTier::Interval => "recent",
-            RetentionTier::Hour => "hourly",
-            RetentionTier::Day => "daily",
-            RetentionTier::Month => "monthly",
-        },
+        KeepReason::NewestInTierPeriod(_, tier, _) | KeepReason::FailedVerification(_, tier, _) => {
+            match tier {
+                RetentionTier::BackupInterval => "recent",
+                RetentionTier::Hour => "hourly",
+                RetentionTier::Day => "daily",
+                RetentionTier::Month => "monthly",
+            }
+        }
         KeepReason::BackupsAreFailing(_) => "newer backups failed",
-        KeepReason::LastComplete(_) => "latest complete",
+        KeepReason::NewestRestorableOfCollection(_) => "latest complete",
         KeepReason::NewestVerifiedOfCollection(..) | KeepReason::NewestVerified(_) => {
             "latest verified"
         }
@@ -121,23 +123,23 @@ mod tests {
         let manifest = sample::manifest();
         let backup = CatalogedBackup {
             id: manifest.backup,
-            state: BackupState::Finished(BackupContents::of(&manifest, &[], "")),
+            state: BackupState::Finished(BackupContents::from_manifest(&manifest, &[], "")),
             pinned: false,
             tombstoned: false,
-            restoring: false,
+            is_being_restored: false,
         };
         let reasons = (0..100).flat_map(|number| {
             let name = CollectionName(format!("tenant-{number}"));
             [
-                RetentionTier::Interval,
+                RetentionTier::BackupInterval,
                 RetentionTier::Hour,
                 RetentionTier::Day,
                 RetentionTier::Month,
             ]
-            .map(|tier| KeepReason::RetentionTier(name.clone(), tier, manifest.backup.time()))
+            .map(|tier| KeepReason::NewestInTierPeriod(name.clone(), tier, manifest.backup.time()))
         });
         let decision = RetentionDecision::Keep(reasons.collect());
-        let labels = Labels::of(&backup, Some(&decision));
+        let labels = DisplayLabels::of(&backup, Some(&decision));
         assert_eq!(
             [labels.state, labels.verified, labels.retention],
             ["0/1 complete", "no", "keep: recent, hourly, daily"]
@@ -146,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_failed_verification_outweighs_the_levels_passed() {
-        let mut contents = BackupContents::of(&sample::manifest(), &[], "");
+        let mut contents = BackupContents::from_manifest(&sample::manifest(), &[], "");
         for (failed, test_restore_failed, expected) in [
             (false, false, "test restore"),
             (false, true, "test restore FAILED"),
@@ -154,9 +156,9 @@ mod tests {
             (true, true, "FAILED"),
         ] {
             for collection in contents.collections.values_mut() {
-                collection.verified = Some(VerificationLevel::L2);
+                collection.verified_level = Some(VerificationLevel::L2);
                 collection.failed_verification = failed;
-                collection.test_restore_failed = test_restore_failed;
+                collection.failed_any_test_restore = test_restore_failed;
             }
             assert_eq!(verification(&contents), expected);
         }

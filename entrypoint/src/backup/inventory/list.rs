@@ -10,15 +10,16 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Inventory;
-use super::labels::Labels;
+use super::labels::DisplayLabels;
 use crate::backup::catalog::BackupCatalog;
-use crate::backup::error::Rejected;
+use crate::backup::error::RequestRejection;
 use crate::backup::{pin, retention_settings};
 use crate::config::Config;
 
 /// The response of `GET /v1/catalog`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct Catalog {
+#[schema(as = Catalog)]
+pub(crate) struct CatalogResponse {
     /// All backups, oldest first.
     pub backups: Vec<ListedBackup>,
 }
@@ -31,38 +32,45 @@ pub(crate) struct ListedBackup {
     pub backup: BackupId,
     pub state: String,
     /// Whether retention keeps the backup.
-    pub kept: bool,
-    pub verdict: String,
+    #[serde(rename = "kept")]
+    pub kept_by_retention: bool,
+    #[serde(rename = "verdict")]
+    pub retention_verdict: String,
     /// All reasons for the verdict.
-    pub why: String,
+    #[serde(rename = "why")]
+    pub verdict_reasons: String,
     /// The total size of the files of a finished backup.
     pub bytes: Option<u64>,
     pub pinned: bool,
     /// Whether the backup is finished, is not being deleted, and has an intact collection.
     pub restorable: bool,
-    pub labels: Labels,
+    pub labels: DisplayLabels,
 }
 
 impl Inventory {
     /// Fails if backups are disabled, because there is then no retention policy to apply.
-    pub(crate) fn ensure_enabled(config: &Config) -> Result<()> {
+    pub(crate) fn ensure_backups_enabled(config: &Config) -> Result<()> {
         retention_settings(config).map(drop).ok_or_else(disabled)
     }
 
     /// Reads all backups and applies the retention policy to them.
-    pub(crate) async fn list(&self, ours: &StoreId) -> Result<Catalog> {
+    pub(crate) async fn list(&self, ours: &StoreId) -> Result<CatalogResponse> {
         let settings = self.retention.as_ref().ok_or_else(disabled)?;
         let catalog = self.catalog(ours).await?;
-        let decisions = decide_retention(settings, catalog.backups(), catalog.is_failing());
+        let decisions = decide_retention(
+            settings,
+            catalog.backups(),
+            catalog.is_newest_automatic_unusable(),
+        );
         let backups = catalog.backups().iter();
         let backups = backups.map(|backup| listed(backup, decisions.get(&backup.id)));
-        Ok(Catalog {
+        Ok(CatalogResponse {
             backups: backups.collect(),
         })
     }
 
     /// The dry run of unpinning. Returns whether retention would delete the backup, and a message for the operator.
-    pub(crate) async fn without_pin(
+    pub(crate) async fn dry_run_unpin(
         &self,
         ours: &StoreId,
         backup: BackupId,
@@ -83,7 +91,8 @@ impl Inventory {
         for known in backups.iter_mut().filter(|known| known.id == backup) {
             known.pinned = false;
         }
-        let decisions = decide_retention(settings, &backups, catalog.is_failing());
+        let decisions =
+            decide_retention(settings, &backups, catalog.is_newest_automatic_unusable());
         Ok(match decisions.get(&backup) {
             Some(RetentionDecision::Delete { why, .. }) => (
                 true,
@@ -104,7 +113,7 @@ impl Inventory {
 
 fn disabled() -> anyhow::Error {
     let why = "backups and retention are disabled: ENTRYPOINT_BACKUP_INTERVAL is off";
-    Rejected::Conflict(why.to_owned()).into()
+    RequestRejection::Conflict(why.to_owned()).into()
 }
 
 fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> ListedBackup {
@@ -121,14 +130,14 @@ fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Lis
     ListedBackup {
         backup: backup.id,
         state: state(backup),
-        kept: !matches!(decision, Some(RetentionDecision::Delete { .. })),
-        verdict: verdict.to_owned(),
-        why,
+        kept_by_retention: !matches!(decision, Some(RetentionDecision::Delete { .. })),
+        retention_verdict: verdict.to_owned(),
+        verdict_reasons: why,
         bytes: contents.map(|contents| contents.bytes),
         pinned: backup.pinned,
         restorable: contents
             .is_some_and(|it| it.collections.values().any(|one| one.is_restorable())),
-        labels: Labels::of(backup, decision),
+        labels: DisplayLabels::of(backup, decision),
     }
 }
 
@@ -142,13 +151,13 @@ fn state(backup: &CatalogedBackup) -> String {
             let complete = contents
                 .collections
                 .values()
-                .filter(|collection| collection.complete)
+                .filter(|collection| collection.has_all_shards)
                 .count();
             format!("{complete}/{} complete", contents.collections.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
         BackupState::EmptyDirectory => "empty".to_owned(),
-        BackupState::Foreign(_) => "not ours".to_owned(),
+        BackupState::ForeignOrInvalid(_) => "not ours".to_owned(),
         BackupState::Unreadable(_) => "not read".to_owned(),
     }
 }

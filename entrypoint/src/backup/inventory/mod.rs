@@ -16,9 +16,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::details::BackupDetails;
-pub(crate) use self::list::{Catalog, ListedBackup};
+pub(crate) use self::list::{CatalogResponse, ListedBackup};
 pub(crate) use self::request_progress::{RequestProgress, RequestState};
-pub(crate) use self::verification::{Report, Verdict, Verified};
+pub(crate) use self::verification::{Verdict, VerificationStreamLine, Verified};
 use super::{BackupStore, retention_settings};
 use crate::config::Config;
 

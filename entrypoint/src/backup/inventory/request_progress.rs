@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::Inventory;
 use crate::backup::BackupStore;
-use crate::backup::run::describe_incomplete;
+use crate::backup::run::incomplete_collection_messages;
 
 /// How long a new backup plan may stay invisible due to NFS caching, after its backup request has been removed.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
@@ -33,7 +33,8 @@ pub(crate) struct RequestProgress {
     #[schema(value_type = Option<String>)]
     pub backup: Option<BackupId>,
     /// The state or the result, for the operator.
-    pub line: String,
+    #[serde(rename = "line")]
+    pub status_message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,9 +48,9 @@ pub(crate) enum RequestState {
 
 impl RequestProgress {
     /// Appends what the backup scheduler is waiting for, unless the request has ended.
-    pub(crate) fn explain(&mut self, waits: &str) {
+    pub(crate) fn append_wait_reason(&mut self, waits: &str) {
         if !self.is_over() && !waits.is_empty() {
-            self.line = format!("{}; {waits}", self.line);
+            self.status_message = format!("{}; {waits}", self.status_message);
         }
     }
 
@@ -71,9 +72,9 @@ impl Inventory {
         let known = missing.iter().position(|(other, _)| other == token);
         let found = backup_for_request(&self.store, token, at).await;
         let since = known.and_then(|index| missing.remove(index));
-        let (state, backup, line) = match found {
+        let (state, backup, status_message) = match found {
             Ok(Some(backup)) => match outcome(&self.store, backup).await {
-                Some(Ok(line)) => (RequestState::Finished, Some(backup), line),
+                Some(Ok(status_message)) => (RequestState::Finished, Some(backup), status_message),
                 Some(Err(why)) => (RequestState::Failed, Some(backup), format!("{why:#}")),
                 None => (
                     RequestState::Running,
@@ -101,7 +102,7 @@ impl Inventory {
         RequestProgress {
             state,
             backup,
-            line,
+            status_message,
         }
     }
 }
@@ -112,10 +113,10 @@ async fn backup_for_request(
     token: &Token,
     at: Utc,
 ) -> Result<Option<BackupId>> {
-    let backups = backup_store.backups().await?;
+    let backups = backup_store.list_backup_ids().await?;
     let later = backups.into_iter().filter(|backup| backup.time() >= at);
     for backup in later.collect::<Vec<_>>() {
-        match backup_store.plan(backup).await {
+        match backup_store.read_plan(backup).await {
             RecordRead::Valid(plan) if is_for(&plan, token) => return Ok(Some(backup)),
             // The unreadable backup may be the requested one.
             RecordRead::Unreadable(why) => bail!("cannot read backup {backup}: {why}"),
@@ -127,16 +128,16 @@ async fn backup_for_request(
 
 fn is_for(plan: &BackupPlan, token: &Token) -> bool {
     let requested = plan.requester.as_ref();
-    requested.is_some_and(|requested| requested.token == *token)
+    requested.is_some_and(|requested| requested.request_token == *token)
 }
 
 /// Returns the backup's result, or `None` if it is still running or its state cannot be read.
 async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<String>> {
-    let failure = match backup_store.tombstone(backup).await {
+    let failure = match backup_store.read_tombstone(backup).await {
         RecordRead::Valid(tombstone) => format!("backup {backup} was abandoned: {}", tombstone.why),
         RecordRead::Invalid(why) => why.to_string(),
         RecordRead::Unreadable(_) => return None,
-        RecordRead::Absent => match backup_store.manifest(backup).await {
+        RecordRead::Absent => match backup_store.read_manifest(backup).await {
             RecordRead::Valid(manifest) => return Some(verdict(&manifest)),
             RecordRead::Invalid(why) => why.to_string(),
             RecordRead::Absent | RecordRead::Unreadable(_) => return None,
@@ -155,7 +156,7 @@ fn verdict(manifest: &BackupManifest) -> Result<String> {
         manifest.backup,
         all.len()
     );
-    let missing = describe_incomplete(manifest);
+    let missing = incomplete_collection_messages(manifest);
     ensure!(
         missing.is_empty(),
         "{line}; incomplete: {}",
@@ -175,7 +176,7 @@ mod tests {
         let why = verdict(&manifest).unwrap_err().to_string();
         assert!(why.contains("incomplete: collection-0000: "), "{why}");
         for collection in &mut manifest.collections {
-            collection.complete = true;
+            collection.has_all_shards = true;
         }
         let line = verdict(&manifest).unwrap();
         assert!(line.ends_with("1 collections, 1000 bytes"), "{line}");

@@ -14,8 +14,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::Inventory;
 use crate::backup::BackupStore;
-use crate::backup::check_files::{Checked, check_through};
-use crate::backup::error::Rejected;
+use crate::backup::check_files::{FileCheckSummary, check_throttled};
+use crate::backup::error::RequestRejection;
 use crate::backup::throttle::ReadThrottle;
 
 /// Progress is reported at this interval, which also keeps a load balancer from closing the connection as idle.
@@ -24,7 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// One line of the response of `POST /v1/verifications`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Report {
+pub(crate) enum VerificationStreamLine {
     Progress {
         bytes: u64,
         total: u64,
@@ -52,13 +52,16 @@ pub(crate) struct Verified {
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// Why the backup was not verified. Scripts rely on these strings.
-    pub skipped: Option<String>,
-    pub incomplete: Vec<CollectionName>,
-    pub files: Checked,
+    #[serde(rename = "skipped")]
+    pub skip_reason: Option<String>,
+    #[serde(rename = "incomplete")]
+    pub incomplete_collections: Vec<CollectionName>,
+    #[serde(rename = "files")]
+    pub file_checks: FileCheckSummary,
 }
 
 /// A verification that is ready to run. No other can start on this task until it is dropped.
-pub(crate) struct Verification {
+pub(crate) struct PreparedVerification {
     store: BackupStore,
     backups: Vec<BackupId>,
     _exclusive: OwnedMutexGuard<()>,
@@ -66,23 +69,26 @@ pub(crate) struct Verification {
 
 impl Inventory {
     /// Prepares the verification of one backup, or of all.
-    pub(crate) async fn verification(&self, only: Option<BackupId>) -> Result<Verification> {
+    pub(crate) async fn prepare_verification(
+        &self,
+        only: Option<BackupId>,
+    ) -> Result<PreparedVerification> {
         let Ok(exclusive) = Arc::clone(&self.verifying).try_lock_owned() else {
-            bail!(Rejected::Conflict(
+            bail!(RequestRejection::Conflict(
                 "this task is already running a verification; retry when it has finished"
                     .to_owned()
             ));
         };
-        let backups = self.store.backups().await?;
+        let backups = self.store.list_backup_ids().await?;
         let backups = match only {
             None => backups.into_iter().collect(),
             Some(backup) if backups.contains(&backup) => vec![backup],
-            Some(backup) => bail!(Rejected::NotFound(format!(
+            Some(backup) => bail!(RequestRejection::NotFound(format!(
                 "backup {backup} not found in {}",
-                self.store.describe()
+                self.store.describe_location()
             ))),
         };
-        Ok(Verification {
+        Ok(PreparedVerification {
             store: self.store.clone(),
             backups,
             _exclusive: exclusive,
@@ -90,21 +96,24 @@ impl Inventory {
     }
 }
 
-impl Verification {
+impl PreparedVerification {
     /// Reads all files. Dropping the future ends the verification.
-    pub(crate) async fn run(self, report: impl Fn(Report)) {
+    pub(crate) async fn run(self, report: impl Fn(VerificationStreamLine)) {
         let (read, total) = (Arc::new(AtomicU64::new(0)), AtomicU64::new(0));
         let mut work = pin!(async {
             total.store(self.total_bytes().await, Ordering::Relaxed);
-            self.verify_all(ReadThrottle::counting(Arc::clone(&read)), &report)
-                .await
+            self.verify_all(
+                ReadThrottle::unlimited_with_counter(Arc::clone(&read)),
+                &report,
+            )
+            .await
         });
         let mut ticks = tokio::time::interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let result = loop {
             tokio::select! {
                 result = &mut work => break result,
-                _ = ticks.tick() => report(Report::Progress {
+                _ = ticks.tick() => report(VerificationStreamLine::Progress {
                     bytes: read.load(Ordering::Relaxed),
                     total: total.load(Ordering::Relaxed),
                 }),
@@ -116,17 +125,17 @@ impl Verification {
             Verdict::Unreadable => "not all files could be read".to_owned(),
             Verdict::NothingChecked => format!(
                 "no finished backup found in {}, so nothing was checked: the path must be the directory that contains `sets`",
-                self.store.describe()
+                self.store.describe_location()
             ),
         };
-        report(Report::End { result, line });
+        report(VerificationStreamLine::End { result, line });
     }
 
     /// An estimate for the progress. An unreadable manifest is reported when its backup is verified.
     async fn total_bytes(&self) -> u64 {
         let mut total = 0_u64;
         for backup in &self.backups {
-            if let RecordRead::Valid(manifest) = self.store.manifest(*backup).await {
+            if let RecordRead::Valid(manifest) = self.store.read_manifest(*backup).await {
                 let files = manifest.collections.iter().flat_map(|it| &it.files);
                 total = files.fold(total, |sum, file| sum.saturating_add(file.bytes));
             }
@@ -134,14 +143,18 @@ impl Verification {
         total
     }
 
-    async fn verify_all(&self, mut throttle: ReadThrottle, report: &impl Fn(Report)) -> Verdict {
+    async fn verify_all(
+        &self,
+        mut throttle: ReadThrottle,
+        report: &impl Fn(VerificationStreamLine),
+    ) -> Verdict {
         let (mut checked, mut wrong, mut unreadable) = (false, false, false);
         for backup in &self.backups {
             let one = verified(&self.store, *backup, &mut throttle).await;
-            checked |= one.skipped.is_none();
-            wrong |= !one.files.corrupt.is_empty();
-            unreadable |= !one.files.unreadable.is_empty();
-            report(Report::Verified(one));
+            checked |= one.skip_reason.is_none();
+            wrong |= !one.file_checks.corrupt.is_empty();
+            unreadable |= !one.file_checks.unreadable.is_empty();
+            report(VerificationStreamLine::Verified(one));
         }
         match (checked, wrong, unreadable) {
             // A missing or empty directory must not count as a successful verification.
@@ -156,26 +169,27 @@ impl Verification {
 async fn verified(store: &BackupStore, backup: BackupId, throttle: &mut ReadThrottle) -> Verified {
     let mut found = Verified {
         backup,
-        skipped: None,
-        incomplete: Vec::new(),
-        files: Checked::default(),
+        skip_reason: None,
+        incomplete_collections: Vec::new(),
+        file_checks: FileCheckSummary::default(),
     };
-    match store.tombstone(backup).await {
+    match store.read_tombstone(backup).await {
         RecordRead::Valid(_) | RecordRead::Invalid(_) => {
-            found.skipped = Some("is being deleted".to_owned())
+            found.skip_reason = Some("is being deleted".to_owned())
         }
-        RecordRead::Unreadable(why) => found.files.unreadable.push(why),
-        RecordRead::Absent => match store.manifest(backup).await {
-            RecordRead::Absent => found.skipped = Some("has no manifest".to_owned()),
-            RecordRead::Invalid(why) => found.files.corrupt.push(why.to_string()),
-            RecordRead::Unreadable(why) => found.files.unreadable.push(why),
+        RecordRead::Unreadable(why) => found.file_checks.unreadable.push(why),
+        RecordRead::Absent => match store.read_manifest(backup).await {
+            RecordRead::Absent => found.skip_reason = Some("has no manifest".to_owned()),
+            RecordRead::Invalid(why) => found.file_checks.corrupt.push(why.to_string()),
+            RecordRead::Unreadable(why) => found.file_checks.unreadable.push(why),
             RecordRead::Valid(manifest) => {
-                found.files = check_through(store, &manifest, throttle).await;
+                found.file_checks = check_throttled(store, &manifest, throttle).await;
                 let incomplete = manifest
                     .collections
                     .into_iter()
-                    .filter(|collection| !collection.complete);
-                found.incomplete = incomplete.map(|collection| collection.name).collect();
+                    .filter(|collection| !collection.has_all_shards);
+                found.incomplete_collections =
+                    incomplete.map(|collection| collection.name).collect();
             }
         },
     }

@@ -3,17 +3,20 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::create::manifest::awaited_shards;
-use planner::backup::create::plan::{CollectionDescriptions, NoPlan, add_sizes};
+use planner::backup::create::manifest::shards_awaiting_upload;
+use planner::backup::create::plan::{CollectionDescriptions, NoPlanReason, copy_replica_sizes};
 use planner::backup::create::resume::{
-    FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_abandon, is_worth_repeating,
+    MAX_BACKUP_DURATION, ResumeDecision, UnfinishedBackup, can_retry_from_other_replicas,
+    finish_or_abandon,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::backup::scheduler::due_repetition;
+use planner::backup::scheduler::due_retry_backup_id;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, BackupOrigin, BackupPlan, BackupScope, PartRecord};
+use planner::records::backup::{
+    BackupManifest, BackupPlan, BackupScope, BackupTrigger, UploadResultRecord,
+};
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
@@ -21,26 +24,24 @@ use planner::time::Utc;
 use super::{BackupScheduler, ClusterContext};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::describe_collection::describe;
-use crate::backup::run::{self, BackupRun, NotFinished, Observation, Trigger};
+use crate::backup::run::{self, BackupRun, ManifestWriteError, Observation, Trigger};
 use crate::backup::{cluster_view, tombstone};
 use crate::events;
 use crate::log::error_chain;
-use crate::store::Created;
+use crate::store::CreateOutcome;
 
 /// The timeout for the repository check before a backup. It is short, because the backup plan goes stale meanwhile.
 const REPOSITORY_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a backup waits for the controller to finish requesting the changes that it has already planned.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The backup that is in progress.
 pub(super) struct RunningBackup {
     pub(super) plan: BackupPlan,
-    /// When this scheduler started or adopted the backup.
-    pub(super) since: Instant,
+    pub(super) started_or_adopted_at: Instant,
     /// The newest backup in the store, excluding manual backups.
-    pub(super) newest: BackupId,
+    pub(super) newest_automatic_backup: BackupId,
     /// The part records read so far.
-    pub(super) parts: Vec<PartRecord>,
+    pub(super) upload_results: Vec<UploadResultRecord>,
 }
 
 impl BackupScheduler {
@@ -48,14 +49,14 @@ impl BackupScheduler {
         BackupRun {
             client: &self.client,
             backup_store: &self.backup_store,
-            source: run::source(
+            provenance: run::backup_provenance(
                 &cluster.store,
                 &cluster.generation,
                 &cluster.qdrant,
                 &self.settings.task,
             ),
-            storage: &self.settings.storage,
-            repository: self.settings.repository,
+            storage_dir: &self.settings.storage_dir,
+            use_restic_repository: self.settings.use_restic_repository,
             must_be_complete: false,
         }
     }
@@ -79,13 +80,13 @@ impl BackupScheduler {
             .cluster
             .clone();
         if let Some(controller) = controller {
-            add_sizes(&mut view, &controller.view);
+            copy_replica_sizes(&mut view, &controller.view);
         }
-        let descriptions = describe(&self.client, &view).await;
+        let collection_descriptions = describe(&self.client, &view).await;
         let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
         let seen = Observation {
             view,
-            descriptions,
+            collection_descriptions,
             now,
         };
         let record = match self
@@ -96,7 +97,10 @@ impl BackupScheduler {
             Ok(record) => record,
             Err(error) => match (error.downcast_ref(), &request) {
                 // The requested collections have been deleted since the request.
-                (Some(why @ (NoPlan::Empty | NoPlan::NoSuchCollection(_))), Some(request)) => {
+                (
+                    Some(why @ (NoPlanReason::NoCollections | NoPlanReason::NoSuchCollection(_))),
+                    Some(request),
+                ) => {
                     self.drop_request(request, &why.to_string()).await?;
                     return Ok(false);
                 }
@@ -105,18 +109,18 @@ impl BackupScheduler {
         };
         if let Err(error) = self
             .run(cluster)
-            .prepare(&record, REPOSITORY_CHECK_TIMEOUT)
+            .prepare_repository(&record, REPOSITORY_CHECK_TIMEOUT)
             .await
         {
             self.failures.record_permanent_failure(&error_chain(&error));
         }
-        match self.run(cluster).begin(&record).await {
-            Ok(Created::Ours) => {
+        match self.run(cluster).store_plan(&record).await {
+            Ok(CreateOutcome::OursStored) => {
                 self.running_backup = Some(RunningBackup {
                     plan: record,
-                    since: Instant::now(),
-                    newest: backup,
-                    parts: Vec::new(),
+                    started_or_adopted_at: Instant::now(),
+                    newest_automatic_backup: backup,
+                    upload_results: Vec::new(),
                 });
                 if let Some(request) = &request {
                     // If this fails, the next iteration or the next controller removes the request.
@@ -125,8 +129,8 @@ impl BackupScheduler {
                     && self
                         .settings
                         .retention
-                        .interval
-                        .scheduled_time(backup.time())
+                        .backup_interval
+                        .latest_scheduled_time(backup.time())
                         == failed.time()
                 {
                     tracing::info!(
@@ -136,7 +140,7 @@ impl BackupScheduler {
                 }
             }
             // Another controller wrote the plan first. The next catalog reload finds it.
-            Ok(Created::Exists(_)) => {}
+            Ok(CreateOutcome::OtherExists(_)) => {}
             // The write may have succeeded. If so, the next catalog reload finds the plan.
             Err(error) if error.may_have_succeeded() => {}
             Err(error) => bail!("cannot start backup {backup}: {}", error_chain(&error)),
@@ -147,8 +151,9 @@ impl BackupScheduler {
     /// Stops the controller from starting optional moves, and waits until a move that it is requesting right now is
     /// visible in Qdrant. The hold ends with this iteration unless a backup is running by then.
     async fn hold_replicas(&self) {
-        self.shared_state
-            .send_modify(|shared_state| shared_state.signals.backup.holds_replicas = true);
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.signals.backup.postpones_optional_moves = true
+        });
         let mut statuses = self.shared_state.subscribe();
         let planned = statuses.borrow().signals.controller.planned_at;
         // The controller publishes a plan, checks the hold, and sends its requests before it publishes the next plan.
@@ -165,14 +170,20 @@ impl BackupScheduler {
     }
 
     /// The repetition of a scheduled backup that lost a source, if one is due. It stays due until a plan is stored.
-    pub(super) fn due_repetition(&self, catalog: &BackupCatalog, now: Utc) -> Option<BackupId> {
+    pub(super) fn due_backup_retry(&self, catalog: &BackupCatalog, now: Utc) -> Option<BackupId> {
         let failed = self.to_repeat.map(|(backup, at)| (backup, at.elapsed()))?;
-        let every = self.settings.retention.interval;
-        due_repetition(every, failed, catalog.newest(), catalog.backups(), now)
+        let every = self.settings.retention.backup_interval;
+        due_retry_backup_id(
+            every,
+            failed,
+            catalog.newest_automatic_backup(),
+            catalog.backups(),
+            now,
+        )
     }
 
     /// Advances a running backup, and returns whether it has ended.
-    pub(super) async fn progress(
+    pub(super) async fn advance_running_backup(
         &mut self,
         cluster: &ClusterContext,
         mut running_backup: RunningBackup,
@@ -193,7 +204,11 @@ impl BackupScheduler {
         now: Utc,
     ) -> Result<bool> {
         // The manifest may already exist, from a write whose response was lost or from another controller.
-        match self.backup_store.manifest(running_backup.plan.backup).await {
+        match self
+            .backup_store
+            .read_manifest(running_backup.plan.backup)
+            .await
+        {
             RecordRead::Valid(_) => return Ok(true),
             RecordRead::Absent => {}
             RecordRead::Invalid(why) => bail!("has an invalid manifest: {why:#}"),
@@ -201,79 +216,86 @@ impl BackupScheduler {
         }
         let unreadable = self
             .backup_store
-            .parts(&running_backup.plan, &mut running_backup.parts)
+            .read_new_upload_results(&running_backup.plan, &mut running_backup.upload_results)
             .await;
         let plan = &running_backup.plan;
-        let age = now.since(plan.planned).max(running_backup.since.elapsed());
-        let late = age > FINISH_WITHIN;
+        let age = now
+            .since(plan.planned_at)
+            .max(running_backup.started_or_adopted_at.elapsed());
+        let late = age > MAX_BACKUP_DURATION;
         if let Some(why) = unreadable.first().filter(|_| !late) {
             bail!("cannot be read: {why:#}");
         }
         let view = self.read_cluster(cluster).await?;
         let unfinished = UnfinishedBackup {
             plan,
-            parts: &running_backup.parts,
+            upload_results: &running_backup.upload_results,
             age,
-            newest: running_backup.newest,
-            generation: &cluster.generation,
+            newest_automatic_backup: running_backup.newest_automatic_backup,
+            current_generation: &cluster.generation,
             view: &view,
-            max_age: FINISH_WITHIN,
+            max_age: MAX_BACKUP_DURATION,
         };
-        if plan.origin == BackupOrigin::Scheduled {
-            self.to_repeat = is_worth_repeating(unfinished).then(|| (plan.backup, Instant::now()));
+        if plan.trigger == BackupTrigger::Scheduled {
+            self.to_repeat =
+                can_retry_from_other_replicas(unfinished).then(|| (plan.backup, Instant::now()));
         }
         if let ResumeDecision::Abandon(why) = finish_or_abandon(unfinished) {
             return self.abort(running_backup, now, &why.to_string()).await;
         }
-        let waits = awaited_shards(plan, &running_backup.parts, &view);
+        let waits = shards_awaiting_upload(plan, &running_backup.upload_results, &view);
         // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
         if let Some((index, shard, holder)) = waits.first()
-            && age < FINISH_WITHIN / 2
+            && age < MAX_BACKUP_DURATION / 2
         {
             let (left, peer) = (waits.len(), holder.peer);
             bail!(
                 "is waiting for {left} shard uploads, including shard {shard} of collection {index} from peer {peer}"
             );
         }
-        let descriptions = describe(&self.client, &view).await;
+        let collection_descriptions = describe(&self.client, &view).await;
         // Reading a collection's configuration can fail briefly while a dead peer is being removed.
-        if let Some(what) = undescribed(plan, &descriptions)
-            && age < FINISH_WITHIN / 2
+        if let Some(what) = undescribed(plan, &collection_descriptions)
+            && age < MAX_BACKUP_DURATION / 2
         {
             bail!("is waiting for the configuration of collection {what}");
         }
         let seen = Observation {
             view,
-            descriptions,
+            collection_descriptions,
             now,
         };
         let finished = self
             .run(cluster)
-            .finish(plan, &running_backup.parts, &seen)
+            .store_manifest(plan, &running_backup.upload_results, &seen)
             .await;
         let manifest = match finished {
             Ok((manifest, _)) => manifest,
-            Err(NotFinished::Never(why)) => return self.abort(running_backup, now, &why).await,
+            Err(ManifestWriteError::Permanent(why)) => {
+                return self.abort(running_backup, now, &why).await;
+            }
             Err(why) => return Err(why.into()),
         };
-        self.failed = run::failed_replicas(plan, &running_backup.parts);
-        self.record_finished(&manifest, seen.view.peers.len());
+        self.failed = run::failed_replicas(plan, &running_backup.upload_results);
+        self.update_alarms_after_backup(&manifest, seen.view.peers.len());
         Ok(true)
     }
 
     /// Updates the alarms after a cluster of `peers` nodes has finished a backup.
-    pub(super) fn record_finished(&mut self, manifest: &BackupManifest, peers: usize) {
-        self.backup_progress.advance();
-        self.failures.record_backup(manifest);
-        if manifest.scope != BackupScope::All {
+    pub(super) fn update_alarms_after_backup(&mut self, manifest: &BackupManifest, peers: usize) {
+        self.backup_progress.record_progress();
+        self.failures.record_finished_backup(manifest);
+        if manifest.scope != BackupScope::AllCollections {
             return;
         }
         let took = manifest.ended.since(manifest.started);
-        self.slow_backups =
-            match final_backup::is_likely_to_time_out(took, self.settings.final_backup_time) {
-                true => self.slow_backups.saturating_add(1),
-                false => 0,
-            };
+        self.slow_backups = match final_backup::is_likely_to_time_out(
+            took,
+            self.settings.final_backup_time_limit,
+        ) {
+            true => self.slow_backups.saturating_add(1),
+            false => 0,
+        };
         // With several nodes, one slow backup is normal when a source is replaced or reads a shard in full, so only
         // several slow backups in a row raise the alarm.
         let in_a_row = if peers == 1 { 1 } else { 3 };
@@ -284,14 +306,14 @@ impl BackupScheduler {
     async fn abort(&mut self, running_backup: &RunningBackup, now: Utc, why: &str) -> Result<bool> {
         let plan = &running_backup.plan;
         // A shard keeps its source, so an unreadable replica would otherwise abort every later backup too.
-        run::add_failed(
+        run::add_failed_replicas(
             &mut self.failed,
-            run::failed_replicas(plan, &running_backup.parts),
+            run::failed_replicas(plan, &running_backup.upload_results),
         );
         let backup = plan.backup;
-        let cluster = &plan.source.cluster;
+        let cluster = &plan.provenance.store_id;
         let tombstone = tombstone(backup, cluster, &self.settings.task, now, why);
-        let created = self.backup_store.create(&tombstone).await;
+        let created = self.backup_store.create_record(&tombstone).await;
         // Ignore whether a tombstone already existed: any tombstone aborts the backup.
         let _ = created?;
         tracing::warn!(
@@ -299,7 +321,7 @@ impl BackupScheduler {
             "Aborted backup {backup}: {why}"
         );
         self.backup_progress
-            .held_up(format!("backup {backup} was aborted: {why}"));
+            .set_stall_reason(format!("backup {backup} was aborted: {why}"));
         Ok(true)
     }
 
@@ -319,7 +341,7 @@ impl BackupScheduler {
 /// unreadable.
 fn undescribed(plan: &BackupPlan, described: &CollectionDescriptions) -> Option<String> {
     let planned = plan.collections.iter();
-    let mut planned = planned.filter(|planned| planned.missing.is_empty());
+    let mut planned = planned.filter(|planned| planned.missing_data.is_empty());
     planned.find_map(|planned| match described.get(&planned.name)? {
         Observed::Unknown(why) => Some(format!("{}: {why}", planned.name)),
         Observed::Known(_) => None,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, BackupScope};
 
-use crate::backup::run::describe_missing;
+use crate::backup::run::describe_why_incomplete;
 
 /// The backup failures seen during this leader's term.
 #[derive(Debug, Default)]
@@ -28,16 +28,16 @@ impl Failures {
 
     /// Records a finished backup. The alarm needs two incomplete backups in a row, because a single incomplete backup
     /// is expected whenever a source task dies. The next backup then uses another replica.
-    pub(super) fn record_backup(&mut self, manifest: &BackupManifest) {
-        if manifest.scope != BackupScope::All {
+    pub(super) fn record_finished_backup(&mut self, manifest: &BackupManifest) {
+        if manifest.scope != BackupScope::AllCollections {
             return;
         }
-        let incomplete = manifest.collections.iter().filter(|it| !it.complete);
+        let incomplete = manifest.collections.iter().filter(|it| !it.has_all_shards);
         let mut again = incomplete
             .clone()
             .filter(|it| self.last_incomplete.contains(&it.name));
         self.alarm = again.next().map(|first| {
-            let (all, first) = (1 + again.count(), describe_missing(first));
+            let (all, first) = (1 + again.count(), describe_why_incomplete(first));
             format!(
                 "{all} collection(s) were incomplete in two consecutive backups, including {first}"
             )
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn alarm_names_a_collection_from_its_second_incomplete_backup_until_it_is_complete() {
         let (mut failures, mut manifest) = (Failures::default(), sample::manifest());
-        failures.record_backup(&manifest);
+        failures.record_finished_backup(&manifest);
         assert_eq!(failures.alarm(), None);
-        failures.record_backup(&manifest);
+        failures.record_finished_backup(&manifest);
         let alarm = failures.alarm().unwrap();
         assert!(
             alarm.contains(
@@ -65,9 +65,9 @@ mod tests {
             "{alarm}"
         );
         for collection in &mut manifest.collections {
-            collection.complete = true;
+            collection.has_all_shards = true;
         }
-        failures.record_backup(&manifest);
+        failures.record_finished_backup(&manifest);
         assert_eq!(failures.alarm(), None);
     }
 }

@@ -13,11 +13,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::catalog::CatalogedBackup;
-use planner::backup::create::resume::FINISH_WITHIN;
-use planner::backup::prune::repository::is_backup_near;
+use planner::backup::create::resume::MAX_BACKUP_DURATION;
+use planner::backup::prune::repository::should_postpone_for_backup;
 use planner::backup::prune::retention;
-use planner::backup::request::{BackupRequest, RequestDecision, RequestInput, decide_request};
-use planner::backup::schedule::{BackupSchedule, DueBackup, HoldReason, ScheduleInput};
+use planner::backup::request::{
+    BackupRequest, RequestDecision, RequestDecisionInput, decide_request,
+};
+use planner::backup::schedule::{BackupSchedule, HoldReason, ScheduleInput, ScheduleVerdict};
 use planner::backup::scheduler::{
     BackupCandidates, BackupProblems, RequestedBackup, SchedulerStep, newest_complete,
 };
@@ -30,19 +32,19 @@ use tokio::sync::watch as channel;
 
 use self::create::RunningBackup;
 use self::failures::Failures;
-use super::catalog::{BackupCatalog, CatalogSource};
-use super::commit_watch::CommitWatch;
+use super::catalog::{BackupCatalog, CatalogReadContext};
+use super::commit_watch::RaftCommitWatch;
 use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
 use super::recovery_losses;
 use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
-use super::wait_log::WaitLog;
+use super::wait_log::WaitReasonLog;
 use super::{BackupStore, cluster_view, now, restore_records};
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::due::Progress;
-use crate::runtime::leader::{Due, LeaderJob, Leadership, Next};
+use crate::runtime::leader::{LeaderJob, Leadership, NextStep, ProgressDeadline};
 use crate::runtime::pause;
 use crate::runtime::signals::BackupSignals;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedState};
@@ -59,19 +61,17 @@ const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish w
                      long recent backups took: if all tasks are stopped, writes since the newest backup are lost. \
                      Raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
-/// The configuration of the backup scheduler.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The backup interval and retention policy.
     pub retention: retention::RetentionSettings,
     /// This task's ID.
     pub task: TaskId,
-    /// Whether to store shards in the restic repository.
-    pub repository: bool,
+    pub use_restic_repository: bool,
     /// Qdrant's storage directory.
-    pub storage: std::path::PathBuf,
+    pub storage_dir: std::path::PathBuf,
     /// The time available for the final backup during a shutdown.
-    pub final_backup_time: Duration,
+    pub final_backup_time_limit: Duration,
 }
 
 /// The backup scheduler for one leader term. The next leader's scheduler rebuilds the state from the store.
@@ -90,7 +90,7 @@ pub(crate) struct BackupScheduler {
     failed: FailedReplicas,
     /// The scheduled backup that lost a source replica, and when it was last seen running.
     to_repeat: Option<(BackupId, Instant)>,
-    wait_reason: WaitLog,
+    wait_reason: WaitReasonLog,
     /// The summary of the backups as last read; `None` until the first read in this term.
     summary: Option<BackupSummary>,
     /// The number of scheduled backups missed since this task started.
@@ -120,7 +120,7 @@ struct ClusterContext {
 struct SchedulerState {
     left_out: Option<String>,
     clock: BackupSchedule,
-    idle: CommitWatch,
+    idle: RaftCommitWatch,
     /// The catalog of backups, reloaded after every change that this scheduler makes to the store.
     catalog: BackupCatalog,
     /// The Qdrant version. It is read only once, because it cannot change within a task.
@@ -140,7 +140,11 @@ impl BackupScheduler {
         shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
-        let missed = shared_state.borrow().status.backups.missed;
+        let missed = shared_state
+            .borrow()
+            .status
+            .backups
+            .missed_scheduled_backups;
         let pruner = Pruner::new(
             backup_store.clone(),
             settings.task.clone(),
@@ -158,7 +162,7 @@ impl BackupScheduler {
             running_backup: None,
             failed: FailedReplicas::new(),
             to_repeat: None,
-            wait_reason: WaitLog::default(),
+            wait_reason: WaitReasonLog::default(),
             summary: None,
             missed,
             failures: Failures::default(),
@@ -172,9 +176,9 @@ impl BackupScheduler {
     }
 
     /// Polls often enough to start a scheduled backup within its tolerance.
-    fn next(&self) -> Next {
-        Next::After(
-            (self.settings.retention.interval.tolerance() / 8)
+    fn next(&self) -> NextStep {
+        NextStep::AfterDelay(
+            (self.settings.retention.backup_interval.max_start_delay() / 8)
                 .clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
         )
     }
@@ -185,37 +189,42 @@ impl BackupScheduler {
             .leadership
             .borrow()
             .as_ref()
-            .is_some_and(|leader| leader.restoring)
+            .is_some_and(|leader| leader.may_be_restoring)
         {
             // Partly restored data must not be backed up, and the backup being restored must not be deleted.
             bail!("backups and retention are suspended while the cluster is being restored");
         }
         self.add_password();
         // Before any backup is deleted, always check whether an operator has paused the controller.
-        let prunes = self.pruner.is_behind() || !state.catalog.is_fresh(Instant::now());
-        let (mut paused, mut stored_request) = (None, StoredRequest::Nothing);
+        let prunes = self.pruner.has_deletion_backlog() || !state.catalog.is_fresh(Instant::now());
+        let (mut paused, mut stored_request) = (None, StoredRequest::Absent);
         if !state.idle.is_unchanged(&self.shared_state) || prunes {
             paused = pause::read(&self.client).await?;
             stored_request = request::read(&self.client).await?;
-            if paused.is_none() && matches!(stored_request, StoredRequest::Nothing) {
-                state.idle.record_no_request();
+            if paused.is_none() && matches!(stored_request, StoredRequest::Absent) {
+                state.idle.record_no_operator_request();
             }
         }
         let cluster = self.cluster_context(&mut state.qdrant).await?;
         if let Some(running_backup) = self.running_backup.take() {
             let plan = &running_backup.plan;
-            let token = plan.requester.as_ref().map(|asked| asked.token.clone());
-            let input = RequestInput {
+            let token = plan
+                .requester
+                .as_ref()
+                .map(|asked| asked.request_token.clone());
+            let input = RequestDecisionInput {
                 now,
-                interval: self.settings.retention.interval,
+                interval: self.settings.retention.backup_interval,
                 backups: Observed::Unknown("a backup is in progress".to_owned()),
                 running_backup: Some((plan.backup, token)),
-                schedule: None,
-                hold: None,
+                schedule_verdict: None,
+                hold_reason: None,
             };
             // Discard the reason why the request must wait: the running backup's own wait reason is more useful.
             let _ = self.handle_request(stored_request, &input).await;
-            let (running_backup, ended) = self.progress(&cluster, running_backup, now).await;
+            let (running_backup, ended) = self
+                .advance_running_backup(&cluster, running_backup, now)
+                .await;
             match ended {
                 Ok(true) => state.catalog.invalidate(),
                 _ => self.running_backup = Some(running_backup),
@@ -223,22 +232,22 @@ impl BackupScheduler {
             return ended.map(drop);
         }
         if prunes {
-            let requested = !matches!(stored_request, StoredRequest::Nothing);
+            let requested = !matches!(stored_request, StoredRequest::Absent);
             self.reload_and_prune(state, &cluster, now, paused.is_some(), requested)
                 .await?;
         }
         let catalog = &state.catalog;
         // Resume the backups that a former controller started, oldest first.
-        if let Some(plan) = catalog.unfinished() {
+        if let Some(plan) = catalog.oldest_unfinished_plan() {
             self.running_backup = Some(RunningBackup {
                 plan: plan.clone(),
-                since: Instant::now(),
-                newest: catalog.newest().unwrap_or(plan.backup),
-                parts: Vec::new(),
+                started_or_adopted_at: Instant::now(),
+                newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
+                upload_results: Vec::new(),
             });
             return Ok(());
         }
-        let off = paused.map(|_| HoldReason::Off);
+        let off = paused.map(|_| HoldReason::PausedOrDisabled);
         self.begin_due_backup(state, &cluster, stored_request, off, now)
             .await
     }
@@ -252,39 +261,42 @@ impl BackupScheduler {
         off: Option<HoldReason>,
         now: Utc,
     ) -> Result<()> {
-        let hold = match off {
+        let hold_reason = match off {
             Some(_) => off,
-            None => self.is_empty(now).await?.then_some(HoldReason::Empty),
+            None => self
+                .is_empty(now)
+                .await?
+                .then_some(HoldReason::NoCollections),
         };
-        let scheduled = self.check_schedule(state, hold, now);
+        let scheduled = self.check_schedule(state, hold_reason, now);
         let catalog = &state.catalog;
         let mut manual = None;
-        if let DueBackup::NotYet { .. } = scheduled {
-            let input = RequestInput {
+        if let ScheduleVerdict::NotDue { .. } = scheduled {
+            let input = RequestDecisionInput {
                 now,
-                interval: self.settings.retention.interval,
-                backups: catalog.requested_backups(),
+                interval: self.settings.retention.backup_interval,
+                backups: catalog.request_decision_input(),
                 running_backup: None,
-                schedule: Some(scheduled.clone()),
-                hold: off,
+                schedule_verdict: Some(scheduled.clone()),
+                hold_reason: off,
             };
             manual = self.handle_request(stored_request, &input).await?;
         }
         let (requested, request) = manual.unzip();
         let token = request
             .as_ref()
-            .map(|request| request.requester.token.clone());
+            .map(|request| request.requester.request_token.clone());
         let (unreadable, failure) = (catalog.first_read_error(), state.last_plan_failure.as_ref());
         let candidates = BackupCandidates {
             scheduled: &scheduled,
             requested: requested.map(|backup| RequestedBackup {
                 backup,
                 is_catalog_current: state.reloaded_for == token,
-                last_failure: failure.map(|(at, why)| (at.elapsed(), why.as_str())),
+                last_planning_failure: failure.map(|(at, why)| (at.elapsed(), why.as_str())),
             }),
-            repetition: self.due_repetition(catalog, now),
-            hold,
-            unreadable: unreadable.as_deref(),
+            due_retry: self.due_backup_retry(catalog, now),
+            hold_reason,
+            backup_read_error: unreadable.as_deref(),
         };
         let is_catalog_stale = match candidates.next_step() {
             SchedulerStep::Idle => false,
@@ -317,29 +329,29 @@ impl BackupScheduler {
     fn check_schedule(
         &mut self,
         state: &mut SchedulerState,
-        hold: Option<HoldReason>,
+        hold_reason: Option<HoldReason>,
         now: Utc,
-    ) -> DueBackup {
+    ) -> ScheduleVerdict {
         let catalog = &state.catalog;
-        if hold == Some(HoldReason::Empty) {
+        if hold_reason == Some(HoldReason::NoCollections) {
             // No backup is due, and pruning only follows a backup.
-            self.backup_progress.advance();
-            self.retention_progress.advance();
-            self.repository_pruning.progress.advance();
+            self.backup_progress.record_progress();
+            self.retention_progress.record_progress();
+            self.repository_pruning.progress.record_progress();
         }
         let tick = state.clock.tick(&ScheduleInput {
             now,
-            existing_backups: catalog.scheduled_backups(),
-            hold,
+            existing_backups: catalog.scheduling_input(),
+            hold_reason,
         });
-        self.missed = self.missed.saturating_add(tick.missed);
+        self.missed = self.missed.saturating_add(tick.missed_backups);
         self.summary = Some(BackupSummary {
-            newest: newest_complete(catalog.backups()),
-            missed: self.missed,
+            newest_complete: newest_complete(catalog.backups()),
+            missed_scheduled_backups: self.missed,
             all: status::summary(catalog.backups()),
         });
-        if tick.missed > 0 {
-            let missed = tick.missed;
+        if tick.missed_backups > 0 {
+            let missed = tick.missed_backups;
             tracing::warn!(
                 event = events::BACKUP_MISSED,
                 missed,
@@ -349,12 +361,13 @@ impl BackupScheduler {
         let unreadable = catalog.first_read_error();
         let unreadable_for = catalog.unreadable_since().map(|since| since.elapsed());
         let problems = BackupProblems {
-            clock: tick.alarm,
-            unreadable: unreadable_for.zip(unreadable.as_deref()),
-            recovery_losses: state.left_out.clone(),
-            pruning: self.repository_pruning.alarm(),
+            clock_error: tick.clock_error,
+            unreadable_backup: unreadable_for.zip(unreadable.as_deref()),
+            disaster_recovery_losses: state.left_out.clone(),
+            pruning_obstacle: self.repository_pruning.alarm(),
         };
-        self.warnings = problems.messages(self.settings.retention.interval, catalog.backups());
+        self.warnings =
+            problems.alarm_messages(self.settings.retention.backup_interval, catalog.backups());
         tick.verdict
     }
 
@@ -398,10 +411,10 @@ impl BackupScheduler {
             .borrow()
             .signals
             .verification
-            .checked_packs
+            .assessed_damaged_packs
             .clone();
         catalog
-            .reload(CatalogSource {
+            .reload(CatalogReadContext {
                 backup_store: &self.backup_store,
                 store_id,
                 qdrant_version,
@@ -412,11 +425,12 @@ impl BackupScheduler {
             Some(backup.id.time().plus(took))
         };
         if let Some(ended) = catalog.backups().iter().filter_map(ended).max() {
-            self.backup_progress.advanced_ago(now.since(ended));
+            self.backup_progress
+                .record_earlier_progress(now.since(ended));
         }
         let reading = restore_records::backup_in_use(&self.client).await;
         if let Ok(Some(backup)) = reading {
-            catalog.mark_in_use(backup);
+            catalog.mark_used_by_restore(backup);
         }
         // If the restore record is unreadable, for example because a newer version wrote it, any backup may be in use.
         if let Err(why) = &reading {
@@ -424,8 +438,8 @@ impl BackupScheduler {
                 "cannot tell which backup a restore is using: {}",
                 error_chain(why)
             );
-            self.retention_progress.held_up(&why);
-            self.repository_pruning.progress.held_up(why);
+            self.retention_progress.set_stall_reason(&why);
+            self.repository_pruning.progress.set_stall_reason(why);
         } else if !paused {
             // A failed deletion must not block the next backup.
             let mut problems = self
@@ -433,24 +447,27 @@ impl BackupScheduler {
                 .prune(catalog, store_id, qdrant_version, &checked, now)
                 .await;
             match problems.first() {
-                Some(why) => self.retention_progress.held_up(why),
-                None => self.retention_progress.advance(),
+                Some(why) => self.retention_progress.set_stall_reason(why),
+                None => self.retention_progress.record_progress(),
             }
-            let every = self.settings.retention.interval;
-            let near = |waited| is_backup_near(every, now, requested, waited);
+            let every = self.settings.retention.backup_interval;
+            let near = |waited| should_postpone_for_backup(every, now, requested, waited);
             let pruned = self.repository_pruning.poll(catalog.backups(), near).await;
             if let Err(error) = pruned {
                 let why = format!("{error:#}");
-                self.repository_pruning.progress.held_up(&why);
+                self.repository_pruning.progress.set_stall_reason(&why);
                 problems.push(why);
             }
             for why in problems {
                 tracing::warn!(event = events::BACKUP_KEPT, "{why}");
             }
         }
-        state.left_out =
-            recovery_losses::alarm(&self.backup_store, catalog.backups(), state.left_out.take())
-                .await;
+        state.left_out = recovery_losses::pinned_loss_alarm_text(
+            &self.backup_store,
+            catalog.backups(),
+            state.left_out.take(),
+        )
+        .await;
         catalog.mark_fresh();
         Ok(())
     }
@@ -459,17 +476,17 @@ impl BackupScheduler {
     async fn handle_request(
         &self,
         stored_request: StoredRequest,
-        input: &RequestInput,
+        input: &RequestDecisionInput,
     ) -> Result<Option<(BackupId, BackupRequest)>> {
         let request = match stored_request {
-            StoredRequest::Nothing => return Ok(None),
-            StoredRequest::Refused(why) => bail!(why),
-            StoredRequest::Request(request) => request,
+            StoredRequest::Absent => return Ok(None),
+            StoredRequest::Invalid(why) => bail!(why),
+            StoredRequest::Pending(request) => request,
         };
         match decide_request(&request, input) {
-            RequestDecision::Due(backup) => Ok(Some((backup, request))),
-            RequestDecision::Waits(why) => {
-                let by = &request.requester.by;
+            RequestDecision::StartBackup(backup) => Ok(Some((backup, request))),
+            RequestDecision::KeepPending(why) => {
+                let by = &request.requester.name;
                 Err(anyhow!("the backup requested by {by} is waiting: {why:#}"))
             }
             RequestDecision::AlreadyStarted(_) => {
@@ -484,13 +501,13 @@ impl BackupScheduler {
 
     /// Removes a request from the cluster metadata. If that fails, the token in the plan prevents a second backup.
     async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
-        Ok(request::remove(&self.client, &request.requester.token).await?)
+        Ok(request::remove(&self.client, &request.requester.request_token).await?)
     }
 
     async fn drop_request(&self, request: &BackupRequest, why: &str) -> Result<()> {
         self.remove_request(request).await?;
         let (by, what) = (
-            &request.requester.by,
+            &request.requester.name,
             request::describe_scope(&request.scope),
         );
         tracing::warn!(
@@ -502,8 +519,8 @@ impl BackupScheduler {
 
     /// Whether the cluster has no collections. Qdrant is queried only while a scheduled backup could start.
     async fn is_empty(&self, now: Utc) -> Result<bool> {
-        let every = self.settings.retention.interval;
-        if now.since(every.scheduled_time(now)) > every.tolerance() {
+        let every = self.settings.retention.backup_interval;
+        if now.since(every.latest_scheduled_time(now)) > every.max_start_delay() {
             return Ok(false);
         }
         let names = self.client.collections().await;
@@ -526,7 +543,7 @@ impl BackupScheduler {
 
     /// Logs a wait reason if it is new. Rate-limited, because a reason may contain a changing duration.
     fn log_wait(&mut self, what: String) {
-        self.backup_progress.held_up(&what);
+        self.backup_progress.set_stall_reason(&what);
         if self.wait_reason.should_log(what.clone()) {
             tracing::info!(event = events::BACKUP_WAITS, "{what}");
         }
@@ -542,20 +559,23 @@ impl BackupScheduler {
         let signals = BackupSignals {
             is_running: self.running_backup.is_some(),
             // A backup waits this long for its uploads. One that is stuck on the store must not block moves forever.
-            holds_replicas: self
-                .running_backup
-                .as_ref()
-                .is_some_and(|running_backup| running_backup.since.elapsed() < FINISH_WITHIN / 2),
+            postpones_optional_moves: self.running_backup.as_ref().is_some_and(|running_backup| {
+                running_backup.started_or_adopted_at.elapsed() < MAX_BACKUP_DURATION / 2
+            }),
         };
         let current = BackupStatus {
             running: self
                 .running_backup
                 .as_ref()
                 .map(|running_backup| running_backup.plan.backup),
-            wait_reason: self.wait_reason.text().unwrap_or_default().to_owned(),
+            wait_reason: self
+                .wait_reason
+                .latest_reason()
+                .unwrap_or_default()
+                .to_owned(),
             summary: self.summary.clone(),
             alarm,
-            missed: self.missed,
+            missed_scheduled_backups: self.missed,
         };
         self.shared_state.send_if_modified(|shared_state| {
             let changed =
@@ -571,20 +591,20 @@ impl LeaderJob for BackupScheduler {
     /// Safe to cancel at any point: the next leader repeats or finishes any interrupted step.
     const CANCELS: bool = true;
 
-    fn begin(&mut self) -> Next {
+    fn begin(&mut self) -> NextStep {
         self.next()
     }
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         let done = match now() {
             None => Err(anyhow!(
                 "system time is out of range, so no backup can start"
             )),
             Some(now) => {
                 let mut state = self.state.take().unwrap_or_else(|| SchedulerState {
-                    clock: BackupSchedule::new(self.settings.retention.interval, now),
+                    clock: BackupSchedule::new(self.settings.retention.backup_interval, now),
                     catalog: BackupCatalog::default(),
-                    idle: CommitWatch::default(),
+                    idle: RaftCommitWatch::default(),
                     qdrant: None,
                     reloaded_for: None,
                     last_plan_failure: None,
@@ -603,22 +623,24 @@ impl LeaderJob for BackupScheduler {
         self.next()
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<ProgressDeadline> {
         // A backup waits this long for its uploads before it finishes. Pruning follows each backup.
-        let cycle = self.settings.retention.interval.length() + FINISH_WITHIN / 2;
-        let backup = self.backup_progress.due("the next backup");
-        let retention = self.retention_progress.due("deleting expired backups");
+        let cycle = self.settings.retention.backup_interval.length() + MAX_BACKUP_DURATION / 2;
+        let backup = self.backup_progress.deadline_for("the next backup");
+        let retention = self
+            .retention_progress
+            .deadline_for("deleting expired backups");
         // One backup may be missed, and one pass of retention may fail.
         vec![
-            backup.every(cycle + self.settings.retention.interval.length()),
-            retention.every(cycle * 3),
-            self.repository_pruning.due(cycle),
+            backup.extended_by(cycle + self.settings.retention.backup_interval.length()),
+            retention.extended_by(cycle * 3),
+            self.repository_pruning.as_due_work(cycle),
         ]
     }
 
     fn end(&mut self) {
         let status = BackupStatus {
-            missed: self.missed,
+            missed_scheduled_backups: self.missed,
             ..BackupStatus::default()
         };
         self.shared_state.send_modify(|shared_state| {

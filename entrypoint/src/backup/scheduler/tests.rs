@@ -32,9 +32,9 @@ fn fixture() -> Fixture {
     let settings = Settings {
         retention: RetentionSettings::default(),
         task: "task-1".into(),
-        repository: false,
-        storage: store.dir.path().to_owned(),
-        final_backup_time: STOP_LEAVES,
+        use_restic_repository: false,
+        storage_dir: store.dir.path().to_owned(),
+        final_backup_time_limit: STOP_LEAVES,
     };
     let scheduler = BackupScheduler::new(
         settings,
@@ -55,20 +55,25 @@ async fn a_repetition_stays_due_if_planning_fails() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
     let (failed, catalog) = (sample::manifest(), BackupCatalog::default());
-    let waited = scheduler.settings.retention.interval.tolerance() / 4;
+    let waited = scheduler
+        .settings
+        .retention
+        .backup_interval
+        .max_start_delay()
+        / 4;
     scheduler.to_repeat = Some((failed.backup, Instant::now().checked_sub(waited).unwrap()));
     let now = failed.ended.plus(waited);
     let cluster = ClusterContext {
-        store: failed.source.cluster,
-        generation: failed.source.generation,
-        qdrant: failed.source.qdrant,
+        store: failed.provenance.store_id,
+        generation: failed.provenance.generation,
+        qdrant: failed.provenance.qdrant_version,
     };
-    let backup = scheduler.due_repetition(&catalog, now).unwrap();
+    let backup = scheduler.due_backup_retry(&catalog, now).unwrap();
     let begun = scheduler
         .begin_backup(backup, None, now, &cluster, &catalog)
         .await;
     assert!(begun.is_err());
-    assert!(scheduler.due_repetition(&catalog, now).is_some());
+    assert!(scheduler.due_backup_retry(&catalog, now).is_some());
 }
 
 #[tokio::test]
@@ -76,12 +81,12 @@ async fn replicas_are_held_before_planning_and_released_if_no_backup_starts() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
     let status = scheduler.shared_state.clone();
-    let held = || status.borrow().signals.backup.holds_replicas;
-    let source = sample::manifest().source;
+    let held = || status.borrow().signals.backup.postpones_optional_moves;
+    let source = sample::manifest().provenance;
     let cluster = ClusterContext {
-        store: source.cluster,
+        store: source.store_id,
         generation: source.generation,
-        qdrant: source.qdrant,
+        qdrant: source.qdrant_version,
     };
     let backup = sample::manifest().backup;
     let (now, catalog) = (sample::manifest().ended, BackupCatalog::default());
@@ -109,7 +114,7 @@ fn warns_after(
     let mut manifest = sample::manifest();
     manifest.scope = scope;
     manifest.ended = manifest.started.plus(took);
-    scheduler.record_finished(&manifest, peers);
+    scheduler.update_alarms_after_backup(&manifest, peers);
     scheduler.publish_status();
     let alarm = scheduler.shared_state.borrow().status.backups.alarm.clone();
     alarm.is_some_and(|text| text.contains(FINAL_BACKUP_TOO_SLOW))
@@ -120,7 +125,7 @@ async fn a_cluster_warns_about_its_final_backup_after_three_slow_backups_in_a_ro
     let mut fixture = fixture();
     let (slow, fast) = (STOP_LEAVES, STOP_LEAVES / 2);
     let warned = [slow, slow, fast, slow, slow, slow, slow, fast]
-        .map(|took| warns_after(&mut fixture.scheduler, 3, BackupScope::All, took));
+        .map(|took| warns_after(&mut fixture.scheduler, 3, BackupScope::AllCollections, took));
     assert_eq!(
         warned,
         [false, false, false, false, false, true, true, false]
@@ -132,18 +137,31 @@ async fn a_finished_backup_is_progress_and_clears_the_reason() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
     scheduler.log_wait("the store is full".to_owned());
-    scheduler.record_finished(&sample::manifest(), 1);
+    scheduler.update_alarms_after_backup(&sample::manifest(), 1);
     let due = scheduler.due().remove(0);
-    let due = due.at("backup", Instant::now());
-    assert!(due.idle_for.is_some() && due.reason.is_empty(), "{due:?}");
+    let due = due.to_due_work("backup", Instant::now());
+    assert!(
+        due.idle_for.is_some() && due.last_obstacle.is_empty(),
+        "{due:?}"
+    );
 }
 
 #[tokio::test]
 async fn a_single_node_warns_after_one_slow_backup_and_only_a_full_backup_clears_it() {
     let mut fixture = fixture();
     let scheduler = &mut fixture.scheduler;
-    assert!(warns_after(scheduler, 1, BackupScope::All, STOP_LEAVES));
-    let one = BackupScope::One("notes".into());
+    assert!(warns_after(
+        scheduler,
+        1,
+        BackupScope::AllCollections,
+        STOP_LEAVES
+    ));
+    let one = BackupScope::OneCollection("notes".into());
     assert!(warns_after(scheduler, 1, one, Duration::ZERO));
-    assert!(!warns_after(scheduler, 1, BackupScope::All, Duration::ZERO));
+    assert!(!warns_after(
+        scheduler,
+        1,
+        BackupScope::AllCollections,
+        Duration::ZERO
+    ));
 }

@@ -7,20 +7,27 @@ use planner::backup::catalog::BackupState;
 use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::names::ShardId;
 use planner::observed::Observed;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::layout::BackupEntry;
-use planner::records::backup::{PartOutcome, VerificationLevel};
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::layout::BackupFolderEntry;
+use planner::records::backup::{ShardUploadOutcome, VerificationLevel};
 
 use super::sample::{self, PEER, SET, at, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::backup::store::BackupFiles;
 use crate::store::testing::{Fault, Gate};
-use crate::store::{Created, Op};
+use crate::store::{CreateOutcome, Op};
 
 #[tokio::test]
 async fn only_folders_named_like_a_backup_id_are_listed() {
     let bench = bench(LONG);
-    assert!(bench.backup_store.backups().await.unwrap().is_empty());
+    assert!(
+        bench
+            .backup_store
+            .list_backup_ids()
+            .await
+            .unwrap()
+            .is_empty()
+    );
     bench.lay("plan.json", b"{}");
     bench.lay("deep/20260228T093000Z/plan.json", b"{}");
     let backups = bench.dir.path().join("sets");
@@ -36,22 +43,22 @@ async fn only_folders_named_like_a_backup_id_are_listed() {
     }
     fs::write(backups.join("20260301T000000Z"), "a file").unwrap();
     symlink(bench.dir.path(), backups.join("20260302T000000Z")).unwrap();
-    let found = bench.backup_store.backups().await.unwrap();
+    let found = bench.backup_store.list_backup_ids().await.unwrap();
     let found: Vec<_> = found.iter().map(ToString::to_string).collect();
     assert_eq!(found, ["20260228T090000Z", SET]);
 }
 
 async fn create_backup(bench: &Bench) {
     for created in [
-        bench.backup_store.create(&sample::plan(1)).await,
-        bench.backup_store.create(&sample::manifest()).await,
+        bench.backup_store.create_record(&sample::plan(1)).await,
+        bench.backup_store.create_record(&sample::manifest()).await,
     ] {
-        assert_eq!(created.unwrap(), Created::Ours);
+        assert_eq!(created.unwrap(), CreateOutcome::OursStored);
     }
 }
 
 async fn folder(bench: &Bench) -> BackupFolder {
-    bench.backup_store.folder(backup(SET)).await
+    bench.backup_store.read_all_records(backup(SET)).await
 }
 
 fn state(records: BackupFolder) -> BackupState {
@@ -73,8 +80,12 @@ async fn folder_returns_all_records_of_a_backup() {
     ];
     for verification in &verifications {
         assert_eq!(
-            bench.backup_store.create(verification).await.unwrap(),
-            Created::Ours
+            bench
+                .backup_store
+                .create_record(verification)
+                .await
+                .unwrap(),
+            CreateOutcome::OursStored
         );
     }
     // A record from a newer version, and an unrelated file.
@@ -92,16 +103,20 @@ async fn folder_returns_all_records_of_a_backup() {
     assert!(matches!(state(records), BackupState::Finished(_)));
 
     assert_eq!(
-        bench.backup_store.create(&sample::pin("me")).await.unwrap(),
-        Created::Ours
+        bench
+            .backup_store
+            .create_record(&sample::pin("me"))
+            .await
+            .unwrap(),
+        CreateOutcome::OursStored
     );
     assert_eq!(
         bench
             .backup_store
-            .create(&sample::tombstone())
+            .create_record(&sample::tombstone())
             .await
             .unwrap(),
-        Created::Ours
+        CreateOutcome::OursStored
     );
     let records = folder(&bench).await;
     assert_eq!(records.tombstone, RecordRead::Valid(sample::tombstone()));
@@ -135,7 +150,7 @@ async fn read_error_marks_a_backup_as_unreadable_or_pinned() {
     bench.lay("manifest.json", b"whatever");
     assert!(matches!(
         state(folder(&bench).await),
-        BackupState::Foreign(_)
+        BackupState::ForeignOrInvalid(_)
     ));
 }
 
@@ -145,8 +160,12 @@ async fn unreadable_verification_record_is_not_ignored() {
     create_backup(&bench).await;
     let verification = sample::verification(VerificationLevel::L0, sample::now());
     assert_eq!(
-        bench.backup_store.create(&verification).await.unwrap(),
-        Created::Ours
+        bench
+            .backup_store
+            .create_record(&verification)
+            .await
+            .unwrap(),
+        CreateOutcome::OursStored
     );
     (0..3).for_each(|_| bench.store.inject(Op::Read, Fault::Pass));
     bench.store.inject(Op::Read, Fault::ErrorBefore);
@@ -162,28 +181,49 @@ async fn parts_are_read_by_their_names() {
     let bench = bench(LONG);
     let plan = sample::plan(1);
     let mut parts = Vec::new();
-    assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
+    assert!(
+        bench
+            .backup_store
+            .read_new_upload_results(&plan, &mut parts)
+            .await
+            .is_empty()
+    );
     assert!(parts.is_empty());
     let part = sample::part(0, 1000);
     assert_eq!(
-        bench.backup_store.create(&part).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&part).await.unwrap(),
+        CreateOutcome::OursStored
     );
     bench.lay("parts/c000-s1-1.json", b"broken");
     // A record from a peer that is not in the plan.
     bench.lay("parts/c000-s0-2.json", b"broken");
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    let unreadable = bench.backup_store.parts(&plan, &mut parts).await;
+    let unreadable = bench
+        .backup_store
+        .read_new_upload_results(&plan, &mut parts)
+        .await;
     assert_eq!(unreadable.len(), 1, "{unreadable:?}");
-    assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
+    assert!(
+        bench
+            .backup_store
+            .read_new_upload_results(&plan, &mut parts)
+            .await
+            .is_empty()
+    );
     let refused = parts.iter().filter_map(|part| match &part.outcome {
-        PartOutcome::Failed(why) => Some((part.shard, why.contains("parts/c000-s1-1.json"))),
-        PartOutcome::Stored(_) => None,
+        ShardUploadOutcome::Failed(why) => Some((part.shard, why.contains("parts/c000-s1-1.json"))),
+        ShardUploadOutcome::Stored(_) => None,
     });
     assert_eq!(refused.collect::<Vec<_>>(), [(ShardId(1), true)]);
     assert!(parts.contains(&part), "{parts:?}");
     let before = parts.clone();
-    assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
+    assert!(
+        bench
+            .backup_store
+            .read_new_upload_results(&plan, &mut parts)
+            .await
+            .is_empty()
+    );
     assert_eq!(parts, before, "each is read once");
 }
 
@@ -195,7 +235,7 @@ async fn reading_parts_stops_when_the_store_hangs() {
     let mut parts = Vec::new();
     let unreadable = bench
         .backup_store
-        .parts(&sample::plan(1000), &mut parts)
+        .read_new_upload_results(&sample::plan(1000), &mut parts)
         .await;
     assert_eq!((parts.len(), unreadable.len()), (0, 2), "{unreadable:?}");
     gate.open();
@@ -210,23 +250,51 @@ async fn only_recognised_files_of_a_backup_are_removed() {
     bench.lay("c000/s00-1.shard", b"theirs");
     bench.lay("notes.txt", b"theirs");
     let BackupFiles {
-        own_files, foreign, ..
-    } = bench.backup_store.entries(backup(SET)).await.unwrap();
-    let file = BackupEntry::ShardFile(CollectionIndex(0), ShardId(0), PEER);
+        own_files,
+        unrecognized_paths,
+        ..
+    } = bench
+        .backup_store
+        .list_backup_files(backup(SET))
+        .await
+        .unwrap();
+    let file = BackupFolderEntry::ShardFile(CollectionDirectoryIndex(0), ShardId(0), PEER);
     let entries: Vec<_> = own_files.iter().map(|(entry, _)| *entry).collect();
-    assert_eq!(entries, [BackupEntry::Plan, BackupEntry::Manifest, file]);
+    assert_eq!(
+        entries,
+        [BackupFolderEntry::Plan, BackupFolderEntry::Manifest, file]
+    );
     assert_eq!(own_files[2].1, 5);
-    assert_eq!(foreign, ["c000/s00-1.shard", "notes.txt"]);
+    assert_eq!(unrecognized_paths, ["c000/s00-1.shard", "notes.txt"]);
     for entry in entries {
-        assert!(bench.backup_store.remove(backup(SET), entry).await.unwrap());
-        assert!(!bench.backup_store.remove(backup(SET), entry).await.unwrap());
+        assert!(
+            bench
+                .backup_store
+                .remove_entry(backup(SET), entry)
+                .await
+                .unwrap()
+        );
+        assert!(
+            !bench
+                .backup_store
+                .remove_entry(backup(SET), entry)
+                .await
+                .unwrap()
+        );
     }
-    let left = bench.backup_store.entries(backup(SET)).await.unwrap();
-    assert_eq!((left.own_files.len(), left.foreign.len()), (0, 2));
+    let left = bench
+        .backup_store
+        .list_backup_files(backup(SET))
+        .await
+        .unwrap();
+    assert_eq!(
+        (left.own_files.len(), left.unrecognized_paths.len()),
+        (0, 2)
+    );
     assert!(
         bench
             .backup_store
-            .backups()
+            .list_backup_ids()
             .await
             .unwrap()
             .contains(&backup(SET))
@@ -240,11 +308,18 @@ async fn only_recognised_files_of_a_backup_are_removed() {
     assert!(
         bench
             .backup_store
-            .remove(backup(SET), BackupEntry::Pin)
+            .remove_entry(backup(SET), BackupFolderEntry::Pin)
             .await
             .unwrap()
     );
-    assert!(bench.backup_store.backups().await.unwrap().is_empty());
+    assert!(
+        bench
+            .backup_store
+            .list_backup_ids()
+            .await
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[tokio::test]
@@ -255,7 +330,7 @@ async fn hung_removal_has_an_unknown_outcome() {
     bench.store.inject(Op::Remove, Fault::Hang(gate.clone()));
     let error = bench
         .backup_store
-        .remove(backup(SET), BackupEntry::Pin)
+        .remove_entry(backup(SET), BackupFolderEntry::Pin)
         .await
         .unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
@@ -264,7 +339,7 @@ async fn hung_removal_has_an_unknown_outcome() {
     assert!(
         !bench
             .backup_store
-            .remove(backup(SET), BackupEntry::Pin)
+            .remove_entry(backup(SET), BackupFolderEntry::Pin)
             .await
             .unwrap()
     );

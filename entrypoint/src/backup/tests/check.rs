@@ -5,7 +5,7 @@ use planner::records::backup::BackupManifest;
 use super::sample;
 use super::{Bench, LONG, SHORT, bench};
 use crate::backup::archive::tests::small;
-use crate::backup::check_files::{Checked, check};
+use crate::backup::check_files::{FileCheckSummary, check};
 use crate::store::testing::{Fault, Gate};
 use crate::store::{Op, sha256};
 
@@ -20,15 +20,15 @@ fn of(bytes: &[u8]) -> BackupManifest {
 }
 
 #[track_caller]
-fn wrong(checked: &Checked, expected: &str) {
-    let Checked {
-        intact,
-        bytes,
+fn wrong(checked: &FileCheckSummary, expected: &str) {
+    let FileCheckSummary {
+        intact_count,
+        intact_bytes,
         corrupt,
         unreadable,
     } = checked;
     assert_eq!(
-        (*intact, *bytes, unreadable.len()),
+        (*intact_count, *intact_bytes, unreadable.len()),
         (0, 0, 0),
         "{checked:?}"
     );
@@ -49,7 +49,10 @@ async fn missing_or_corrupt_file_is_detected() {
     );
     bench.lay(FILE, &bytes);
     let checked = check(&bench.backup_store, &manifest).await;
-    assert_eq!((checked.intact, checked.bytes), (1, bytes.len() as u64));
+    assert_eq!(
+        (checked.intact_count, checked.intact_bytes),
+        (1, bytes.len() as u64)
+    );
     assert!(checked.corrupt.is_empty() && checked.unreadable.is_empty());
 
     let mut other = bytes.clone();
@@ -74,9 +77,9 @@ async fn missing_or_corrupt_file_is_detected() {
     );
 }
 
-fn unread(checked: &Checked, expected: &str) {
+fn unread(checked: &FileCheckSummary, expected: &str) {
     assert_eq!(
-        (checked.intact, checked.corrupt.len()),
+        (checked.intact_count, checked.corrupt.len()),
         (0, 0),
         "{checked:?}"
     );
@@ -87,7 +90,12 @@ fn unread(checked: &Checked, expected: &str) {
     );
 }
 
-async fn with(bench: &Bench, manifest: &BackupManifest, fault: Fault, first: bool) -> Checked {
+async fn with(
+    bench: &Bench,
+    manifest: &BackupManifest,
+    fault: Fault,
+    first: bool,
+) -> FileCheckSummary {
     match first {
         true => bench.store.inject(Op::Read, fault),
         false => {
@@ -113,5 +121,5 @@ async fn read_error_is_not_corruption_and_does_not_hang() {
         gate.open();
         bench.until_free().await;
     }
-    assert_eq!(check(&bench.backup_store, &manifest).await.intact, 1);
+    assert_eq!(check(&bench.backup_store, &manifest).await.intact_count, 1);
 }

@@ -6,30 +6,30 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::layout::BackupFolderEntry;
 use tokio::time::timeout;
 
 use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
-use crate::backup::archive::Fault as Broken;
+use crate::backup::archive::DefectKind as Broken;
 use crate::backup::archive::tests::small;
 use crate::backup::file::FileWriter;
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::{Fault, Gate, key};
 use crate::store::{Op, Store as _, StoreError, StoredBlob, sha256};
 
-const INDEX: CollectionIndex = CollectionIndex(0);
+const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 
 pub(crate) async fn begin(backup_store: &BackupStore, shard: u32) -> Result<FileWriter, FileError> {
     backup_store
-        .file(backup(SET), INDEX, ShardId(shard), PEER, None)
+        .begin_shard_upload(backup(SET), INDEX, ShardId(shard), PEER, None)
         .await
 }
 
 fn as_file(kept: crate::backup::file::StoredShard) -> StoredBlob {
     StoredBlob {
-        size: kept.size,
+        size: kept.full_snapshot_bytes,
         sha256: kept.sha256.unwrap(),
     }
 }
@@ -95,7 +95,7 @@ async fn complete_archive_is_published() {
         push_all(&mut file, &bytes, length).await.unwrap();
         file.push(Bytes::new()).await.unwrap();
         // The file is not visible before it is finished.
-        let inside = bench.other().entries(backup(SET)).await.unwrap();
+        let inside = bench.other().list_backup_files(backup(SET)).await.unwrap();
         assert_eq!(inside.own_files.len(), shard as usize);
         let stored = as_file(file.finish().await.unwrap());
         let complete = StoredBlob {
@@ -106,8 +106,12 @@ async fn complete_archive_is_published() {
         let stored_file = fs::read(bench.dir.path().join(name(shard))).unwrap();
         assert!(stored_file == bytes, "other bytes");
     }
-    let inside = bench.backup_store.entries(backup(SET)).await.unwrap();
-    let last = BackupEntry::ShardFile(INDEX, ShardId(2), PEER);
+    let inside = bench
+        .backup_store
+        .list_backup_files(backup(SET))
+        .await
+        .unwrap();
+    let last = BackupFolderEntry::ShardFile(INDEX, ShardId(2), PEER);
     assert_eq!(inside.own_files.last(), Some(&(last, bytes.len() as u64)));
     assert_eq!(bench.files(), [name(0), name(1), name(2)]);
 }
@@ -120,11 +124,14 @@ async fn truncated_archive_never_becomes_visible() {
         let error = write(&bench.backup_store, 0, &bytes[..bytes.len() - cut])
             .await
             .unwrap_err();
-        let FileError::Refused { path, refusal } = &error else {
+        let FileError::InvalidSnapshot { path, refusal } = &error else {
             panic!("{cut}: {error:?}");
         };
         assert_eq!(*path, name(0));
-        assert!(refusal.at <= (bytes.len() - cut) as u64, "{refusal}");
+        assert!(
+            refusal.block_offset <= (bytes.len() - cut) as u64,
+            "{refusal}"
+        );
         assert_eq!(error.to_string().lines().count(), 1);
         assert_eq!(bench.files(), [""; 0]);
     }
@@ -141,10 +148,13 @@ async fn invalid_archive_is_refused_before_its_end() {
             break error;
         }
     };
-    let FileError::Refused { refusal, .. } = &error else {
+    let FileError::InvalidSnapshot { refusal, .. } = &error else {
         panic!("{error:?}");
     };
-    assert_eq!((refusal.at, &refusal.fault), (0, &Broken::Checksum));
+    assert_eq!(
+        (refusal.block_offset, &refusal.kind),
+        (0, &Broken::HeaderChecksumMismatch)
+    );
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
     assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
     let error = file.finish().await.unwrap_err();
@@ -209,7 +219,10 @@ async fn one_file_is_written_at_a_time() {
     };
     assert_eq!((path, by), (&name(1), &name(0)));
     // A writer that is waiting for a slow source does not count as hung.
-    assert_eq!(file.stalled(), std::time::Duration::ZERO);
+    assert_eq!(
+        file.current_store_call_duration(),
+        std::time::Duration::ZERO
+    );
     assert_eq!(bench.backup_store.hung_calls(), []);
     drop(file);
     begin(&bench.backup_store, 1).await.unwrap();
@@ -219,16 +232,16 @@ async fn one_file_is_written_at_a_time() {
 async fn store_errors_abort_the_file() {
     let bench = bench(LONG);
     let bytes = small(0);
-    bench.store.inject(Op::Write, Fault::Full);
+    bench.store.inject(Op::WriteBlob, Fault::Full);
     let error = begin(&bench.backup_store, 0).await.unwrap_err();
     assert!(
         matches!(&error, FileError::Store(e) if e.is_full()),
         "{error:?}"
     );
     for _ in 0..2 {
-        bench.store.inject(Op::Write, Fault::Pass);
+        bench.store.inject(Op::WriteBlob, Fault::Pass);
     }
-    bench.store.inject(Op::Write, Fault::Full);
+    bench.store.inject(Op::WriteBlob, Fault::Full);
     let error = write(&bench.backup_store, 0, &bytes).await.unwrap_err();
     assert!(
         matches!(&error, FileError::Store(e) if e.is_full()),
@@ -253,7 +266,7 @@ async fn store_errors_abort_the_file() {
 #[tokio::test]
 async fn ambiguous_publish_is_an_error_even_if_the_file_exists() {
     let bench = bench(LONG);
-    bench.store.inject(Op::Publish, Fault::ErrorAfter);
+    bench.store.inject(Op::PublishBlob, Fault::ErrorAfter);
     let error = write(&bench.backup_store, 0, &small(0)).await.unwrap_err();
     assert!(
         matches!(&error, FileError::Store(e) if e.may_have_succeeded()),
@@ -296,7 +309,7 @@ async fn read_back_detects_changed_bytes() {
     other[blank.unwrap() + 450] ^= 1;
     let changed = read_back_after(&bench, &bytes, || fs::write(&path, &other).unwrap());
     let error = changed.await.unwrap_err();
-    let FileError::Differs { written, read, .. } = &error else {
+    let FileError::ReadBackMismatch { written, read, .. } = &error else {
         panic!("{error:?}");
     };
     assert_eq!(written.sha256, sha256(&bytes));
@@ -306,12 +319,18 @@ async fn read_back_detects_changed_bytes() {
     fs::remove_file(&path).unwrap();
     let cut = read_back_after(&bench, &bytes, || fs::write(&path, &bytes[..9000]).unwrap());
     let error = cut.await.unwrap_err();
-    assert!(matches!(error, FileError::Differs { .. }), "{error:?}");
+    assert!(
+        matches!(error, FileError::ReadBackMismatch { .. }),
+        "{error:?}"
+    );
     fs::remove_file(&path).unwrap();
     let gone = read_back_after(&bench, &bytes, || fs::remove_file(&path).unwrap());
     let error = gone.await.unwrap_err();
     assert!(
-        matches!(error, FileError::Store(StoreError::Vanished { .. })),
+        matches!(
+            error,
+            FileError::Store(StoreError::MissingAfterCreate { .. })
+        ),
         "{error:?}"
     );
 }
@@ -321,18 +340,18 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
     let bench = bench(SHORT);
     let bytes = small(100_000);
     let gate = Gate::default();
-    bench.store.inject(Op::Write, Fault::Pass);
-    bench.store.inject(Op::Write, Fault::Hang(gate.clone()));
+    bench.store.inject(Op::WriteBlob, Fault::Pass);
+    bench.store.inject(Op::WriteBlob, Fault::Hang(gate.clone()));
     let mut file = begin(&bench.backup_store, 0).await.unwrap();
     let error = push_all(&mut file, &bytes, 4096).await.unwrap_err();
-    hangs(&error, Op::Write);
-    assert!(file.stalled() >= SHORT);
+    hangs(&error, Op::WriteBlob);
+    assert!(file.current_store_call_duration() >= SHORT);
     drop(file);
     for _ in 0..50 {
         let error = begin(&bench.backup_store, 1).await.unwrap_err();
         let FileError::EarlierFileHangs {
             path,
-            hung: Op::Write,
+            hung: Op::WriteBlob,
             by,
             since,
         } = &error
@@ -344,7 +363,7 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
     }
     assert_eq!(bench.backup_store.hung_calls().len(), 1);
     // Record operations still work, and at most two threads have been in the store at once.
-    bench.backup_store.backups().await.unwrap();
+    bench.backup_store.list_backup_ids().await.unwrap();
     assert!(bench.store.most_inside() <= 2);
     gate.open();
     let mut file = once_free(&bench.backup_store, 1).await.unwrap();
@@ -357,7 +376,11 @@ async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
 async fn every_step_has_a_timeout() {
     let bytes = small(0);
     // Make the store hang at each step in turn: writing the file, publishing it and reading it back.
-    for (op, visible) in [(Op::Write, false), (Op::Publish, true), (Op::Read, true)] {
+    for (op, visible) in [
+        (Op::WriteBlob, false),
+        (Op::PublishBlob, true),
+        (Op::Read, true),
+    ] {
         let bench = bench(SHORT);
         let gate = Gate::default();
         bench.store.inject(op, Fault::Hang(gate.clone()));
@@ -375,8 +398,8 @@ async fn every_step_has_a_timeout() {
 async fn cancelled_push_aborts_the_file() {
     let bench = bench(LONG);
     let gate = Gate::default();
-    bench.store.inject(Op::Write, Fault::Pass);
-    bench.store.inject(Op::Write, Fault::Hang(gate.clone()));
+    bench.store.inject(Op::WriteBlob, Fault::Pass);
+    bench.store.inject(Op::WriteBlob, Fault::Hang(gate.clone()));
     let mut file = begin(&bench.backup_store, 0).await.unwrap();
     let bytes = small(100_000);
     let pushing = push_all(&mut file, &bytes, 4096);
@@ -403,8 +426,8 @@ async fn cancel_at_gate(work: impl Future<Output = Result<(), FileError>>, gate:
 async fn panic_in_the_store_is_an_error_and_the_next_file_succeeds() {
     let bench = bench(LONG);
     for passes in 0..3 {
-        (0..passes).for_each(|_| bench.store.inject(Op::Write, Fault::Pass));
-        bench.store.inject(Op::Write, Fault::Panic);
+        (0..passes).for_each(|_| bench.store.inject(Op::WriteBlob, Fault::Pass));
+        bench.store.inject(Op::WriteBlob, Fault::Panic);
         let error = write(&bench.backup_store, 0, &small(0)).await.unwrap_err();
         let FileError::Store(error) = &error else {
             panic!("{error:?}");

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Read as _;
 
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
+use planner::records::backup::ids::CollectionDirectoryIndex;
 use qdrant_api::KnownFiles;
 use serde_json::json;
 use tempfile::TempDir;
@@ -77,23 +77,29 @@ impl Shard {
     async fn begin(&self, bench: &Bench) -> FileWriter {
         let folder = Some(LocalShard {
             folder: self.folder.path().to_owned(),
-            is_final: self.is_stopping,
+            is_final_backup: self.is_stopping,
         });
         let store = &bench.backup_store;
-        let file = store.file(backup(SET), CollectionIndex(0), ShardId(0), PEER, folder);
+        let file = store.begin_shard_upload(
+            backup(SET),
+            CollectionDirectoryIndex(0),
+            ShardId(0),
+            PEER,
+            folder,
+        );
         file.await.unwrap()
     }
 
     /// Backs up the shard, and checks that another task can read a full snapshot of it.
     async fn back_up(&self, bench: &Bench) -> StoredShard {
         let file = self.begin(bench).await;
-        let entries = self.entries(file.unchanged_files().unwrap());
+        let entries = self.entries(file.omittable_segment_files().unwrap());
         let kept = send(file, entries).await.unwrap();
         let full = read(&bench.other(), &manifest(&kept).collections[0].files[0])
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(verify(&full[..]).unwrap().bytes, kept.size);
+        assert_eq!(verify(&full[..]).unwrap().bytes, kept.full_snapshot_bytes);
         let mut found = Vec::new();
         for entry in tar::Archive::new(&full[..]).entries().unwrap() {
             let (mut entry, mut content) = (entry.unwrap(), Vec::new());
@@ -141,13 +147,13 @@ async fn replica_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
     shard.back_up(&bench).await;
     // Simulate a Qdrant restart, which can lower the version of an unchanged file.
     shard.files.get_mut("a").unwrap().0 = 4;
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 0);
     let file = shard.begin(&bench).await;
     shard.put("a", 3, SIZE);
-    let entries = shard.entries(file.unchanged_files().unwrap());
+    let entries = shard.entries(file.omittable_segment_files().unwrap());
     let why = error_chain(&send(file, entries).await.unwrap_err());
     assert!(why.contains("was replaced during the backup"), "{why}");
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 2);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 2);
 }
 
 #[tokio::test]
@@ -155,16 +161,19 @@ async fn a_file_with_an_equal_version_may_change_or_vanish_but_not_be_replaced()
     let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
     shard.back_up(&bench).await;
     let file = shard.begin(&bench).await;
-    let entries = shard.entries(file.unchanged_files().unwrap());
+    let entries = shard.entries(file.omittable_segment_files().unwrap());
     let segment = shard.folder.path().join("segments").join(SEGMENT);
     fs::write(segment.join("a"), "written in place").unwrap();
     fs::remove_file(segment.join("b")).unwrap();
-    assert_eq!(send(file, entries).await.unwrap().read / SIZE, 0);
+    assert_eq!(
+        send(file, entries).await.unwrap().bytes_from_qdrant / SIZE,
+        0
+    );
 
     shard.back_up(&bench).await;
     let file = shard.begin(&bench).await;
     shard.put("a", 1, SIZE);
-    let entries = shard.entries(file.unchanged_files().unwrap());
+    let entries = shard.entries(file.omittable_segment_files().unwrap());
     let why = error_chain(&send(file, entries).await.unwrap_err());
     assert!(why.contains("was replaced during the backup"), "{why}");
 }
@@ -177,21 +186,24 @@ async fn only_changed_files_are_read() {
     );
     let mut shard = Shard::of(&["a", "b", &long]);
     let first = shard.back_up(&bench).await;
-    assert_eq!(first.read / SIZE, 3);
+    assert_eq!(first.bytes_from_qdrant / SIZE, 3);
     let files = bench.files();
     let same = shard.back_up(&bench).await;
-    assert_eq!((same.read / SIZE, same.tree), (0, first.tree));
+    assert_eq!(
+        (same.bytes_from_qdrant / SIZE, same.restic_tree),
+        (0, first.restic_tree)
+    );
     assert_eq!(bench.files(), files);
     // A write through mmap may not update the file's timestamps.
     shard
         .files
         .insert("a".to_owned(), (2, vec![7; SIZE as usize]));
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 1);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
     shard.files.remove("b");
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 0);
     for size in [10, 10, 0] {
         shard.put("a", 3, size);
-        assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
+        assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 0);
     }
 }
 
@@ -205,13 +217,13 @@ async fn a_final_backup_that_interrupts_an_upload_reads_only_changed_files() {
         shard
             .begin(&bench)
             .await
-            .unchanged_files()
+            .omittable_segment_files()
             .unwrap()
             .is_empty()
     );
     shard.put("a", 1, SIZE);
     shard.is_stopping = true;
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 1);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
 }
 
 #[tokio::test]
@@ -219,7 +231,7 @@ async fn replaced_file_is_read_even_with_the_same_version() {
     let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
     shard.back_up(&bench).await;
     shard.put("a", 1, SIZE);
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 1);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
 }
 
 #[tokio::test]
@@ -229,8 +241,12 @@ async fn data_lost_from_the_repository_is_read_again() {
     for lost in ["restic/data", "restic"] {
         fs::remove_dir_all(bench.dir.path().join(lost)).unwrap();
         bench.other().find_repository_damage(LONG).await.unwrap();
-        assert_eq!(shard.back_up(&bench).await.read / SIZE, 2, "{lost}");
+        assert_eq!(
+            shard.back_up(&bench).await.bytes_from_qdrant / SIZE,
+            2,
+            "{lost}"
+        );
     }
     fs::remove_file(bench.dir.path().join("restic/config")).unwrap();
-    assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 0);
 }

@@ -7,9 +7,9 @@ use planner::records::backup::BackupPlan;
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
-use crate::backup::catalog::{BackupCatalog, CatalogSource};
+use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::store::testing::Fault;
-use crate::store::{Created, Op};
+use crate::store::{CreateOutcome, Op};
 
 /// A delay after which a catalog that contains an unreadable backup is stale.
 const LATER: Duration = Duration::from_secs(60);
@@ -22,10 +22,10 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
         ..sample::plan(1)
     };
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
-    let reader = CatalogSource {
+    let reader = CatalogReadContext {
         backup_store: &bench.backup_store,
         store_id: &"store".into(),
         qdrant_version: "1.19.0",
@@ -37,7 +37,7 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     // Without expiry, one failed read would block scheduled backups forever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.scheduled_backups(), Observed::Unknown(_)));
+    assert!(matches!(catalog.scheduling_input(), Observed::Unknown(_)));
     let first = catalog.unreadable_since().unwrap();
     assert!(first >= begun);
     assert!(catalog.is_fresh(first));
@@ -49,7 +49,7 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     assert_eq!(catalog.unreadable_since(), Some(first));
 
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.scheduled_backups(), Observed::Known(_)));
+    assert!(matches!(catalog.scheduling_input(), Observed::Known(_)));
     assert_eq!(catalog.backups().len(), 1);
     assert_eq!(catalog.unreadable_since(), None);
     assert!(catalog.is_fresh(first + 100 * LATER));

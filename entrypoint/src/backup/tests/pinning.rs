@@ -2,7 +2,7 @@
 
 use planner::backup::folder::RecordRead;
 use planner::records::backup::Pin;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 
 use super::sample::{self, SET, backup};
 use super::{Bench, LONG, bench};
@@ -18,10 +18,14 @@ fn pin_request() -> NewPin {
 
 async fn bench_with_backup() -> Bench {
     let bench = bench(LONG);
-    let _ = bench.backup_store.create(&sample::plan(1)).await.unwrap();
     let _ = bench
         .backup_store
-        .create(&sample::manifest())
+        .create_record(&sample::plan(1))
+        .await
+        .unwrap();
+    let _ = bench
+        .backup_store
+        .create_record(&sample::manifest())
         .await
         .unwrap();
     bench
@@ -40,13 +44,13 @@ async fn backup_is_pinned_and_unpinned_only_once() {
         .await
         .unwrap();
     let RecordRead::Valid(pin) = backup_store
-        .read::<Pin>(backup(SET), BackupEntry::Pin)
+        .read_record::<Pin>(backup(SET), BackupFolderEntry::Pin)
         .await
     else {
         panic!("there is no pin");
     };
     assert_eq!(
-        (pin.by.as_str(), pin.why.as_str()),
+        (pin.pinned_by.as_str(), pin.why.as_str()),
         ("on call", "before a migration")
     );
     let other = NewPin {
@@ -86,7 +90,10 @@ async fn foreign_missing_or_tombstoned_backup_cannot_be_pinned() {
         pin_backup(backup_store, &"other".into(), &pin_request()).await,
         "not a valid backup of this cluster",
     );
-    let _ = backup_store.create(&sample::tombstone()).await.unwrap();
+    let _ = backup_store
+        .create_record(&sample::tombstone())
+        .await
+        .unwrap();
     assert_fails_with(
         pin_backup(backup_store, &ours, &pin_request()).await,
         "being deleted",

@@ -9,10 +9,10 @@ use planner::records::backup::{BackupManifest, BackupPlan};
 
 use super::sample::{self, backup, now};
 use super::{Bench, LONG, bench};
-use crate::backup::catalog::{BackupCatalog, CatalogSource};
+use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::prune::Pruner;
 use crate::store::testing::Fault;
-use crate::store::{Created, Op};
+use crate::store::{CreateOutcome, Op};
 
 const OLD: &str = "20260228T090000Z";
 const NEW: &str = "20260228T091500Z";
@@ -20,14 +20,14 @@ const NEW: &str = "20260228T091500Z";
 /// Retention settings that keep only the newest backup and delete unfinished ones immediately.
 fn settings() -> RetentionSettings {
     RetentionSettings {
-        interval: Interval::default(),
+        backup_interval: Interval::default(),
         keep_all_for: Duration::ZERO,
         hourly: 1,
         daily: 1,
         monthly: 1,
         min_kept_while_failing: 1,
         max_deletions_per_pass: 4,
-        unfinished_after: Duration::ZERO,
+        delete_unfinished_after: Duration::ZERO,
     }
 }
 
@@ -37,8 +37,8 @@ async fn planned(bench: &Bench, id: &str) {
         ..sample::plan(1)
     };
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
 }
 
@@ -48,13 +48,13 @@ async fn finished(bench: &Bench, id: &str) {
         ..sample::manifest()
     };
     for collection in &mut manifest.collections {
-        collection.complete = true;
-        collection.missing.clear();
-        collection.description.as_mut().unwrap().shards = 1;
+        collection.has_all_shards = true;
+        collection.missing_data.clear();
+        collection.description.as_mut().unwrap().shard_count = 1;
     }
     assert_eq!(
-        bench.backup_store.create(&manifest).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&manifest).await.unwrap(),
+        CreateOutcome::OursStored
     );
 }
 
@@ -64,7 +64,7 @@ async fn made(bench: &Bench, id: &str) {
 }
 
 async fn reload(bench: &Bench, catalog: &mut BackupCatalog) {
-    let reader = CatalogSource {
+    let reader = CatalogReadContext {
         backup_store: &bench.backup_store,
         store_id: &"store".into(),
         qdrant_version: "1.19.0",
@@ -113,12 +113,12 @@ async fn expired_backup_is_deleted_and_its_tombstone_later() {
         "the tombstone is too recent"
     );
 
-    catalog.backdate(Duration::from_secs(3600));
+    catalog.backdate_first_seen(Duration::from_secs(3600));
     assert!(prune(&bench, &catalog).await.is_empty());
     assert!(of(&bench, OLD).is_empty());
     let left: Vec<BackupId> = bench
         .backup_store
-        .backups()
+        .list_backup_ids()
         .await
         .unwrap()
         .into_iter()
@@ -140,18 +140,18 @@ async fn aborted_backup_keeps_its_scheduled_time_reserved() {
         "for a test",
     );
     assert_eq!(
-        bench.backup_store.create(&tombstone).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&tombstone).await.unwrap(),
+        CreateOutcome::OursStored
     );
     let mut catalog = BackupCatalog::default();
     reload(&bench, &mut catalog).await;
-    catalog.backdate(Duration::from_secs(7200));
+    catalog.backdate_first_seen(Duration::from_secs(7200));
     reload(&bench, &mut catalog).await;
     assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(of(&bench, NEW), ["tombstone.json"]);
     reload(&bench, &mut catalog).await;
-    let taken = catalog.scheduled_backups();
-    assert!(taken.known().unwrap().abandoned.contains(&backup(NEW)));
+    let taken = catalog.scheduling_input();
+    assert!(taken.known().unwrap().tombstoned.contains(&backup(NEW)));
     assert!(!of(&bench, OLD).is_empty());
 }
 
@@ -180,8 +180,12 @@ async fn backup_that_changed_since_the_decision_is_kept() {
                     ..verification
                 };
                 assert_eq!(
-                    bench.backup_store.create(&verification).await.unwrap(),
-                    Created::Ours
+                    bench
+                        .backup_store
+                        .create_record(&verification)
+                        .await
+                        .unwrap(),
+                    CreateOutcome::OursStored
                 );
             }
             _ => bench.store.inject(Op::Read, Fault::ErrorBefore),
@@ -247,7 +251,7 @@ async fn leftovers_in_a_kept_backup_are_eventually_removed() {
     reload(&bench, &mut catalog).await;
     assert!(prune(&bench, &catalog).await.is_empty());
     assert!(left.exists(), "the backup was first seen too recently");
-    catalog.backdate(Duration::from_secs(3600));
+    catalog.backdate_first_seen(Duration::from_secs(3600));
     assert!(prune(&bench, &catalog).await.is_empty());
     assert!(left.exists(), "it was written to just now");
     age(&left);
@@ -285,9 +289,9 @@ async fn empty_folder_is_removed_and_a_foreign_one_is_kept() {
     assert!(prune(&bench, &catalog).await.is_empty());
     assert!(left.exists());
     reload(&bench, &mut catalog).await;
-    catalog.backdate(Duration::from_secs(3600));
+    catalog.backdate_first_seen(Duration::from_secs(3600));
     assert!(prune(&bench, &catalog).await.is_empty());
-    let listed = bench.backup_store.backups().await.unwrap();
+    let listed = bench.backup_store.list_backup_ids().await.unwrap();
     assert!(!listed.contains(&backup(bare)), "{listed:?}");
     assert!(theirs.exists() && also.exists());
 }

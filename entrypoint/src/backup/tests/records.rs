@@ -3,19 +3,21 @@
 use std::fs;
 
 use planner::backup::folder::RecordRead;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::refusal::RecordFault as Wrong;
-use planner::records::backup::{BackupManifest, BackupPlan, PartRecord, Pin};
+use planner::records::backup::{BackupManifest, BackupPlan, Pin, UploadResultRecord};
 
 use super::sample::{self, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
-use crate::backup::record_blobs::MAX_RECORD;
+use crate::backup::record_blobs::MAX_BLOB_BYTES;
 use crate::backup::{BackupStore, BackupStoreError};
 use crate::store::testing::{Fault, Gate};
-use crate::store::{Created, MAX_VALUE, Op, StoreError};
+use crate::store::{CreateOutcome, MAX_RECORD_BYTES, Op, StoreError};
 
 async fn plan_of(backup_store: &BackupStore) -> RecordRead<BackupPlan> {
-    backup_store.read(backup(SET), BackupEntry::Plan).await
+    backup_store
+        .read_record(backup(SET), BackupFolderEntry::Plan)
+        .await
 }
 
 #[tokio::test]
@@ -24,19 +26,19 @@ async fn record_is_created_at_its_path_and_read_back() {
     let plan = sample::plan(1);
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Absent);
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Valid(plan));
     assert_eq!(bench.files(), [format!("sets/{SET}/plan.json")]);
     let part = sample::part(2, 1000);
     assert_eq!(
-        bench.backup_store.create(&part).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&part).await.unwrap(),
+        CreateOutcome::OursStored
     );
-    let read = bench.backup_store.read(
+    let read = bench.backup_store.read_record(
         backup(SET),
-        BackupEntry::of("parts/c000-s2-1.json").unwrap(),
+        BackupFolderEntry::from_path("parts/c000-s2-1.json").unwrap(),
     );
     assert_eq!(read.await, RecordRead::Valid(part));
 }
@@ -47,17 +49,20 @@ async fn first_write_wins_and_repeating_it_succeeds() {
     let (ours, theirs) = (sample::other_plan(1), sample::other_plan(2));
     let other = bench.other();
     assert_eq!(
-        bench.backup_store.create(&ours).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&ours).await.unwrap(),
+        CreateOutcome::OursStored
     );
     let stored = serde_json::to_vec(&ours).unwrap();
-    let exists = Created::Exists(stored);
-    assert_eq!(other.create(&theirs).await.unwrap(), exists);
+    let exists = CreateOutcome::OtherExists(stored);
+    assert_eq!(other.create_record(&theirs).await.unwrap(), exists);
     assert_eq!(
-        bench.backup_store.create(&ours).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&ours).await.unwrap(),
+        CreateOutcome::OursStored
     );
-    assert_eq!(other.create(&ours).await.unwrap(), Created::Ours);
+    assert_eq!(
+        other.create_record(&ours).await.unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(plan_of(&other).await, RecordRead::Valid(ours));
 }
 
@@ -69,15 +74,17 @@ async fn exactly_one_of_many_controllers_creates_the_plan() {
         .collect();
     let creations = controllers
         .iter()
-        .map(|(backup_store, plan)| backup_store.create(plan));
+        .map(|(backup_store, plan)| backup_store.create_record(plan));
     let ended = futures::future::try_join_all(creations).await.unwrap();
-    let won: Vec<_> = (0..8).filter(|n| ended[*n] == Created::Ours).collect();
+    let won: Vec<_> = (0..8)
+        .filter(|n| ended[*n] == CreateOutcome::OursStored)
+        .collect();
     assert_eq!(won.len(), 1, "{ended:?}");
     let (_, plan) = &controllers[won[0]];
     let bytes = serde_json::to_vec(plan).unwrap();
     let exists = ended
         .iter()
-        .filter(|end| **end == Created::Exists(bytes.clone()));
+        .filter(|end| **end == CreateOutcome::OtherExists(bytes.clone()));
     assert_eq!(exists.count(), 7);
     assert_eq!(
         plan_of(&bench.backup_store).await,
@@ -90,14 +97,14 @@ async fn exactly_one_of_many_controllers_creates_the_plan() {
 async fn plan_may_exceed_the_size_limit_of_small_values() {
     let bench = bench(LONG);
     let plan = sample::plan(600);
-    assert!(serde_json::to_vec(&plan).unwrap().len() > 2 * MAX_VALUE);
+    assert!(serde_json::to_vec(&plan).unwrap().len() > 2 * MAX_RECORD_BYTES);
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Valid(plan));
 }
@@ -118,7 +125,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
     );
     let read: RecordRead<BackupManifest> = bench
         .backup_store
-        .read(backup(SET), BackupEntry::Manifest)
+        .read_record(backup(SET), BackupFolderEntry::Manifest)
         .await;
     assert!(matches!(read, RecordRead::Invalid(_)), "{read:?}");
     bench.store.inject(Op::Read, Fault::ErrorBefore);
@@ -130,7 +137,10 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
         "{why}"
     );
     fs::create_dir(bench.path("pin.json")).unwrap();
-    let read: RecordRead<Pin> = bench.backup_store.read(backup(SET), BackupEntry::Pin).await;
+    let read: RecordRead<Pin> = bench
+        .backup_store
+        .read_record(backup(SET), BackupFolderEntry::Pin)
+        .await;
     assert!(matches!(&read, RecordRead::Unreadable(_)), "{read:?}");
 }
 
@@ -141,23 +151,23 @@ async fn oversized_record_is_refused_without_being_read() {
     let file = fs::File::options()
         .write(true)
         .open(bench.path("plan.json"));
-    file.unwrap().set_len(MAX_RECORD as u64 + 1).unwrap();
+    file.unwrap().set_len(MAX_BLOB_BYTES as u64 + 1).unwrap();
     let RecordRead::Invalid(refusal) = plan_of(&bench.backup_store).await else {
         panic!("not refused");
     };
-    assert_eq!(refusal.fault, Wrong::TooLarge(MAX_RECORD as u64 + 1));
+    assert_eq!(refusal.fault, Wrong::TooLarge(MAX_BLOB_BYTES as u64 + 1));
     let text = refusal.to_string();
     assert_eq!(text.lines().count(), 1);
     assert!(text.contains("16777217 bytes"), "{text}");
     let error = bench
         .backup_store
-        .create(&sample::plan(1))
+        .create_record(&sample::plan(1))
         .await
         .unwrap_err();
     let BackupStoreError::Store(StoreError::TooLarge { limit, .. }) = error else {
         panic!("{error:?}");
     };
-    assert_eq!(limit, MAX_RECORD as u64);
+    assert_eq!(limit, MAX_BLOB_BYTES as u64);
 }
 
 #[tokio::test]
@@ -165,7 +175,7 @@ async fn invalid_record_is_not_written() {
     let bench = bench(LONG);
     let error = bench
         .backup_store
-        .create(&sample::part(0, 0))
+        .create_record(&sample::part(0, 0))
         .await
         .unwrap_err();
     assert!(
@@ -173,8 +183,8 @@ async fn invalid_record_is_not_written() {
         "{error:?}"
     );
     let mut plan = sample::plan(2);
-    plan.collections[1].index = plan.collections[0].index;
-    let error = bench.backup_store.create(&plan).await.unwrap_err();
+    plan.collections[1].directory_index = plan.collections[0].directory_index;
+    let error = bench.backup_store.create_record(&plan).await.unwrap_err();
     assert!(
         matches!(error, BackupStoreError::InvalidRecord(_)),
         "{error:?}"
@@ -188,10 +198,14 @@ async fn full_or_read_only_store_writes_nothing() {
     let bench = bench(LONG);
     let pin = sample::pin("me");
     for step in 0..3 {
-        let op = if step == 2 { Op::Publish } else { Op::Write };
-        (0..step % 2).for_each(|_| bench.store.inject(Op::Write, Fault::Pass));
+        let op = if step == 2 {
+            Op::PublishBlob
+        } else {
+            Op::WriteBlob
+        };
+        (0..step % 2).for_each(|_| bench.store.inject(Op::WriteBlob, Fault::Pass));
         bench.store.inject(op, Fault::Full);
-        let error = bench.backup_store.create(&pin).await.unwrap_err();
+        let error = bench.backup_store.create_record(&pin).await.unwrap_err();
         let BackupStoreError::Store(store) = &error else {
             panic!("{error:?}");
         };
@@ -199,15 +213,15 @@ async fn full_or_read_only_store_writes_nothing() {
         assert_eq!(bench.files(), [""; 0]);
     }
     bench.store.set_read_only(true);
-    let error = bench.backup_store.create(&pin).await.unwrap_err();
+    let error = bench.backup_store.create_record(&pin).await.unwrap_err();
     assert!(
         matches!(&error, BackupStoreError::Store(e) if e.is_read_only()),
         "{error:?}"
     );
     bench.store.set_read_only(false);
     assert_eq!(
-        bench.backup_store.create(&pin).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&pin).await.unwrap(),
+        CreateOutcome::OursStored
     );
 }
 
@@ -215,41 +229,41 @@ async fn full_or_read_only_store_writes_nothing() {
 async fn ambiguous_write_is_resolved_by_reading_back() {
     let bench = bench(LONG);
     // The write succeeds but returns an error.
-    bench.store.inject(Op::Publish, Fault::ErrorAfter);
+    bench.store.inject(Op::PublishBlob, Fault::ErrorAfter);
     let plan = sample::other_plan(1);
     assert_eq!(
-        bench.backup_store.create(&plan).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
     );
 
     // The write returns an error, but still takes effect before the retry.
     let gate = Gate::default();
     bench
         .store
-        .inject(Op::Publish, Fault::LandsLate(gate.clone()));
+        .inject(Op::PublishBlob, Fault::LandsLate(gate.clone()));
     let pin = sample::pin("me");
-    let error = bench.backup_store.create(&pin).await.unwrap_err();
+    let error = bench.backup_store.create_record(&pin).await.unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
     gate.open();
     gate.wait_for_passage();
     assert_eq!(
-        bench.backup_store.create(&pin).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&pin).await.unwrap(),
+        CreateOutcome::OursStored
     );
 
     // The outcome of a write is unclear if the record may not be durable or cannot be read back.
     for (op, fault) in [
-        (Op::Publish, Fault::ErrorBefore),
+        (Op::PublishBlob, Fault::ErrorBefore),
         (Op::Read, Fault::ErrorBefore),
     ] {
-        bench.store.inject(Op::Publish, Fault::ErrorAfter);
+        bench.store.inject(Op::PublishBlob, Fault::ErrorAfter);
         bench.store.inject(op, fault);
         let part = sample::part(u32::from(op == Op::Read), 1000);
-        let error = bench.backup_store.create(&part).await.unwrap_err();
+        let error = bench.backup_store.create_record(&part).await.unwrap_err();
         assert!(error.may_have_succeeded(), "{error:?}");
         assert_eq!(
-            bench.backup_store.create(&part).await.unwrap(),
-            Created::Ours
+            bench.backup_store.create_record(&part).await.unwrap(),
+            CreateOutcome::OursStored
         );
     }
 }
@@ -264,8 +278,8 @@ async fn other_calls_fail_fast_while_one_hangs() {
     };
     assert!(why.contains("timed out after"), "{why}");
     for _ in 0..50 {
-        let error = bench.backup_store.backups().await.unwrap_err();
-        let StoreError::Busy {
+        let error = bench.backup_store.list_backup_ids().await.unwrap_err();
+        let StoreError::EarlierCallHung {
             hung: Op::Read,
             since,
             ..
@@ -276,7 +290,7 @@ async fn other_calls_fail_fast_while_one_hangs() {
         assert!(since >= SHORT);
         let error = bench
             .backup_store
-            .create(&sample::pin("me"))
+            .create_record(&sample::pin("me"))
             .await
             .unwrap_err();
         assert!(!error.may_have_succeeded(), "{error:?}");
@@ -294,44 +308,50 @@ async fn other_calls_fail_fast_while_one_hangs() {
 async fn hung_create_has_an_unknown_outcome_and_can_be_retried() {
     let bench = bench(SHORT);
     let gate = Gate::default();
-    bench.store.inject(Op::Publish, Fault::Hang(gate.clone()));
+    bench
+        .store
+        .inject(Op::PublishBlob, Fault::Hang(gate.clone()));
     let pin = sample::pin("me");
-    let error = bench.backup_store.create(&pin).await.unwrap_err();
+    let error = bench.backup_store.create_record(&pin).await.unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
     gate.open();
     bench.until_free().await;
     assert_eq!(
-        bench.backup_store.create(&pin).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&pin).await.unwrap(),
+        CreateOutcome::OursStored
     );
     let theirs = bench
         .backup_store
-        .create(&sample::pin("them"))
+        .create_record(&sample::pin("them"))
         .await
         .unwrap();
-    assert_eq!(theirs, Created::Exists(serde_json::to_vec(&pin).unwrap()));
+    assert_eq!(
+        theirs,
+        CreateOutcome::OtherExists(serde_json::to_vec(&pin).unwrap())
+    );
 }
 
 #[tokio::test]
 async fn panic_in_the_store_is_an_error_and_the_thread_survives() {
     let bench = bench(LONG);
-    bench.store.inject(Op::Write, Fault::Panic);
+    bench.store.inject(Op::WriteBlob, Fault::Panic);
     let part = sample::part(0, 1000);
     assert!(
         bench
             .backup_store
-            .create(&part)
+            .create_record(&part)
             .await
             .unwrap_err()
             .may_have_succeeded()
     );
     assert_eq!(
-        bench.backup_store.create(&part).await.unwrap(),
-        Created::Ours
+        bench.backup_store.create_record(&part).await.unwrap(),
+        CreateOutcome::OursStored
     );
     bench.store.inject(Op::Read, Fault::Panic);
-    let place = BackupEntry::of("parts/c000-s0-1.json").unwrap();
-    let read: RecordRead<PartRecord> = bench.backup_store.read(backup(SET), place).await;
+    let place = BackupFolderEntry::from_path("parts/c000-s0-1.json").unwrap();
+    let read: RecordRead<UploadResultRecord> =
+        bench.backup_store.read_record(backup(SET), place).await;
     assert!(matches!(read, RecordRead::Unreadable(_)), "{read:?}");
 }
 

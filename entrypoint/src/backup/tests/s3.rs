@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use planner::backup::folder::RecordRead;
-use planner::records::backup::layout::BackupEntry;
+use planner::records::backup::layout::BackupFolderEntry;
 
 use super::LONG;
 use super::files::{begin, write};
@@ -11,7 +11,7 @@ use super::sample::{self, SET, backup};
 use crate::backup::archive::tests::small;
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::moto::Moto;
-use crate::store::{Created, Prefix, S3Store, sha256};
+use crate::store::{CreateOutcome, Prefix, S3Store, sha256};
 
 #[tokio::test]
 async fn backup_round_trips_through_s3() {
@@ -24,19 +24,33 @@ async fn backup_round_trips_through_s3() {
         let store = S3Store::new(&moto.bucket().unwrap(), root, moto.variables()).unwrap();
         BackupStore::new(Arc::new(store), LONG, crate::backup::OPEN)
     };
-    assert!(backup_store.backups().await.unwrap().is_empty());
+    assert!(backup_store.list_backup_ids().await.unwrap().is_empty());
     let plan = sample::plan(600);
-    assert_eq!(backup_store.create(&plan).await.unwrap(), Created::Ours);
-    assert_eq!(backup_store.create(&plan).await.unwrap(), Created::Ours);
-    let theirs = backup_store.create(&sample::other_plan(1)).await.unwrap();
-    assert_eq!(theirs, Created::Exists(serde_json::to_vec(&plan).unwrap()));
     assert_eq!(
-        backup_store.read(backup(SET), BackupEntry::Plan).await,
+        backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
+    );
+    assert_eq!(
+        backup_store.create_record(&plan).await.unwrap(),
+        CreateOutcome::OursStored
+    );
+    let theirs = backup_store
+        .create_record(&sample::other_plan(1))
+        .await
+        .unwrap();
+    assert_eq!(
+        theirs,
+        CreateOutcome::OtherExists(serde_json::to_vec(&plan).unwrap())
+    );
+    assert_eq!(
+        backup_store
+            .read_record(backup(SET), BackupFolderEntry::Plan)
+            .await,
         RecordRead::Valid(plan)
     );
     assert_eq!(
         backup_store
-            .backups()
+            .list_backup_ids()
             .await
             .unwrap()
             .into_iter()
@@ -59,11 +73,17 @@ async fn backup_round_trips_through_s3() {
     let error = write(&backup_store, 1, &bytes[..bytes.len() - 512])
         .await
         .unwrap_err();
-    assert!(matches!(error, FileError::Refused { .. }), "{error:?}");
-    let inside = backup_store.entries(backup(SET)).await.unwrap();
-    assert_eq!((inside.own_files.len(), inside.foreign.len()), (2, 0));
+    assert!(
+        matches!(error, FileError::InvalidSnapshot { .. }),
+        "{error:?}"
+    );
+    let inside = backup_store.list_backup_files(backup(SET)).await.unwrap();
+    assert_eq!(
+        (inside.own_files.len(), inside.unrecognized_paths.len()),
+        (2, 0)
+    );
     for (entry, _) in inside.own_files {
-        assert!(backup_store.remove(backup(SET), entry).await.unwrap());
+        assert!(backup_store.remove_entry(backup(SET), entry).await.unwrap());
     }
-    assert!(backup_store.backups().await.unwrap().is_empty());
+    assert!(backup_store.list_backup_ids().await.unwrap().is_empty());
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::ShardId;
-use planner::records::backup::ids::{BackupId, CollectionIndex, Sha256};
-use planner::records::backup::missing::{Missing, MissingReason};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
+use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CheckedFile,
-    CollectionDescription, CollectionEntry, FORMAT, FileEntry, PartOutcome, PartRecord, Pin,
-    PlannedCollection, PointCount, Sharding, SourceNode, StoredFile, Tombstone, VerificationLevel,
+    BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger,
+    CollectionDescription, FORMAT, FileVerificationResult, ManifestCollection,
+    ManifestSnapshotEntry, Pin, PlannedCollection, PointCount, ShardUploadOutcome, Sharding,
+    SourceNode, StoredShardSnapshot, Tombstone, UploadResultRecord, VerificationLevel,
     VerificationRecord,
 };
 use planner::time::Utc;
@@ -30,12 +31,12 @@ pub(crate) fn now() -> Utc {
     at("20260228T091502Z")
 }
 
-fn source() -> BackupSource {
-    BackupSource {
-        cluster: "store".into(),
+fn source() -> BackupProvenance {
+    BackupProvenance {
+        store_id: "store".into(),
         generation: generation(),
-        qdrant: "1.19.0".to_owned(),
-        image: "0.1.0".to_owned(),
+        qdrant_version: "1.19.0".to_owned(),
+        image_version: "0.1.0".to_owned(),
         controller: "task-1".into(),
     }
 }
@@ -43,7 +44,7 @@ fn source() -> BackupSource {
 fn generation() -> GenerationId {
     GenerationId {
         number: 1,
-        token: "token".into(),
+        claim_token: "token".into(),
     }
 }
 
@@ -54,35 +55,35 @@ fn holder() -> SourceNode {
     }
 }
 
-fn description(shards: u32) -> CollectionDescription {
+fn description(shard_count: u32) -> CollectionDescription {
     CollectionDescription {
         config: json!({"params": {"vectors": {"size": 4, "distance": "Cosine"}}}),
-        indexes: BTreeMap::new(),
+        payload_indexes: BTreeMap::new(),
         aliases: BTreeSet::new(),
         sharding: Sharding::Auto,
         shard_keys: BTreeMap::new(),
-        shards,
-        replicas: 1,
+        shard_count,
+        replication_factor: 1,
     }
 }
 
 /// Returns a backup plan with the given number of collections, each with three shards.
 pub(crate) fn plan(collections: u32) -> BackupPlan {
     let collections = (0..collections).map(|n| PlannedCollection {
-        index: CollectionIndex(n),
+        directory_index: CollectionDirectoryIndex(n),
         name: format!("collection-{n:04}").as_str().into(),
         description: Some(description(3)),
-        shards: (0..3).map(|shard| (ShardId(shard), holder())).collect(),
-        missing: Vec::new(),
+        shard_sources: (0..3).map(|shard| (ShardId(shard), holder())).collect(),
+        missing_data: Vec::new(),
     });
     BackupPlan {
         format: FORMAT,
         backup: backup(SET),
-        origin: BackupOrigin::Scheduled,
+        trigger: BackupTrigger::Scheduled,
         requester: None,
-        scope: BackupScope::All,
-        source: source(),
-        planned: now(),
+        scope: BackupScope::AllCollections,
+        provenance: source(),
+        planned_at: now(),
         collections: collections.collect(),
         deleted_collections: BTreeMap::new(),
     }
@@ -92,7 +93,7 @@ pub(crate) fn plan(collections: u32) -> BackupPlan {
 pub(crate) fn other_plan(second: u64) -> BackupPlan {
     let later = std::time::Duration::from_secs(second);
     BackupPlan {
-        planned: now().plus(later),
+        planned_at: now().plus(later),
         ..plan(1)
     }
 }
@@ -102,60 +103,60 @@ const COUNT: PointCount = PointCount {
     exact: true,
 };
 
-pub(crate) fn part(shard: u32, bytes: u64) -> PartRecord {
-    PartRecord {
+pub(crate) fn part(shard: u32, bytes: u64) -> UploadResultRecord {
+    UploadResultRecord {
         format: FORMAT,
         backup: backup(SET),
         generation: generation(),
-        index: CollectionIndex(0),
+        collection_index: CollectionDirectoryIndex(0),
         collection: "collection-0000".into(),
         shard: ShardId(shard),
-        holder: holder(),
-        outcome: PartOutcome::Stored(StoredFile {
+        source_node: holder(),
+        outcome: ShardUploadOutcome::Stored(StoredShardSnapshot {
             bytes,
             sha256: Some(Sha256([7; 32])),
-            tree: None,
-            state_before: "Active".to_owned(),
-            state_after: "Active".to_owned(),
+            restic_tree_id: None,
+            replica_state_before: "Active".to_owned(),
+            replica_state_after: "Active".to_owned(),
             started: now(),
             ended: now(),
-            points_before: COUNT,
-            points_after: COUNT,
+            points_before_snapshot: COUNT,
+            points_after_snapshot: COUNT,
             samples: None,
         }),
     }
 }
 
 pub(crate) fn manifest() -> BackupManifest {
-    let file = FileEntry {
+    let file = ManifestSnapshotEntry {
         path: "c000/s0-1.shard".to_owned(),
         bytes: 1000,
         sha256: Some(Sha256([7; 32])),
-        tree: None,
+        restic_tree_id: None,
         shard: ShardId(0),
-        peer: PEER,
-        task: holder().task,
+        source_peer: PEER,
+        source_task: holder().task,
         started: now(),
         ended: now(),
-        points_before: COUNT,
-        points_after: COUNT,
+        points_before_snapshot: COUNT,
+        points_after_snapshot: COUNT,
     };
     BackupManifest {
         format: FORMAT,
         backup: backup(SET),
-        origin: BackupOrigin::Scheduled,
+        trigger: BackupTrigger::Scheduled,
         requester: None,
-        scope: BackupScope::All,
-        source: source(),
+        scope: BackupScope::AllCollections,
+        provenance: source(),
         started: now(),
         ended: now(),
-        collections: vec![CollectionEntry {
-            index: CollectionIndex(0),
+        collections: vec![ManifestCollection {
+            directory_index: CollectionDirectoryIndex(0),
             name: "collection-0000".into(),
-            complete: false,
-            missing: vec![Missing {
+            has_all_shards: false,
+            missing_data: vec![MissingShardOrCollection {
                 shard: Some(ShardId(1)),
-                why: MissingReason::NoSource,
+                why: MissingReason::NoEligibleSourceReplica,
             }],
             description: Some(description(2)),
             files: vec![file],
@@ -169,11 +170,11 @@ pub(crate) fn verification(level: VerificationLevel, time: Utc) -> VerificationR
         format: FORMAT,
         backup: backup(SET),
         level,
-        at: time,
+        finished_at: time,
         task: holder().task,
-        qdrant: "1.19.0".to_owned(),
-        checked: vec![CheckedFile {
-            index: CollectionIndex(0),
+        qdrant_version: "1.19.0".to_owned(),
+        checked_files: vec![FileVerificationResult {
+            collection_index: CollectionDirectoryIndex(0),
             shard: ShardId(0),
             corruption: None,
         }],
@@ -184,7 +185,7 @@ pub(crate) fn tombstone() -> Tombstone {
     Tombstone {
         format: FORMAT,
         backup: backup(SET),
-        cluster: "store".into(),
+        store_id: "store".into(),
         at: now(),
         task: holder().task,
         why: "retention".to_owned(),
@@ -196,7 +197,7 @@ pub(crate) fn pin(by: &str) -> Pin {
         format: FORMAT,
         backup: backup(SET),
         at: now(),
-        by: by.to_owned(),
+        pinned_by: by.to_owned(),
         why: "a test".to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use planner::backup::prune::retention::RetentionSettings;
 use planner::backup::schedule::Interval;
-use planner::backup::verify::plan::VerificationPace;
+use planner::backup::verify::plan::VerificationIntervals;
 use qdrant_api::Client;
 use tokio::sync::watch;
 
@@ -13,29 +13,29 @@ use super::{Bench, LONG, bench, sample};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::scheduler::{BackupScheduler, Settings};
 use crate::restore::tests::accepting_loss::{leader, qdrant};
-use crate::runtime::leader::tests::alarm_of;
+use crate::runtime::leader::tests::alarm_after_running;
 use crate::runtime::leader::{LeaderContext, LeaderJob};
 use crate::verify::scheduler::VerificationScheduler;
 
 /// The jobs of a leader, which are due at every step.
 fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationScheduler) {
-    let (mut status, source) = (shared_status(), sample::manifest().source);
-    status.status.store_id = Some(source.cluster);
+    let (mut status, source) = (shared_status(), sample::manifest().provenance);
+    status.status.store_id = Some(source.store_id);
     status.status.generation = Some(source.generation);
     let status = watch::channel(status).0;
     let (_, leadership) = watch::channel(Some(LeaderContext {
-        restoring: false,
+        may_be_restoring: false,
         ..leader()
     }));
     let settings = Settings {
         retention: RetentionSettings {
-            interval: Interval::new(Duration::from_secs(1)).unwrap(),
+            backup_interval: Interval::new(Duration::from_secs(1)).unwrap(),
             ..RetentionSettings::default()
         },
         task: "task-1".into(),
-        repository: true,
-        storage: bench.dir.path().to_owned(),
-        final_backup_time: LONG,
+        use_restic_repository: true,
+        storage_dir: bench.dir.path().to_owned(),
+        final_backup_time_limit: LONG,
     };
     let store = || bench.backup_store.clone();
     let backups = BackupScheduler::new(
@@ -45,7 +45,7 @@ fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationSchedul
         status.clone(),
         leadership.clone(),
     );
-    let pace = VerificationPace::of(Duration::ZERO);
+    let pace = VerificationIntervals::from_pause(Duration::ZERO);
     let verifications =
         VerificationScheduler::new(pace, client.clone(), store(), status, leadership);
     (backups, verifications)
@@ -55,9 +55,11 @@ fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationSchedul
 async fn without_progress(job: &mut impl LeaderJob) -> Vec<String> {
     job.step().await;
     let due = job.due();
-    let all = due.iter().map(|due| due.at("test", Instant::now()));
+    let all = due
+        .iter()
+        .map(|due| due.to_due_work("test", Instant::now()));
     let waiting = all.filter(|due| due.idle_for.is_none());
-    waiting.map(|due| due.work.to_owned()).collect()
+    waiting.map(|due| due.work_id.to_owned()).collect()
 }
 
 #[tokio::test]
@@ -86,8 +88,11 @@ async fn jobs_whose_qdrant_never_responds_raise_the_alarm_with_their_error() {
     let client = Client::new(base, None, Duration::from_secs(600)).unwrap();
     let (backups, verifications) = jobs(&bench, &client);
     for (text, work) in [
-        (alarm_of(backups, 61).await, "the next backup"),
-        (alarm_of(verifications, 31).await, "the next verification"),
+        (alarm_after_running(backups, 61).await, "the next backup"),
+        (
+            alarm_after_running(verifications, 31).await,
+            "the next verification",
+        ),
     ] {
         let text = text.unwrap();
         assert!(text.contains(work) && text.contains("metadata"), "{text}");

@@ -20,11 +20,11 @@ fn numbers_and_ports() {
     refuses::<u32>(&["", "0", "-1", "+1", "1.5", "6.", ".0", "six", "4294967296"]);
     reads("off", MinReplicationFactor::Off);
     reads("Off", MinReplicationFactor::Off);
-    reads("2", MinReplicationFactor::Desired(2));
+    reads("2", MinReplicationFactor::Enforced(2));
     refuses::<MinReplicationFactor>(&["", "0", "none"]);
-    reads("off", Period::Off);
-    reads("90s", Period::Every(Duration::from_secs(90)));
-    refuses::<Period>(&["", "0s", "999ms", "on", "25h"]);
+    reads("off", JobInterval::Off);
+    reads("90s", JobInterval::Every(Duration::from_secs(90)));
+    refuses::<JobInterval>(&["", "0s", "999ms", "on", "25h"]);
     reads("off", BackupInterval::Off);
     reads("FALSE", BackupInterval::Off);
     reads("15M", BackupInterval::Every(Interval::default()));
@@ -137,19 +137,22 @@ fn keywords_are_case_insensitive() {
 
 #[test]
 fn surrounding_quotes_and_spaces_are_stripped() {
-    assert_eq!(read::<u32>(" 6 ").unwrap(), 6);
-    assert_eq!(read::<u32>("\"6\"").unwrap(), 6);
+    assert_eq!(parse_leniently::<u32>(" 6 ").unwrap(), 6);
+    assert_eq!(parse_leniently::<u32>("\"6\"").unwrap(), 6);
     assert_eq!(
-        read::<PathBuf>("'./storage'").unwrap(),
+        parse_leniently::<PathBuf>("'./storage'").unwrap(),
         PathBuf::from("./storage")
     );
-    assert!(read::<u32>("\"6'").is_err() && read::<u32>("\"\"").is_err());
+    assert!(parse_leniently::<u32>("\"6'").is_err() && parse_leniently::<u32>("\"\"").is_err());
     // Quotes and spaces are preserved where they may be part of the value.
     assert_eq!(
-        read::<AsciiWord>("'a'").unwrap(),
+        parse_leniently::<AsciiWord>("'a'").unwrap(),
         AsciiWord::new("'a'").unwrap()
     );
-    assert_eq!(read::<PathBuf>("/a ").unwrap(), PathBuf::from("/a "));
+    assert_eq!(
+        parse_leniently::<PathBuf>("/a ").unwrap(),
+        PathBuf::from("/a ")
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::{ConfigError, Declared, Rule, vars};
+use super::{ConfigError, ErasedVar, Rule, vars};
 
 /// The subdirectory that Qdrant deletes from its directories at startup (1.19, `toc/temp_directories.rs:17`).
 const CLEARED: &str = "tmp";
@@ -115,7 +115,7 @@ pub(super) static RULES: &[Rule] = &[
             let temp = config.qdrant.temp_path.as_deref();
             for cleared in [Some(storage), Some(snapshots), temp].into_iter().flatten() {
                 let cleared = cleared.join(CLEARED);
-                let kept: [(&dyn Declared, Option<&Path>); 3] = [
+                let kept: [(&dyn ErasedVar, Option<&Path>); 3] = [
                     (&vars::STORE, config.store.directory()),
                     (&vars::QDRANT_STORAGE_PATH, Some(storage)),
                     (&vars::QDRANT_SNAPSHOTS_PATH, Some(snapshots)),

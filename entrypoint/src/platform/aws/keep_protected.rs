@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use planner::records::Protection;
+use planner::records::ScaleInProtectionState;
 use planner::shutdown::protection::DesiredProtection;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -53,15 +53,15 @@ impl ProtectionState {
         self.until.is_some_and(|until| now < until)
     }
 
-    fn protection(&self, now: Instant) -> Protection {
+    fn protection(&self, now: Instant) -> ScaleInProtectionState {
         if self.blocked >= FAILURE_THRESHOLD {
-            Protection::Blocked
+            ScaleInProtectionState::DeploymentBlocked
         } else if self.holds(now) {
-            Protection::Active
+            ScaleInProtectionState::Active
         } else if self.refusals > 0 {
-            Protection::Refused
+            ScaleInProtectionState::RequestFailed
         } else {
-            Protection::Off
+            ScaleInProtectionState::Off
         }
     }
 
@@ -74,7 +74,7 @@ impl ProtectionState {
 
     fn refused(&mut self, error: &ProtectionError) {
         self.refusals = self.refusals.saturating_add(1);
-        self.blocked = match error.is_blocked() {
+        self.blocked = match error.is_deployment_blocked() {
             true => self.blocked.saturating_add(1),
             false => 0,
         };
@@ -110,7 +110,7 @@ impl ProtectionKeeper {
         });
     }
 
-    pub(crate) fn protection(&self) -> Protection {
+    pub(crate) fn protection(&self) -> ScaleInProtectionState {
         self.state.borrow().protection(Instant::now())
     }
 
@@ -118,7 +118,7 @@ impl ProtectionKeeper {
     /// new task normally waits until an old task releases its protection.
     pub(crate) fn alarm(&self) -> Option<String> {
         let state = self.state.borrow();
-        let unprotected = state.protection(Instant::now()) == Protection::Refused;
+        let unprotected = state.protection(Instant::now()) == ScaleInProtectionState::RequestFailed;
         (unprotected && state.refusals >= FAILURE_THRESHOLD).then(|| {
             format!(
                 "this task holds data but has no ECS task protection ({}), so only readiness checks limit how fast a \

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::*;
 
-const PROTECT: DesiredProtection = DesiredProtection::Protect(ProtectionReason::Peer);
+const PROTECT: DesiredProtection = DesiredProtection::Protect(ProtectionReason::HoldsPeerData);
 const FREE: DesiredProtection = DesiredProtection::Unprotect(NoProtectionReason::Drained);
 /// A wait that is long enough to cover any retry backoff.
 const BACKOFF: Duration = MAX_BACKOFF;
@@ -76,10 +76,10 @@ fn minutes(count: u64) -> Duration {
 async fn no_request_is_sent_until_there_is_data_to_protect() {
     let (keeper, script) = keep([]);
     sleep(minutes(60)).await;
-    keeper.set_desired(DesiredProtection::Unprotect(NoProtectionReason::Empty));
+    keeper.set_desired(DesiredProtection::Unprotect(NoProtectionReason::EmptyDisk));
     sleep(minutes(60)).await;
     assert!(script.asked().is_empty());
-    assert_eq!(keeper.protection(), Protection::Off);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::Off);
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,12 +87,12 @@ async fn protection_is_renewed_at_a_third_of_its_duration_and_released_once() {
     let (keeper, script) = keep([]);
     keeper.set_desired(PROTECT);
     sleep(minutes(61)).await;
-    assert_eq!(keeper.protection(), Protection::Active);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::Active);
     assert_eq!(script.asked(), [true; 19]);
     keeper.set_desired(FREE);
     sleep(minutes(60)).await;
     assert_eq!(script.asked()[19..], [false]);
-    assert_eq!(keeper.protection(), Protection::Off);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::Off);
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,7 +102,7 @@ async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
     sleep(Duration::from_secs(1)).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
-        (Protection::Refused, None)
+        (ScaleInProtectionState::RequestFailed, None)
     );
     sleep(BACKOFF).await;
     let alarm = keeper.alarm().unwrap();
@@ -114,7 +114,7 @@ async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
     sleep(BACKOFF).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
-        (Protection::Active, None)
+        (ScaleInProtectionState::Active, None)
     );
 }
 
@@ -126,10 +126,10 @@ async fn confirmed_protection_lasts_until_it_expires_by_our_clock() {
     assert!(script.asked().len() > 5, "renewal was retried");
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
-        (Protection::Active, None)
+        (ScaleInProtectionState::Active, None)
     );
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(keeper.protection(), Protection::Refused);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::RequestFailed);
     assert!(keeper.alarm().is_some());
 }
 
@@ -145,9 +145,12 @@ async fn three_consecutive_blocked_responses_mean_blocked() {
     keeper.set_desired(PROTECT);
     // ECS returns DEPLOYMENT_BLOCKED twice, then a timeout resets the count, then every attempt is blocked.
     sleep(Duration::from_secs(2 + 4 + 1)).await;
-    assert_eq!(keeper.protection(), Protection::Refused);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::RequestFailed);
     sleep(BACKOFF * 4).await;
-    assert_eq!(keeper.protection(), Protection::Blocked);
+    assert_eq!(
+        keeper.protection(),
+        ScaleInProtectionState::DeploymentBlocked
+    );
     assert_eq!(keeper.alarm(), None, "a blocked deployment raises no alarm");
 }
 
@@ -167,7 +170,7 @@ async fn protection_is_released_even_if_the_response_was_lost() {
     keeper.set_desired(FREE);
     sleep(minutes(60)).await;
     assert_eq!(script.asked(), [true]);
-    assert_eq!(keeper.protection(), Protection::Off);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::Off);
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,12 +182,12 @@ async fn release_retries_stop_once_protection_has_expired() {
     sleep(minutes(5)).await;
     assert_eq!(
         keeper.protection(),
-        Protection::Active,
+        ScaleInProtectionState::Active,
         "ECS may still hold it"
     );
     sleep(minutes(6)).await;
     let requested = script.asked().len();
     sleep(minutes(60)).await;
     assert_eq!(script.asked().len(), requested);
-    assert_eq!(keeper.protection(), Protection::Off);
+    assert_eq!(keeper.protection(), ScaleInProtectionState::Off);
 }

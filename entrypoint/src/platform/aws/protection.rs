@@ -12,7 +12,7 @@ use qdrant_api::wire::{Broken, Wire};
 use serde::Deserialize;
 use url::Url;
 
-use crate::config::Printable;
+use crate::config::LogSafeText;
 use crate::log::error_chain;
 
 /// The request timeout. It is short because the agent forwards the call to the ECS API, which may be throttled or
@@ -25,7 +25,7 @@ const BLOCKED: &str = "DEPLOYMENT_BLOCKED";
 
 /// This task's protection endpoint on the ECS agent.
 #[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
+pub(crate) struct AgentEndpoint {
     http: Wire,
     url: String,
 }
@@ -46,12 +46,12 @@ pub(crate) enum ProtectionError {
     },
     /// The response matches none of the documented formats.
     #[error("unexpected response from the ECS agent (HTTP {status}): {what}")]
-    Unexpected { status: u16, what: String },
+    UnexpectedResponse { status: u16, what: String },
 }
 
 impl ProtectionError {
     /// Whether ECS reported that protected tasks are blocking a deployment.
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub(crate) fn is_deployment_blocked(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code == BLOCKED)
     }
 }
@@ -94,7 +94,7 @@ pub(crate) trait ProtectionApi: Send + Sync + 'static {
     fn release(&self) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 }
 
-impl ProtectionApi for Endpoint {
+impl ProtectionApi for AgentEndpoint {
     async fn protect(&self, minutes: u32) -> Result<(), ProtectionError> {
         self.request(Some(minutes)).await
     }
@@ -104,7 +104,7 @@ impl ProtectionApi for Endpoint {
     }
 }
 
-impl Endpoint {
+impl AgentEndpoint {
     /// The endpoint under `$ECS_AGENT_URI`.
     pub(crate) fn new(agent: &Url, http: Wire) -> Self {
         let base = agent.as_str().trim_end_matches('/');
@@ -133,7 +133,7 @@ impl Endpoint {
 
     fn unreachable(&self, error: &Broken) -> ProtectionError {
         let why = format!("{}: {}", self.url, error_chain(error));
-        ProtectionError::Unreachable(Printable::new(&why).as_str().to_owned())
+        ProtectionError::Unreachable(LogSafeText::new(&why).as_str().to_owned())
     }
 }
 
@@ -193,17 +193,17 @@ fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
 fn refused(code: &str, detail: Option<&str>) -> ProtectionError {
     let detail = detail.filter(|detail| !detail.is_empty());
     ProtectionError::Refused {
-        code: Printable::new(code).as_str().to_owned(),
+        code: LogSafeText::new(code).as_str().to_owned(),
         detail: detail.map_or_else(String::new, |detail| {
-            format!(": {}", Printable::new(detail).as_str())
+            format!(": {}", LogSafeText::new(detail).as_str())
         }),
     }
 }
 
 fn unexpected(status: u16, what: &str) -> ProtectionError {
-    ProtectionError::Unexpected {
+    ProtectionError::UnexpectedResponse {
         status,
-        what: Printable::new(what).as_str().to_owned(),
+        what: LogSafeText::new(what).as_str().to_owned(),
     }
 }
 

@@ -20,7 +20,7 @@ const OFF: &str =
 type Bodies = Arc<Mutex<Vec<String>>>;
 
 /// Starts a server that returns this response to every request and records the request bodies.
-async fn agent(status: StatusCode, body: &'static str) -> (Endpoint, Bodies) {
+async fn agent(status: StatusCode, body: &'static str) -> (AgentEndpoint, Bodies) {
     let bodies = Bodies::default();
     let kept = bodies.clone();
     let answer = put(move |headers: HeaderMap, sent: String| async move {
@@ -35,13 +35,13 @@ async fn agent(status: StatusCode, body: &'static str) -> (Endpoint, Bodies) {
     (endpoint(&format!("http://{at}/api/id")), bodies)
 }
 
-fn endpoint(agent: &str) -> Endpoint {
+fn endpoint(agent: &str) -> AgentEndpoint {
     let http = Wire::new(Connections::single(), None).unwrap();
-    Endpoint::new(&agent.parse().unwrap(), http)
+    AgentEndpoint::new(&agent.parse().unwrap(), http)
 }
 
 /// Accepts one connection, reads the request and writes `bytes`. Then closes the connection, unless `hang` is set.
-async fn raw(bytes: &'static [u8], hang: bool) -> Endpoint {
+async fn raw(bytes: &'static [u8], hang: bool) -> AgentEndpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -68,7 +68,7 @@ async fn requests_contain_only_the_documented_keys() {
     // The server still reports protection as enabled, which contradicts the release.
     assert!(matches!(
         agent.release().await,
-        Err(ProtectionError::Unexpected { .. })
+        Err(ProtectionError::UnexpectedResponse { .. })
     ));
     assert_eq!(
         *bodies.lock().unwrap(),
@@ -92,7 +92,7 @@ async fn a_refusal_includes_the_code_and_detail() {
         r#"{"failure":{"Arn":"arn","Detail":null,"Reason":"DEPLOYMENT_BLOCKED"}}"#,
     );
     let blocked = blocked.await.unwrap_err();
-    assert!(blocked.is_blocked());
+    assert!(blocked.is_deployment_blocked());
     assert_eq!(
         blocked.to_string(),
         "ECS rejected the request: DEPLOYMENT_BLOCKED"
@@ -121,7 +121,7 @@ async fn a_refusal_includes_the_code_and_detail() {
     ] {
         let error = protect(status, body).await.unwrap_err();
         assert_eq!(error.to_string(), expected);
-        assert!(!error.is_blocked());
+        assert!(!error.is_deployment_blocked());
     }
 }
 
@@ -152,7 +152,7 @@ async fn other_responses_are_not_confirmations() {
     ] {
         let answer = protect(status, body).await;
         assert!(
-            matches!(answer, Err(ProtectionError::Unexpected { .. })),
+            matches!(answer, Err(ProtectionError::UnexpectedResponse { .. })),
             "{body}: {answer:?}"
         );
     }

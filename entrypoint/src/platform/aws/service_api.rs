@@ -10,13 +10,13 @@ use axum::http::request::Builder;
 use axum::http::{HeaderMap, HeaderValue, Request};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use planner::ids::TaskId;
-use planner::records::{Deployments, DesiredService};
+use planner::records::{DesiredServiceState, EcsDeploymentIds};
 use qdrant_api::wire::{Broken, Connections, Wire};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::config::partition::endpoint;
-use crate::config::{AsciiWord, Auto, Config, Printable, Secret};
+use crate::config::partition::aws_service_url;
+use crate::config::{AsciiWord, Auto, Config, LogSafeText, Secret};
 use crate::events;
 use crate::log::error_chain;
 use crate::platform::identity::Identity;
@@ -72,7 +72,7 @@ pub(crate) enum ApiError {
     #[error("cannot get the task role's credentials: {0}")]
     Credentials(String),
     #[error("cannot sign the ECS API request: {0}")]
-    Sign(String),
+    SigningFailed(String),
     /// There was no response, or only a partial one.
     #[error("the ECS API is unreachable: {0}")]
     Unreachable(String),
@@ -80,13 +80,13 @@ pub(crate) enum ApiError {
     Refused(String),
     /// The response gives the desired task count but no unambiguous desired revision.
     #[error("cannot determine the service's desired revision: {why}")]
-    Undecided {
+    AmbiguousRevision {
         why: String,
         /// The service's desired task count.
         tasks: u32,
     },
     #[error("unexpected response from the ECS API: {0}")]
-    Unexpected(String),
+    UnexpectedResponse(String),
 }
 
 #[derive(Deserialize)]
@@ -160,7 +160,7 @@ impl EcsApi {
         let region = of_task.or(configured).ok_or("AWS_REGION is not set")?;
         let endpoint = match &config.aws.endpoint {
             Some(endpoint) => endpoint.as_str().trim_end_matches('/').to_owned(),
-            None => endpoint("ecs", region),
+            None => aws_service_url("ecs", region),
         };
         // The client bypasses any proxy, which must not see the locally served credentials.
         // The connect timeout is split among the endpoint's addresses, one of which may be in a failed zone.
@@ -175,7 +175,7 @@ impl EcsApi {
             endpoint,
             region: region.to_owned(),
             cluster: identity
-                .cluster
+                .ecs_cluster
                 .clone()
                 .ok_or("the task metadata has no ECS cluster name")?,
             service: identity
@@ -191,7 +191,7 @@ impl EcsApi {
     }
 
     /// Fetches the service's desired revision and task count. Returns within a few seconds.
-    pub(crate) async fn desired_service(&self) -> Result<DesiredService, ApiError> {
+    pub(crate) async fn fetch_desired_state(&self) -> Result<DesiredServiceState, ApiError> {
         let request = json!({"cluster": self.cluster, "services": [self.service]});
         let (status, text) = self.call(DESCRIBE_SERVICES, &request.to_string()).await?;
         read(status, &text, &self.service, self.own_deployment().await)
@@ -289,7 +289,7 @@ impl EcsApi {
         body: &str,
         failure: fn(String) -> ApiError,
     ) -> Result<(u16, String), ApiError> {
-        let failed = |why: &str| failure(Printable::new(why).as_str().to_owned());
+        let failed = |why: &str| failure(LogSafeText::new(why).as_str().to_owned());
         let broken = |error: Broken| failed(&error_chain(&error));
         let request = request
             .body(body.to_owned().into())
@@ -309,7 +309,7 @@ impl EcsApi {
         target: &str,
         body: &str,
     ) -> Result<HeaderMap, ApiError> {
-        let failed = |what: &dyn std::fmt::Display| ApiError::Sign(what.to_string());
+        let failed = |what: &dyn std::fmt::Display| ApiError::SigningFailed(what.to_string());
         let credential = AwsCredential {
             key_id: keys.id.expose().to_owned(),
             secret_key: keys.secret.expose().to_owned(),
@@ -354,7 +354,7 @@ fn source(config: &Config) -> Option<Source> {
 }
 
 fn unexpected(what: String) -> ApiError {
-    ApiError::Unexpected(Printable::new(&what).as_str().to_owned())
+    ApiError::UnexpectedResponse(LogSafeText::new(&what).as_str().to_owned())
 }
 
 fn refusal(status: u16, text: &str) -> ApiError {
@@ -365,7 +365,7 @@ fn refusal(status: u16, text: &str) -> ApiError {
     let kind = refusal.kind.rsplit('#').next().unwrap_or_default();
     let message = refusal.message.unwrap_or_default();
     let reason = format!("{kind}: {message}");
-    ApiError::Refused(Printable::new(&reason).as_str().to_owned())
+    ApiError::Refused(LogSafeText::new(&reason).as_str().to_owned())
 }
 
 /// Parses a `DescribeServices` response for the service `name`. `own` is the ID of this task's deployment.
@@ -374,7 +374,7 @@ fn read(
     text: &str,
     name: &str,
     own: Option<String>,
-) -> Result<DesiredService, ApiError> {
+) -> Result<DesiredServiceState, ApiError> {
     if status != 200 {
         return Err(refusal(status, text));
     }
@@ -396,10 +396,10 @@ fn read(
         ("ACTIVE", _) => {}
         // The service was deleted. It can be INACTIVE, with no deployments, while its last tasks are still stopping.
         ("DRAINING" | "INACTIVE", Some(definition)) => {
-            return Ok(DesiredService {
+            return Ok(DesiredServiceState {
                 revision: revision(definition)?,
-                tasks: 0,
-                is_at_capacity: false,
+                task_count: 0,
+                is_blocked_by_maximum_percent: false,
                 keeps_unready_tasks: false,
                 deployments: None,
             });
@@ -420,16 +420,16 @@ fn read(
         && let Some(why) = undecided(service, primary)
     {
         let tasks = service.desired_count;
-        return Err(ApiError::Undecided { why, tasks });
+        return Err(ApiError::AmbiguousRevision { why, tasks });
     }
-    Ok(DesiredService {
+    Ok(DesiredServiceState {
         revision: revision(&primary.task_definition)?,
-        tasks: service.desired_count,
-        is_at_capacity: full(service, primary).unwrap_or(false),
+        task_count: service.desired_count,
+        is_blocked_by_maximum_percent: full(service, primary).unwrap_or(false),
         keeps_unready_tasks: keeps_unready_tasks(service).unwrap_or(false),
         deployments: (primary.id.clone())
             .zip(own)
-            .map(|(primary, own)| Deployments { primary, own }),
+            .map(|(primary, own)| EcsDeploymentIds { primary, own }),
     })
 }
 
@@ -469,7 +469,7 @@ fn undecided(service: &Service, primary: &Deployment) -> Option<String> {
         .strategy
         .as_ref()?;
     (strategy != "ROLLING").then(|| {
-        let strategy = Printable::new(strategy);
+        let strategy = LogSafeText::new(strategy);
         format!("the service uses the deployment strategy {strategy} instead of ROLLING")
     })
 }

@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::platform::identity::IdentitySource;
+use crate::platform::identity::AddressSource;
 
 const SERVICE: &str = r#"{"services":[{"serviceName":"vectors","status":"ACTIVE","desiredCount":6,
     "runningCount":5,"deployments":[
@@ -27,12 +27,12 @@ fn identity() -> Identity {
         address: "10.0.0.1".parse().unwrap(),
         zone: None,
         revision: None,
-        created: None,
+        created_at_unix_ms: None,
         service: "our-name-for-it".to_owned(),
         ecs_service: Some("vectors".to_owned()),
         task_arn: Some("arn:aws:ecs:eu-central-1:111122223333:task/search/t".to_owned()),
-        cluster: Some("arn:aws:ecs:eu-central-1:111122223333:cluster/search".to_owned()),
-        source: IdentitySource::Metadata,
+        ecs_cluster: Some("arn:aws:ecs:eu-central-1:111122223333:cluster/search".to_owned()),
+        address_source: AddressSource::Metadata,
     }
 }
 
@@ -79,7 +79,12 @@ async fn this_tasks_deployment_is_looked_up_only_once() {
         "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
     let (api, seen) = api(200, body, (200, KEYS)).await;
     for _ in 0..2 {
-        let ids = api.desired_service().await.unwrap().deployments.unwrap();
+        let ids = api
+            .fetch_desired_state()
+            .await
+            .unwrap()
+            .deployments
+            .unwrap();
         assert_eq!(
             (ids.own.as_str(), ids.primary.as_str()),
             ("ecs-svc/1", "ecs-svc/2")
@@ -118,8 +123,11 @@ async fn stopping_an_unknown_task_is_not_an_error() {
 #[tokio::test]
 async fn sends_a_signed_request_and_reads_the_primary_deployment() {
     let (api, seen) = api(200, SERVICE, (200, KEYS)).await;
-    let desired = api.desired_service().await.unwrap();
-    assert_eq!((desired.revision.as_str(), desired.tasks), ("qdrant:17", 6));
+    let desired = api.fetch_desired_state().await.unwrap();
+    assert_eq!(
+        (desired.revision.as_str(), desired.task_count),
+        ("qdrant:17", 6)
+    );
     let seen = seen.lock().unwrap();
     let [(headers, body), _own_task] = seen.as_slice() else {
         panic!("{seen:?}");
@@ -153,7 +161,7 @@ async fn a_refusal_includes_its_reason() {
         r#"{"__type":"com.amazon.coral.service#AccessDeniedException","Message":"not authorized"}"#;
     let (api, _) = api(400, denied, (200, KEYS)).await;
     assert_eq!(
-        api.desired_service().await.unwrap_err().to_string(),
+        api.fetch_desired_state().await.unwrap_err().to_string(),
         "the ECS API rejected the request: AccessDeniedException: not authorized"
     );
 }
@@ -166,7 +174,7 @@ async fn no_request_is_sent_without_credentials() {
         (200, r#"{"AccessKeyId":"a","SecretAccessKey":7}"#),
     ] {
         let (api, seen) = api(200, SERVICE, keys).await;
-        let error = api.desired_service().await.unwrap_err();
+        let error = api.fetch_desired_state().await.unwrap_err();
         assert!(matches!(error, ApiError::Credentials(_)), "{error}");
         assert!(seen.lock().unwrap().is_empty());
     }
@@ -181,7 +189,7 @@ async fn a_closed_port_is_unreachable() {
     ];
     let api = EcsApi::new(&config(&entries), &identity()).unwrap();
     assert!(matches!(
-        api.desired_service().await,
+        api.fetch_desired_state().await,
         Err(ApiError::Unreachable(_))
     ));
 }
@@ -193,7 +201,10 @@ fn a_deleted_service_wants_no_task() {
         let service = json!({"serviceName": "vectors", "status": status, "desiredCount": 6, "taskDefinition": definition});
         let answer = json!({"services": [service]}).to_string();
         let desired = read(200, &answer, "vectors", None).unwrap();
-        assert_eq!((desired.revision.as_str(), desired.tasks), ("qdrant:17", 0));
+        assert_eq!(
+            (desired.revision.as_str(), desired.task_count),
+            ("qdrant:17", 0)
+        );
     }
 }
 
@@ -202,7 +213,7 @@ fn anything_but_our_one_active_service_is_unexpected() {
     let assert_unexpected = |text: &str| {
         let answer = read(200, text, "vectors", None);
         assert!(
-            matches!(answer, Err(ApiError::Unexpected(_))),
+            matches!(answer, Err(ApiError::UnexpectedResponse(_))),
             "{text}: {answer:?}"
         );
     };
@@ -232,7 +243,7 @@ fn anything_but_our_one_active_service_is_unexpected() {
     }
     assert!(matches!(
         read(503, "busy", "vectors", None),
-        Err(ApiError::Unexpected(_))
+        Err(ApiError::UnexpectedResponse(_))
     ));
     let none = read(
         200,
@@ -240,7 +251,7 @@ fn anything_but_our_one_active_service_is_unexpected() {
         "vectors",
         None,
     );
-    assert_eq!(none.unwrap().tasks, 0);
+    assert_eq!(none.unwrap().task_count, 0);
 }
 
 #[test]
@@ -258,12 +269,12 @@ fn a_failed_or_non_rolling_deployment_has_no_desired_revision() {
     for text in [&failed, &by("BLUE_GREEN"), &by("CANARY")] {
         let answer = read(200, text, "vectors", None);
         assert!(
-            matches!(answer, Err(ApiError::Undecided { tasks: 6, .. })),
+            matches!(answer, Err(ApiError::AmbiguousRevision { tasks: 6, .. })),
             "{answer:?}"
         );
         // A desired count of zero is still reported.
         let none = text.replace("Count\":6", "Count\":0");
-        assert_eq!(read(200, &none, "vectors", None).unwrap().tasks, 0);
+        assert_eq!(read(200, &none, "vectors", None).unwrap().task_count, 0);
     }
     assert!(read(200, &by("ROLLING"), "vectors", None).is_ok());
 }
@@ -296,7 +307,7 @@ fn the_client_is_disabled_if_a_setting_is_missing() {
     type Change = fn(&mut Identity);
     let changes: [Change; 3] = [
         |identity| identity.ecs_service = None,
-        |identity| identity.cluster = None,
+        |identity| identity.ecs_cluster = None,
         |identity| identity.task_arn = None,
     ];
     for change in changes {
@@ -336,7 +347,7 @@ async fn the_signature_covers_the_body_and_the_time() {
     let token = Some(Secret::new("two\nlines".to_owned()));
     assert!(matches!(
         sign(&AwsKeys { token, ..keys }),
-        Err(ApiError::Sign(_))
+        Err(ApiError::SigningFailed(_))
     ));
 }
 
@@ -360,7 +371,7 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
         }]});
         read(200, &described.to_string(), "vectors", None)
             .unwrap()
-            .is_at_capacity
+            .is_blocked_by_maximum_percent
     };
     assert!(full(100, (6, 0), (0, 0)));
     assert!(full(100, (4, 0), (2, 0)));
@@ -374,7 +385,11 @@ fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
     // The primary deployment has all its tasks.
     assert!(!full(100, (0, 0), (6, 0)));
     // The response has no running and pending task counts.
-    assert!(!read(200, SERVICE, "vectors", None).unwrap().is_at_capacity);
+    assert!(
+        !read(200, SERVICE, "vectors", None)
+            .unwrap()
+            .is_blocked_by_maximum_percent
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use planner::records::DesiredService;
+use planner::records::DesiredServiceState;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -20,13 +20,13 @@ const FOLLOWER_POLL_FACTOR: u32 = 4;
 const MAX_AGE_IN_POLLS: u32 = 3;
 
 /// The source of the service's desired state, as a trait so that tests can script it.
-pub(crate) trait ServiceSource: Send + Sync + 'static {
-    fn wanted(&self) -> impl Future<Output = Result<DesiredService, ApiError>> + Send;
+pub(crate) trait DesiredStateSource: Send + Sync + 'static {
+    fn wanted(&self) -> impl Future<Output = Result<DesiredServiceState, ApiError>> + Send;
 }
 
-impl ServiceSource for EcsApi {
-    async fn wanted(&self) -> Result<DesiredService, ApiError> {
-        Self::desired_service(self).await
+impl DesiredStateSource for EcsApi {
+    async fn wanted(&self) -> Result<DesiredServiceState, ApiError> {
+        Self::fetch_desired_state(self).await
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct ServicePoller {
 #[derive(Clone, Debug)]
 struct CachedResponse {
     /// The service's desired state. If the desired revision is unknown, this is `Err` with only the desired task count.
-    desired: Result<DesiredService, u32>,
+    desired: Result<DesiredServiceState, u32>,
     at: Instant,
     /// The poll interval in effect when this response was fetched.
     pause: Duration,
@@ -50,7 +50,7 @@ struct CachedResponse {
 
 impl ServicePoller {
     /// Spawns the poller; `poll` is the leader's interval. Requires a tokio runtime.
-    pub(crate) fn start(api: impl ServiceSource, poll: Duration) -> Self {
+    pub(crate) fn start(api: impl DesiredStateSource, poll: Duration) -> Self {
         let (is_leader, leading) = watch::channel(false);
         let (cache, cached) = watch::channel(None);
         let work = Worker {
@@ -78,16 +78,16 @@ impl ServicePoller {
     }
 
     /// The service's desired state, if a recent response is available.
-    pub(crate) fn latest(&self) -> Option<DesiredService> {
+    pub(crate) fn latest(&self) -> Option<DesiredServiceState> {
         self.cached()?.ok()
     }
 
     /// The desired task count, if it is known but the desired revision is not.
-    pub(crate) fn desired_count_only(&self) -> Option<u32> {
+    pub(crate) fn count_if_revision_unknown(&self) -> Option<u32> {
         self.cached()?.err()
     }
 
-    fn cached(&self) -> Option<Result<DesiredService, u32>> {
+    fn cached(&self) -> Option<Result<DesiredServiceState, u32>> {
         let cached = self.cached.borrow();
         let cached = cached.as_ref()?;
         // Leadership may have changed since the response, so use the longer of the two intervals.
@@ -102,10 +102,10 @@ struct Worker<A> {
     leading: watch::Receiver<bool>,
     cache: watch::Sender<Option<CachedResponse>>,
     /// The last logged result, kept to avoid repeating the message.
-    last_logged: Option<Result<DesiredService, ApiError>>,
+    last_logged: Option<Result<DesiredServiceState, ApiError>>,
 }
 
-impl<A: ServiceSource> Worker<A> {
+impl<A: DesiredStateSource> Worker<A> {
     async fn run(mut self) {
         loop {
             let pause = match *self.leading.borrow_and_update() {
@@ -117,7 +117,7 @@ impl<A: ServiceSource> Worker<A> {
             self.log_if_changed(&answer);
             let desired = match answer {
                 Ok(desired) => Some(Ok(desired)),
-                Err(ApiError::Undecided { tasks, .. }) => Some(Err(tasks)),
+                Err(ApiError::AmbiguousRevision { tasks, .. }) => Some(Err(tasks)),
                 Err(_) => None,
             };
             if let Some(desired) = desired {
@@ -130,7 +130,7 @@ impl<A: ServiceSource> Worker<A> {
         }
     }
 
-    fn log_if_changed(&mut self, answer: &Result<DesiredService, ApiError>) {
+    fn log_if_changed(&mut self, answer: &Result<DesiredServiceState, ApiError>) {
         let same = match (&self.last_logged, answer) {
             // Compare only the error kind, because the text contains times and numbers that vary.
             (Some(Err(before)), Err(now)) => {
@@ -142,8 +142,10 @@ impl<A: ServiceSource> Worker<A> {
             return;
         }
         match answer {
-            Ok(DesiredService {
-                revision, tasks, ..
+            Ok(DesiredServiceState {
+                revision,
+                task_count: tasks,
+                ..
             }) => {
                 tracing::info!(
                     event = events::WANTED,

@@ -11,12 +11,12 @@ const POLL: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 struct Script {
-    answer: Arc<Mutex<Result<DesiredService, ApiError>>>,
+    answer: Arc<Mutex<Result<DesiredServiceState, ApiError>>>,
     asked: Arc<AtomicUsize>,
 }
 
-impl ServiceSource for Script {
-    async fn wanted(&self) -> Result<DesiredService, ApiError> {
+impl DesiredStateSource for Script {
+    async fn wanted(&self) -> Result<DesiredServiceState, ApiError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         self.answer
             .lock()
@@ -25,11 +25,11 @@ impl ServiceSource for Script {
     }
 }
 
-fn wants(tasks: u32) -> DesiredService {
-    DesiredService {
+fn wants(task_count: u32) -> DesiredServiceState {
+    DesiredServiceState {
         revision: "qdrant:1".to_owned(),
-        tasks,
-        is_at_capacity: false,
+        task_count,
+        is_blocked_by_maximum_percent: false,
         keeps_unready_tasks: false,
         deployments: None,
     }

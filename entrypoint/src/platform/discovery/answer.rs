@@ -30,7 +30,6 @@ pub enum DnsAnswer {
     ServFail,
     /// The server refused the query (REFUSED).
     Refused,
-    /// The query timed out.
     Timeout,
     /// The server is unreachable, for the given reason.
     Unreachable(String),
@@ -54,7 +53,7 @@ impl DnsAnswer {
     }
 
     /// Builds an answer from `addresses`, converting IPv4-mapped IPv6 addresses to IPv4. Returns `NoRecords` if empty.
-    pub(super) fn of(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+    pub(super) fn from_addresses(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         let set: BTreeSet<IpAddr> = addresses.into_iter().map(|ip| ip.to_canonical()).collect();
         if set.is_empty() {
             Self::NoRecords
@@ -90,7 +89,7 @@ impl DnsAnswer {
     }
 
     /// Merges the answers for several SRV targets into one answer for the service.
-    pub(super) fn of_targets(targets: Vec<(String, DnsAnswer)>) -> Self {
+    pub(super) fn merge_srv_targets(targets: Vec<(String, DnsAnswer)>) -> Self {
         let mut addresses = Vec::new();
         let mut missing = Vec::new();
         for (target, answer) in targets {
@@ -102,7 +101,7 @@ impl DnsAnswer {
             }
         }
         if missing.is_empty() {
-            return Self::of(addresses);
+            return Self::from_addresses(addresses);
         }
         if addresses.is_empty()
             && let Some((_, first)) = missing.first()
@@ -116,7 +115,7 @@ impl DnsAnswer {
             .map(|(target, answer)| format!("SRV target {target}: {answer}"))
             .collect::<Vec<_>>()
             .join("; ");
-        let addresses = match Self::of(addresses) {
+        let addresses = match Self::from_addresses(addresses) {
             Self::Addresses(addresses) => addresses,
             _ => Vec::new(),
         };
@@ -125,14 +124,14 @@ impl DnsAnswer {
 
     /// Removes and returns the addresses that cannot belong to a task. If none remain, the answer becomes unusable
     /// rather than empty, because an invalid record does not prove that the service has no tasks.
-    pub(super) fn without_impossible(self) -> (Self, BTreeSet<IpAddr>) {
+    pub(super) fn split_off_non_unicast(self) -> (Self, BTreeSet<IpAddr>) {
         let (answer, impossible) = match self {
             Self::Addresses(addresses) => {
                 let (bad, good): (BTreeSet<_>, Vec<_>) = split(addresses);
                 let answer = if good.is_empty() {
                     Self::Other(format!(
                         "the response contains only non-unicast addresses: {}",
-                        list(&bad)
+                        format_addresses(&bad)
                     ))
                 } else {
                     Self::Addresses(good)
@@ -166,7 +165,7 @@ fn impossible(ip: IpAddr) -> bool {
 }
 
 /// Formats addresses as a comma-separated list for messages.
-pub(super) fn list<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
+pub(super) fn format_addresses<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
     addresses
         .into_iter()
         .map(ToString::to_string)
@@ -177,12 +176,12 @@ pub(super) fn list<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> Strin
 impl fmt::Display for DnsAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Addresses(addresses) => write!(f, "{}", list(addresses)),
+            Self::Addresses(addresses) => write!(f, "{}", format_addresses(addresses)),
             Self::Partial { addresses, why } if addresses.is_empty() => {
                 write!(f, "incomplete: {why}")
             }
             Self::Partial { addresses, why } => {
-                write!(f, "{} (incomplete: {why})", list(addresses))
+                write!(f, "{} (incomplete: {why})", format_addresses(addresses))
             }
             Self::NxDomain => f.write_str("the name does not exist (NXDOMAIN)"),
             Self::NoRecords => f.write_str("the name has no address records"),
@@ -206,10 +205,10 @@ mod tests {
     #[test]
     fn addresses_are_sorted_deduplicated_and_canonical() {
         assert_eq!(
-            DnsAnswer::of(ips(&["10.0.0.9", "::ffff:10.0.0.2", "10.0.0.2", "fd00::1"])),
+            DnsAnswer::from_addresses(ips(&["10.0.0.9", "::ffff:10.0.0.2", "10.0.0.2", "fd00::1"])),
             DnsAnswer::Addresses(ips(&["10.0.0.2", "10.0.0.9", "fd00::1"]))
         );
-        assert_eq!(DnsAnswer::of([]), DnsAnswer::NoRecords);
+        assert_eq!(DnsAnswer::from_addresses([]), DnsAnswer::NoRecords);
     }
 
     #[test]
@@ -234,7 +233,7 @@ mod tests {
 
     #[test]
     fn non_unicast_addresses_are_removed_and_returned() {
-        let (answer, bad) = DnsAnswer::of(ips(&[
+        let (answer, bad) = DnsAnswer::from_addresses(ips(&[
             "0.0.0.0",
             "255.255.255.255",
             "224.0.0.1",
@@ -242,11 +241,11 @@ mod tests {
             "ff02::1",
             "10.0.0.1",
         ]))
-        .without_impossible();
+        .split_off_non_unicast();
         assert_eq!(answer, DnsAnswer::Addresses(ips(&["10.0.0.1"])));
         assert_eq!(bad.len(), 5);
 
-        let (answer, bad) = DnsAnswer::of(ips(&["0.0.0.0"])).without_impossible();
+        let (answer, bad) = DnsAnswer::from_addresses(ips(&["0.0.0.0"])).split_off_non_unicast();
         assert!(
             !answer.is_complete(),
             "an invalid record does not prove absence"
@@ -258,7 +257,7 @@ mod tests {
     fn a_target_without_address_makes_the_answer_incomplete() {
         let found = || ("a.".to_owned(), DnsAnswer::Addresses(ips(&["10.0.0.1"])));
         assert_eq!(
-            DnsAnswer::of_targets(vec![found()]),
+            DnsAnswer::merge_srv_targets(vec![found()]),
             DnsAnswer::Addresses(ips(&["10.0.0.1"]))
         );
         for missing in [
@@ -266,23 +265,26 @@ mod tests {
             DnsAnswer::NoRecords,
             DnsAnswer::Timeout,
         ] {
-            let answer = DnsAnswer::of_targets(vec![found(), ("b.".to_owned(), missing)]);
+            let answer = DnsAnswer::merge_srv_targets(vec![found(), ("b.".to_owned(), missing)]);
             assert!(!answer.is_complete(), "{answer:?}");
             assert_eq!(answer.addresses(), ips(&["10.0.0.1"]));
             assert!(answer.to_string().contains("b."), "{answer}");
         }
-        let none = DnsAnswer::of_targets(vec![("b.".to_owned(), DnsAnswer::NxDomain)]);
+        let none = DnsAnswer::merge_srv_targets(vec![("b.".to_owned(), DnsAnswer::NxDomain)]);
         assert!(
             !none.is_complete() && none.addresses().is_empty(),
             "{none:?}"
         );
         assert_eq!(
-            DnsAnswer::of_targets(vec![
+            DnsAnswer::merge_srv_targets(vec![
                 ("a.".to_owned(), DnsAnswer::Timeout),
                 ("b.".to_owned(), DnsAnswer::Timeout)
             ]),
             DnsAnswer::Timeout
         );
-        assert_eq!(DnsAnswer::of_targets(Vec::new()), DnsAnswer::NoRecords);
+        assert_eq!(
+            DnsAnswer::merge_srv_targets(Vec::new()),
+            DnsAnswer::NoRecords
+        );
     }
 }

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use planner::ids::TaskId;
-use planner::records::{MemberRecord, NodeState};
+use planner::records::{HeartbeatRecord, NodeState};
 
-type Members = BTreeMap<TaskId, MemberRecord>;
+type Members = BTreeMap<TaskId, HeartbeatRecord>;
 
 #[derive(Debug)]
 pub(crate) struct LiveAddresses {
@@ -80,14 +80,14 @@ mod tests {
     const TTL: Duration = Duration::from_secs(240);
     const STEP: Duration = Duration::from_secs(2);
 
-    fn members(state: NodeState, heartbeat: u64) -> Members {
-        let member = MemberRecord {
+    fn members(state: NodeState, counter: u64) -> Members {
+        let member = HeartbeatRecord {
             format: FORMAT,
-            heartbeat,
+            counter,
             state,
             address: ADDRESS,
             generation: None,
-            quarantined: false,
+            has_quarantined_data: false,
             peer_id: None,
             zone: None,
             revision: None,

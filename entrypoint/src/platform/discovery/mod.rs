@@ -18,16 +18,15 @@ use planner::observation::Probe as Seen;
 use std::net::{IpAddr, SocketAddr};
 
 pub(crate) use live_addresses::LiveAddresses;
-pub(crate) use probe::{Ports, Probe, Prober, Trust};
+pub(crate) use probe::{AddressTrust, Ports, Probe, Prober};
 pub use resolver::{RecordKind, Resolver, ResolverConfig};
 
 /// An error in setting up discovery. Lookups and probes themselves never return errors: their failures are reported as
-/// [`Answer`] and [`Probe`] values.
+/// [`DnsAnswer`] and [`Probe`] values.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    /// The configured DNS name is invalid.
     #[error("the DNS name `{name}` cannot be looked up: {why}")]
-    Name {
+    InvalidDnsName {
         /// The name as configured.
         name: String,
         /// Why the name is invalid and, where possible, what to use instead.
@@ -35,10 +34,10 @@ pub enum DiscoveryError {
     },
     /// No DNS server was configured and the system's own configuration cannot be used.
     #[error("cannot read the system's DNS servers from /etc/resolv.conf")]
-    System(#[source] hickory_resolver::net::NetError),
+    UnusableSystemDnsConfig(#[source] hickory_resolver::net::NetError),
     /// The resolver library rejected its configuration.
     #[error("cannot set up the DNS resolver for `{name}`")]
-    Resolver {
+    ResolverSetup {
         /// The name as configured.
         name: String,
         /// The underlying resolver error.
@@ -49,34 +48,36 @@ pub enum DiscoveryError {
     #[error(
         "the API key contains characters that are not allowed in an HTTP header; use a key with only visible ASCII characters"
     )]
-    ApiKey,
+    InvalidApiKey,
     /// The HTTP client rejected its TLS configuration.
     #[error("cannot set up the HTTP client for probes")]
-    Client(#[source] rustls::Error),
+    HttpClientSetup(#[source] rustls::Error),
 }
 
 /// Converts a probe result to the planner's observation, without reading the peer's cluster metadata.
-pub fn without_cluster_identity(probe: Probe) -> Seen {
+pub fn planner_probe_without_identity(probe: Probe) -> Seen {
     match probe {
-        Probe::Report(report) => Seen::Task {
+        Probe::Report(report) => Seen::Reported {
             report,
             cluster_identity: None,
             orders: None,
         },
-        Probe::Refused { status } => Seen::Inconclusive(format!(
+        Probe::Unauthorized { status } => Seen::Inconclusive(format!(
             "it rejects this task's API key with HTTP {status} (was the key changed?)"
         )),
         Probe::Malformed(what) => Seen::Inconclusive(what),
-        Probe::OpenQdrant { port } => Seen::Inconclusive(format!(
+        Probe::OnlyQdrantPortOpen { port } => Seen::Inconclusive(format!(
             "Qdrant port {port} is open but the control port does not respond"
         )),
-        Probe::Unknown(why) => Seen::NotProbed(format!("the probe failed locally: {why}")),
-        Probe::NoResponse { .. } | Probe::Unrelated => Seen::Unreachable,
+        Probe::FailedLocally(why) => {
+            Seen::FailedLocally(format!("the probe failed locally: {why}"))
+        }
+        Probe::NoResponse { .. } | Probe::UnrelatedServer => Seen::Unreachable,
     }
 }
 
 /// Extracts the IP address from a peer URI such as `http://10.0.0.1:6335/`.
-pub fn host_of(uri: &str) -> Option<IpAddr> {
+pub fn ip_of_peer_uri(uri: &str) -> Option<IpAddr> {
     let rest = uri.split_once("://")?.1;
     let authority = rest.split('/').next()?;
     authority.parse::<SocketAddr>().map(|at| at.ip()).ok()
@@ -84,20 +85,20 @@ pub fn host_of(uri: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use crate::platform::discovery::host_of;
+    use crate::platform::discovery::ip_of_peer_uri;
 
     #[test]
     fn hosts_of_uris() {
         assert_eq!(
-            host_of("http://10.0.0.1:6335/"),
+            ip_of_peer_uri("http://10.0.0.1:6335/"),
             Some("10.0.0.1".parse().unwrap())
         );
         assert_eq!(
-            host_of("http://[fd00::1]:6335"),
+            ip_of_peer_uri("http://[fd00::1]:6335"),
             Some("fd00::1".parse().unwrap())
         );
         for bad in ["/", "", "http://name:6335/", "10.0.0.1"] {
-            assert_eq!(host_of(bad), None, "{bad}");
+            assert_eq!(ip_of_peer_uri(bad), None, "{bad}");
         }
     }
 }

@@ -6,7 +6,7 @@ use planner::records::{FORMAT, NodeReport};
 
 /// Parses a node report, with a one-line error on failure. A state or format from a newer version is an error, which
 /// tells the caller only that something is alive at that address.
-pub(super) fn read(body: &[u8]) -> Result<NodeReport> {
+pub(super) fn parse_report(body: &[u8]) -> Result<NodeReport> {
     let value: serde_json::Value = serde_json::from_slice(body)
         .map_err(|error| anyhow!("its node report is not JSON: {error:#}"))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
@@ -31,13 +31,13 @@ mod tests {
 
     #[test]
     fn a_member_report_round_trips() {
-        let report = read(MEMBER.as_bytes()).unwrap();
+        let report = parse_report(MEMBER.as_bytes()).unwrap();
         assert_eq!(report.state, NodeState::Member);
         assert_eq!(report.generation.as_ref().unwrap().number, 1);
         // Older versions do not report their Qdrant version.
-        assert_eq!(report.details.qdrant, None);
+        assert_eq!(report.details.qdrant_version, None);
         let again = serde_json::to_vec(&report).unwrap();
-        assert_eq!(read(&again).unwrap(), report);
+        assert_eq!(parse_report(&again).unwrap(), report);
     }
 
     #[test]
@@ -45,7 +45,7 @@ mod tests {
         let body = MEMBER
             .replace(r#""s-1""#, "null")
             .replace(r#"{"number":1,"token":"abc"}"#, "null");
-        let report = read(body.as_bytes()).unwrap();
+        let report = parse_report(body.as_bytes()).unwrap();
         assert_eq!((report.store_id, report.generation), (None, None));
     }
 
@@ -53,38 +53,46 @@ mod tests {
     fn unknown_formats_unknown_states_and_truncated_bodies_are_rejected() {
         let newer = MEMBER.replace(r#""format":1"#, r#""format":2"#);
         assert!(
-            read(newer.as_bytes())
+            parse_report(newer.as_bytes())
                 .unwrap_err()
                 .to_string()
                 .contains("format 2")
         );
-        assert!(read(b"{}").unwrap_err().to_string().contains("no format"));
         assert!(
-            read(b"<html>")
+            parse_report(b"{}")
+                .unwrap_err()
+                .to_string()
+                .contains("no format")
+        );
+        assert!(
+            parse_report(b"<html>")
                 .unwrap_err()
                 .to_string()
                 .contains("not JSON")
         );
         let unknown = MEMBER.replace(r#""member""#, r#""hibernating""#);
         assert!(
-            read(unknown.as_bytes())
+            parse_report(unknown.as_bytes())
                 .unwrap_err()
                 .to_string()
                 .contains("hibernating")
         );
-        let error = read(br#"{"format":1,"service":"vectors"}"#)
+        let error = parse_report(br#"{"format":1,"service":"vectors"}"#)
             .unwrap_err()
             .to_string();
         assert!(error.contains("missing field"), "{error}");
         for end in 0..MEMBER.len() {
-            assert!(read(&MEMBER.as_bytes()[..end]).is_err(), "cut at {end}");
+            assert!(
+                parse_report(&MEMBER.as_bytes()[..end]).is_err(),
+                "cut at {end}"
+            );
         }
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(body in proptest::collection::vec(any::<u8>(), 0..400)) {
-            let _ = read(&body);
+            let _ = parse_report(&body);
         }
     }
 }

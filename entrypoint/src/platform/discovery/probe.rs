@@ -2,11 +2,11 @@
 //! or nothing.
 //!
 //! Probes have no side effects. An unreadable response never means that the task is absent: a 401, a malformed body or
-//! an open Qdrant port all show that something is alive. A local failure ([`Probe::Unknown`]) says nothing about the
+//! an open Qdrant port all show that something is alive. A local failure ([`Probe::FailedLocally`]) says nothing about the
 //! target.
 //!
-//! An address known only from a stale record ([`Trust::RecordOnly`]) may have been reassigned to any other host. The
-//! API key is not sent to it, and its response can prove that no task is there ([`Probe::Unrelated`]).
+//! An address known only from a stale record ([`AddressTrust::StoreRecordOnly`]) may have been reassigned to any other host. The
+//! API key is not sent to it, and its response can prove that no task is there ([`Probe::UnrelatedServer`]).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -48,11 +48,11 @@ pub(crate) struct Ports {
 
 /// The evidence that an address belongs to one of this service's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trust {
+pub(crate) enum AddressTrust {
     /// DNS, Raft or a recent sign of life confirms the address.
     Confirmed,
     /// Only a record in the store names the address.
-    RecordOnly,
+    StoreRecordOnly,
 }
 
 /// The result of probing one address.
@@ -61,27 +61,27 @@ pub enum Probe {
     /// An entrypoint returned its node report, which has not been verified.
     Report(Box<NodeReport>),
     /// The server returned 401 or 403: it has a different API key or belongs to another service.
-    Refused {
+    Unauthorized {
         /// The HTTP status.
         status: u16,
     },
     /// Something is alive, but its response is unusable. The text describes it.
     Malformed(String),
     /// The control port is closed or unresponsive, but a Qdrant port accepts connections, so something is alive.
-    OpenQdrant {
+    OnlyQdrantPortOpen {
         /// The port that is open.
         port: u16,
     },
     /// An unrelated HTTP server listens on the control port, and no Qdrant port is open. Reported only for
-    /// [`Trust::RecordOnly`].
-    Unrelated,
+    /// [`AddressTrust::StoreRecordOnly`].
+    UnrelatedServer,
     /// No port accepts connections.
     NoResponse {
         /// How the connection attempts failed.
         why: ConnectFailure,
     },
     /// The probe failed locally, for example for lack of file descriptors, and says nothing about the target.
-    Unknown(String),
+    FailedLocally(String),
 }
 
 /// How a connection attempt failed. If the ports fail in different ways, the least conclusive failure is reported:
@@ -92,7 +92,6 @@ pub enum ConnectFailure {
     Refused,
     /// There is no route to the host.
     Unreachable,
-    /// The connection attempt timed out.
     Timeout,
 }
 
@@ -101,17 +100,17 @@ impl Probe {
     pub fn is_alive(&self) -> bool {
         match self {
             Self::Report(_)
-            | Self::Refused { .. }
+            | Self::Unauthorized { .. }
             | Self::Malformed(_)
-            | Self::OpenQdrant { .. } => true,
-            Self::Unrelated | Self::NoResponse { .. } | Self::Unknown(_) => false,
+            | Self::OnlyQdrantPortOpen { .. } => true,
+            Self::UnrelatedServer | Self::NoResponse { .. } | Self::FailedLocally(_) => false,
         }
     }
 
     /// Whether the probe ran and found no task. This is not the opposite of [`is_alive`](Self::is_alive), because
-    /// [`Probe::Unknown`] is neither.
+    /// [`Probe::FailedLocally`] is neither.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Unrelated | Self::NoResponse { .. })
+        matches!(self, Self::UnrelatedServer | Self::NoResponse { .. })
     }
 }
 
@@ -161,7 +160,8 @@ impl Prober {
     ) -> Result<Self, DiscoveryError> {
         let key = match key {
             Some(text) => {
-                let mut value = HeaderValue::from_str(text).map_err(|_| DiscoveryError::ApiKey)?;
+                let mut value =
+                    HeaderValue::from_str(text).map_err(|_| DiscoveryError::InvalidApiKey)?;
                 value.set_sensitive(true);
                 Some(value)
             }
@@ -177,7 +177,7 @@ impl Prober {
             http2: false,
         };
         Ok(Self {
-            wire: Wire::new(connections, tls).map_err(DiscoveryError::Client)?,
+            wire: Wire::new(connections, tls).map_err(DiscoveryError::HttpClientSetup)?,
             scheme: match tls {
                 Some(_) => "https",
                 None => "http",
@@ -189,15 +189,15 @@ impl Prober {
     }
 
     /// Whether the configured API key must be omitted from requests to an address with this trust level.
-    pub(crate) fn withholds_key(&self, trust: Trust) -> bool {
-        self.key.is_some() && trust == Trust::RecordOnly
+    pub(crate) fn withholds_api_key(&self, trust: AddressTrust) -> bool {
+        self.key.is_some() && trust == AddressTrust::StoreRecordOnly
     }
 
     /// Probes the addresses, at most [`CONCURRENT_PROBES`] at a time. A task that is waiting for the controller to
     /// admit it passes its own address in `waits`.
     pub(crate) async fn probe_all(
         &self,
-        addresses: impl IntoIterator<Item = (IpAddr, Trust)>,
+        addresses: impl IntoIterator<Item = (IpAddr, AddressTrust)>,
         waits: Option<IpAddr>,
     ) -> BTreeMap<IpAddr, Probe> {
         stream::iter(addresses)
@@ -209,7 +209,7 @@ impl Prober {
 
     /// Probes one address, within 1.25 times the timeout. The ports are checked only if the node report request fails
     /// or takes more than a quarter of the timeout, so a healthy peer sees a single connection.
-    pub(crate) async fn probe(&self, address: IpAddr, trust: Trust) -> Probe {
+    pub(crate) async fn probe(&self, address: IpAddr, trust: AddressTrust) -> Probe {
         self.request(address, trust, None).await
     }
 
@@ -231,7 +231,7 @@ impl Prober {
         self.wire.send(request, timeout).await
     }
 
-    async fn request(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Probe {
+    async fn request(&self, address: IpAddr, trust: AddressTrust, waits: Option<IpAddr>) -> Probe {
         let mut report = pin!(self.report(address, trust, waits));
         let (outcome, port_answers) = match timeout(self.timeout / 4, &mut report).await {
             Ok(ReportOutcome::Answer(probe)) => return probe,
@@ -249,14 +249,19 @@ impl Prober {
                     "the server on its control port is not an entrypoint",
                     qdrant_ports,
                 ) {
-                    Probe::NoResponse { .. } => Probe::Unrelated,
+                    Probe::NoResponse { .. } => Probe::UnrelatedServer,
                     inconclusive => inconclusive,
                 }
             }
         }
     }
 
-    async fn report(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> ReportOutcome {
+    async fn report(
+        &self,
+        address: IpAddr,
+        trust: AddressTrust,
+        waits: Option<IpAddr>,
+    ) -> ReportOutcome {
         let control = SocketAddr::new(address, self.ports.control);
         let mut url = format!("{}://{control}/v1/hello", self.scheme);
         if let Some(own_address) = waits {
@@ -264,7 +269,7 @@ impl Prober {
         }
         let mut request = Request::get(url);
         if let Some(key) = &self.key
-            && !self.withholds_key(trust)
+            && !self.withholds_api_key(trust)
         {
             request = request.header("api-key", key);
         }
@@ -282,16 +287,16 @@ impl Prober {
             200 => {}
             // These statuses prove that the server is not an entrypoint. 400, 408, 429 and 5xx do not, because a task,
             // or a proxy in front of it, can return those.
-            300..=399 | 404 | 405 | 410 if trust == Trust::RecordOnly => {
+            300..=399 | 404 | 405 | 410 if trust == AddressTrust::StoreRecordOnly => {
                 return ReportOutcome::ForeignStatus;
             }
-            401 | 403 if self.withholds_key(trust) => {
+            401 | 403 if self.withholds_api_key(trust) => {
                 return ReportOutcome::Answer(Probe::Malformed(format!(
                     "its control port requires an API key (HTTP {status}); the key was not sent, because this address \
                      comes from the store and neither DNS nor a heartbeat confirms it"
                 )));
             }
-            401 | 403 => return ReportOutcome::Answer(Probe::Refused { status }),
+            401 | 403 => return ReportOutcome::Answer(Probe::Unauthorized { status }),
             _ => {
                 return ReportOutcome::Answer(Probe::Malformed(format!(
                     "its control port returned HTTP {status}"
@@ -313,7 +318,7 @@ impl Prober {
                 Err(error) => return ReportOutcome::Answer(Probe::Malformed(reason(&error))),
             }
         }
-        ReportOutcome::Answer(match node_report::read(&body) {
+        ReportOutcome::Answer(match node_report::parse_report(&body) {
             Ok(report) => Probe::Report(Box::new(report)),
             Err(why) => Probe::Malformed(shortened(&why.to_string())),
         })
@@ -369,8 +374,8 @@ impl Prober {
             }
         }
         match (open, failed) {
-            (Some(port), _) => Probe::OpenQdrant { port },
-            (None, Some(why)) => Probe::Unknown(why),
+            (Some(port), _) => Probe::OnlyQdrantPortOpen { port },
+            (None, Some(why)) => Probe::FailedLocally(why),
             (None, None) => Probe::NoResponse { why: silence },
         }
     }

@@ -73,7 +73,7 @@ async fn control(answer: Vec<u8>) -> Probe {
     let (port, _requests) = canned(answer).await;
     let dead = closed().await;
     prober(port, dead, dead, None)
-        .probe(HOST, Trust::Confirmed)
+        .probe(HOST, AddressTrust::Confirmed)
         .await
 }
 
@@ -90,7 +90,7 @@ async fn a_node_report_is_requested_with_the_key_and_parsed() {
     let (port, mut requests) = canned(http("200 OK", HELLO)).await;
     let dead = closed().await;
     let probe = prober(port, dead, dead, Some("secret"))
-        .probe(HOST, Trust::Confirmed)
+        .probe(HOST, AddressTrust::Confirmed)
         .await;
     match &probe {
         Probe::Report(report) => assert_eq!(report.state, NodeState::Empty),
@@ -109,7 +109,7 @@ async fn a_node_report_is_requested_with_the_key_and_parsed() {
 async fn an_auth_failure_counts_as_alive() {
     for (line, status) in [("401 Unauthorized", 401), ("403 Forbidden", 403)] {
         let probe = control(http(line, "no")).await;
-        assert_eq!(probe, Probe::Refused { status });
+        assert_eq!(probe, Probe::Unauthorized { status });
         assert!(probe.is_alive() && !probe.is_unreachable());
     }
 }
@@ -136,7 +136,7 @@ async fn an_unreadable_response_counts_as_alive() {
 async fn record_only(answer: Vec<u8>, qdrant_port: u16) -> Probe {
     let (port, mut requests) = canned(answer).await;
     let prober = prober(port, qdrant_port, closed().await, Some("secret"));
-    let probe = prober.probe(HOST, Trust::RecordOnly).await;
+    let probe = prober.probe(HOST, AddressTrust::StoreRecordOnly).await;
     let request = requests.recv().await.unwrap();
     assert!(request.starts_with("GET /v1/hello "), "{request}");
     assert!(!request.contains("secret"), "{request}");
@@ -147,7 +147,7 @@ async fn record_only(answer: Vec<u8>, qdrant_port: u16) -> Probe {
 async fn a_foreign_status_means_no_task_only_at_an_unconfirmed_address() {
     for status in ["404 Not Found", "405 Method Not Allowed", "302 Found"] {
         let probe = record_only(http(status, ""), closed().await).await;
-        assert_eq!(probe, Probe::Unrelated, "{status}");
+        assert_eq!(probe, Probe::UnrelatedServer, "{status}");
         assert!(probe.is_unreachable() && !probe.is_alive());
         malformed(control(http(status, "")).await);
     }
@@ -168,7 +168,7 @@ async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
     assert!(matches!(probe, Probe::Report(_)), "{probe:?}");
     let (_listener, open) = unresponsive().await;
     let probe = record_only(http("404 Not Found", ""), open).await;
-    assert_eq!(probe, Probe::OpenQdrant { port: open });
+    assert_eq!(probe, Probe::OnlyQdrantPortOpen { port: open });
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn a_stopped_process_counts_as_alive() {
     let dead = closed().await;
     let what = malformed(
         quick_prober(port, dead, dead)
-            .probe(HOST, Trust::Confirmed)
+            .probe(HOST, AddressTrust::Confirmed)
             .await,
     );
     assert!(what.contains("accepts connections"), "{what}");
@@ -189,9 +189,9 @@ async fn an_open_qdrant_port_counts_as_alive() {
     let dead = closed().await;
     for ports in [(dead, open, dead), (dead, dead, open)] {
         let probe = prober(ports.0, ports.1, ports.2, None)
-            .probe(HOST, Trust::Confirmed)
+            .probe(HOST, AddressTrust::Confirmed)
             .await;
-        assert_eq!(probe, Probe::OpenQdrant { port: open });
+        assert_eq!(probe, Probe::OnlyQdrantPortOpen { port: open });
         assert!(probe.is_alive());
     }
 }
@@ -200,7 +200,7 @@ async fn an_open_qdrant_port_counts_as_alive() {
 async fn closed_ports_mean_no_task() {
     let dead = closed().await;
     let probe = prober(dead, dead, dead, None)
-        .probe(HOST, Trust::Confirmed)
+        .probe(HOST, AddressTrust::Confirmed)
         .await;
     let why = ConnectFailure::Refused;
     assert_eq!(probe, Probe::NoResponse { why });
@@ -222,11 +222,11 @@ async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
     let dead = closed().await;
     let why = ConnectFailure::Timeout;
     let probe = quick_prober(full.port(), dead, dead)
-        .probe(HOST, Trust::Confirmed)
+        .probe(HOST, AddressTrust::Confirmed)
         .await;
     assert_eq!(probe, Probe::NoResponse { why });
     let probe = quick_prober(dead, full.port(), dead)
-        .probe(HOST, Trust::Confirmed)
+        .probe(HOST, AddressTrust::Confirmed)
         .await;
     assert_eq!(probe, Probe::NoResponse { why });
 }
@@ -235,7 +235,7 @@ async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
 #[tokio::test]
 async fn no_route_to_the_host_is_unreachable() {
     let probe = prober(6336, 6333, 6335, None)
-        .probe(Ipv4Addr::BROADCAST.into(), Trust::Confirmed)
+        .probe(Ipv4Addr::BROADCAST.into(), AddressTrust::Confirmed)
         .await;
     let why = ConnectFailure::Unreachable;
     assert_eq!(probe, Probe::NoResponse { why });
@@ -252,13 +252,13 @@ fn a_local_failure_is_neither_alive_nor_absent() {
         ]
     };
     let probe = prober.without_report("refused", port_answers());
-    assert!(matches!(probe, Probe::Unknown(_)), "{probe:?}");
+    assert!(matches!(probe, Probe::FailedLocally(_)), "{probe:?}");
     assert!(!probe.is_alive() && !probe.is_unreachable());
     let mut port_answers = port_answers();
     port_answers[2] = PortAnswer::Open(3);
     assert_eq!(
         prober.without_report("refused", port_answers),
-        Probe::OpenQdrant { port: 3 }
+        Probe::OnlyQdrantPortOpen { port: 3 }
     );
 }
 
@@ -285,7 +285,9 @@ async fn many_addresses_are_probed_concurrently() {
     let addresses: Vec<IpAddr> = (1..=64)
         .map(|n| IpAddr::V4(Ipv4Addr::new(127, 0, 0, n)))
         .collect();
-    let confirmed = addresses.iter().map(|address| (*address, Trust::Confirmed));
+    let confirmed = addresses
+        .iter()
+        .map(|address| (*address, AddressTrust::Confirmed));
     let found = prober.probe_all(confirmed, None).await;
     assert_eq!(found.len(), addresses.len());
     for (address, probe) in found {
@@ -301,7 +303,7 @@ async fn ipv6_addresses_are_probed() {
     let open = listener.local_addr().unwrap().port();
     let dead = closed().await;
     let probe = prober(dead, open, dead, None)
-        .probe("::1".parse().unwrap(), Trust::Confirmed)
+        .probe("::1".parse().unwrap(), AddressTrust::Confirmed)
         .await;
-    assert_eq!(probe, Probe::OpenQdrant { port: open });
+    assert_eq!(probe, Probe::OnlyQdrantPortOpen { port: open });
 }

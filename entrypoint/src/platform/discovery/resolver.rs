@@ -16,7 +16,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 
 use super::DiscoveryError;
-use super::answer::{DnsAnswer, list};
+use super::answer::{DnsAnswer, format_addresses};
 use crate::config::{Config, DnsType};
 
 /// The maximum number of SRV targets that are resolved concurrently.
@@ -70,7 +70,7 @@ impl Resolver {
     ///
     /// # Errors
     /// Same as [`Resolver::new`].
-    pub fn configured(config: &Config) -> Result<Option<Self>, DiscoveryError> {
+    pub fn from_config(config: &Config) -> Result<Option<Self>, DiscoveryError> {
         let Some(name) = &config.dns_name else {
             return Ok(None);
         };
@@ -95,7 +95,9 @@ impl Resolver {
         let provider = TokioRuntimeProvider::default();
         let mut builder = match config.server {
             Some(server) => TokioResolver::builder_with_config(only(server), provider),
-            None => TokioResolver::builder(provider).map_err(DiscoveryError::System)?,
+            None => {
+                TokioResolver::builder(provider).map_err(DiscoveryError::UnusableSystemDnsConfig)?
+            }
         };
         let options = builder.options_mut();
         options.timeout = config.timeout;
@@ -106,10 +108,12 @@ impl Resolver {
         options.use_hosts_file = ResolveHosts::Never;
         // Eight SRV records do not fit into the 512 bytes of plain UDP.
         options.edns0 = true;
-        let inner = builder.build().map_err(|source| DiscoveryError::Resolver {
-            name: config.name,
-            source,
-        })?;
+        let inner = builder
+            .build()
+            .map_err(|source| DiscoveryError::ResolverSetup {
+                name: config.name,
+                source,
+            })?;
         Ok(Self {
             inner,
             name,
@@ -119,7 +123,7 @@ impl Resolver {
         })
     }
 
-    /// Performs a lookup; see [`Answer::is_complete`] for what the result proves. Non-unicast addresses are removed, and
+    /// Performs a lookup; see [`DnsAnswer::is_complete`] for what the result proves. Non-unicast addresses are removed, and
     /// logged as `dns.address_ignored` when they change.
     pub async fn lookup(&self) -> DnsAnswer {
         let answer = match self.kind {
@@ -127,7 +131,7 @@ impl Resolver {
             RecordKind::Srv => self.addresses_of_targets().await,
         };
         let answered = !answer.addresses().is_empty();
-        let (answer, impossible) = answer.without_impossible();
+        let (answer, impossible) = answer.split_off_non_unicast();
         if answered {
             self.report(impossible);
         }
@@ -135,8 +139,8 @@ impl Resolver {
     }
 
     /// The unspecified, multicast and broadcast addresses in the last non-empty answer, sorted. They never appear in
-    /// an [`Answer`].
-    pub fn ignored(&self) -> Vec<IpAddr> {
+    /// an [`DnsAnswer`].
+    pub fn ignored_non_unicast(&self) -> Vec<IpAddr> {
         let ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         ignored.iter().copied().collect()
     }
@@ -150,7 +154,7 @@ impl Resolver {
             tracing::warn!(
                 event = "dns.address_ignored",
                 name = %self.name,
-                addresses = %list(&impossible),
+                addresses = %format_addresses(&impossible),
                 "Ignoring non-unicast addresses in the service's DNS records; correct the registration",
             );
         }
@@ -178,7 +182,7 @@ impl Resolver {
             .buffered(CONCURRENT_TARGETS)
             .collect()
             .await;
-        DnsAnswer::of_targets(answers)
+        DnsAnswer::merge_srv_targets(answers)
     }
 
     /// Queries A records, and AAAA only if there are none. Otherwise every task in a dual-stack network would be listed
@@ -192,7 +196,7 @@ impl Resolver {
 
     async fn query_addresses(&self, name: &Name, kind: RecordType) -> DnsAnswer {
         match self.query(name, kind).await {
-            Ok(records) => DnsAnswer::of(records.iter().filter_map(RData::ip_addr)),
+            Ok(records) => DnsAnswer::from_addresses(records.iter().filter_map(RData::ip_addr)),
             Err(answer) => answer,
         }
     }
@@ -222,7 +226,7 @@ fn only(server: SocketAddr) -> Servers {
 }
 
 fn absolute(text: &str) -> Result<Name, DiscoveryError> {
-    let refuse = |why: String| DiscoveryError::Name {
+    let refuse = |why: String| DiscoveryError::InvalidDnsName {
         name: text.to_owned(),
         why,
     };

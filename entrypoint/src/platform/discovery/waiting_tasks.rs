@@ -27,7 +27,7 @@ struct Inner {
 
 impl WaitingTasks {
     /// Records that the task at `address` is waiting for admission, and wakes the reconcile loop.
-    pub(crate) fn record(&self, address: IpAddr) {
+    pub(crate) fn record_admission_request(&self, address: IpAddr) {
         let now = Instant::now();
         let mut last_seen = self.last_seen();
         last_seen.retain(|_, at| now.duration_since(*at) < TTL);
@@ -38,7 +38,7 @@ impl WaitingTasks {
     }
 
     /// The addresses of the tasks that asked for admission within the last [`TTL`].
-    pub(crate) fn waiting(&self) -> Vec<IpAddr> {
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         let now = Instant::now();
         let last_seen = self.last_seen();
         let recent = last_seen.iter();
@@ -47,7 +47,7 @@ impl WaitingTasks {
     }
 
     /// Waits for the next request from a waiting task. Returns immediately if one arrived since the last call.
-    pub(crate) async fn next(&self) {
+    pub(crate) async fn wait_for_request(&self) {
         self.inner.notify.notified().await;
     }
 
@@ -66,19 +66,19 @@ mod tests {
     #[tokio::test]
     async fn a_request_is_recorded_and_wakes_the_waiter() {
         let waiting_tasks = WaitingTasks::default();
-        assert!(waiting_tasks.waiting().is_empty());
+        assert!(waiting_tasks.addresses().is_empty());
         let address: IpAddr = "10.0.0.7".parse().unwrap();
-        waiting_tasks.record(address);
-        waiting_tasks.next().await;
-        assert_eq!(waiting_tasks.waiting(), [address]);
+        waiting_tasks.record_admission_request(address);
+        waiting_tasks.wait_for_request().await;
+        assert_eq!(waiting_tasks.addresses(), [address]);
     }
 
     #[test]
     fn the_number_of_addresses_is_bounded() {
         let waiting_tasks = WaitingTasks::default();
         for n in 0..=255 {
-            waiting_tasks.record(IpAddr::from([10, 0, 0, n]));
+            waiting_tasks.record_admission_request(IpAddr::from([10, 0, 0, n]));
         }
-        assert_eq!(waiting_tasks.waiting().len(), LIMIT);
+        assert_eq!(waiting_tasks.addresses().len(), LIMIT);
     }
 }

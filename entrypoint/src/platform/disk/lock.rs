@@ -24,7 +24,7 @@ pub(crate) struct DiskLock {
 /// machine only after a delay.
 ///
 /// # Errors
-/// [`DiskError::Shared`] if the lock is still held after `timeout`, or [`DiskError::Lock`] if locking fails.
+/// [`DiskError::LockedByOtherTask`] if the lock is still held after `timeout`, or [`DiskError::LockingFailed`] if locking fails.
 pub(super) async fn acquire(
     state_dir: &Path,
     storage: &Path,
@@ -67,7 +67,7 @@ pub(super) async fn acquire(
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Err(TryLockError::WouldBlock) => {
-                return Err(DiskError::Shared {
+                return Err(DiskError::LockedByOtherTask {
                     path: storage.to_owned(),
                     by: holder(&path)?,
                 });
@@ -84,7 +84,7 @@ fn on_lock_error(path: &Path, source: io::Error) -> Result<DiskLock, DiskError> 
         tracing::debug!("{} cannot be locked: {source}", path.display());
         return Ok(DiskLock { _lock: None });
     }
-    Err(DiskError::Lock {
+    Err(DiskError::LockingFailed {
         path: path.to_owned(),
         source,
     })

@@ -10,10 +10,10 @@ use planner::membership::mixed_tls::agree_on_tls;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{DiskError, read_if_exists, replace};
-use crate::platform::discovery::host_of;
+use super::{DiskError, read_if_exists, replace_atomically};
+use crate::platform::discovery::ip_of_peer_uri;
 
-pub(super) const FILE: &str = "raft_state.json";
+pub(super) const RAFT_STATE_FILE: &str = "raft_state.json";
 /// The size limit for reading the file, which includes the peer list and all cluster metadata.
 const LIMIT: u64 = 64 << 20;
 /// The JSON pointer to the Raft term.
@@ -21,7 +21,7 @@ const TERM: &str = "/state/hard_state/term";
 
 /// The fields of the Raft state that the entrypoint uses.
 #[derive(Clone, Debug)]
-pub(super) struct Raft {
+pub(super) struct StoredRaftState {
     /// The Raft term, which is zero until the peer has joined a cluster.
     pub(super) term: u64,
     /// The index of the last entry known to be committed.
@@ -62,13 +62,13 @@ struct ConfState {
 }
 
 /// Reads the Raft state in the storage directory. Returns `None` if the file does not exist.
-pub(super) fn observe(storage: &Path) -> Result<Option<Raft>, DiskError> {
-    let path = storage.join(FILE);
+pub(super) fn observe(storage: &Path) -> Result<Option<StoredRaftState>, DiskError> {
+    let path = storage.join(RAFT_STATE_FILE);
     let Some(bytes) = read_if_exists(&path, LIMIT)? else {
         return Ok(None);
     };
     let read: State = serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?;
-    Ok(Some(Raft {
+    Ok(Some(StoredRaftState {
         term: read.state.hard_state.term,
         commit_index: read.state.hard_state.commit,
         voters: read
@@ -79,14 +79,15 @@ pub(super) fn observe(storage: &Path) -> Result<Option<Raft>, DiskError> {
             .map(PeerId)
             .collect(),
         peer_id: PeerId(read.this_peer_id),
-        address: (read.peer_address_by_id.get(&read.this_peer_id)).and_then(|uri| host_of(uri)),
+        address: (read.peer_address_by_id.get(&read.this_peer_id))
+            .and_then(|uri| ip_of_peer_uri(uri)),
     }))
 }
 
 /// Raises the term to at least `least` and leaves everything else unchanged.
 pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
-    let path = storage.join(FILE);
-    let record = |why: &str| DiskError::Record {
+    let path = storage.join(RAFT_STATE_FILE);
+    let record = |why: &str| DiskError::InvalidStateFile {
         path: path.clone(),
         why: why.to_owned(),
     };
@@ -105,13 +106,13 @@ pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
     }
     *term = least.into();
     let bytes = serde_json::to_vec(&all).map_err(|error| unreadable(&path, &error))?;
-    replace(storage, FILE, &bytes)
+    replace_atomically(storage, RAFT_STATE_FILE, &bytes)
 }
 
 /// Records `uri` as the peer's address if it is the only peer. If there are other peers, including learners, the change
 /// must go through consensus, so the file is left unchanged.
-pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError> {
-    let path = storage.join(FILE);
+pub(super) fn update_sole_peer_address(storage: &Path, uri: &str) -> Result<(), DiskError> {
+    let path = storage.join(RAFT_STATE_FILE);
     let (Some(raft), Some(bytes)) = (observe(storage)?, read_if_exists(&path, LIMIT)?) else {
         return Ok(());
     };
@@ -126,7 +127,7 @@ pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError>
     let others = addresses.iter().filter(|(peer, _)| **peer != us);
     let mut others = others.filter_map(|(_, theirs)| theirs.as_str());
     if let Some(theirs) = others.find(|theirs| !agree_on_tls(theirs, uri)) {
-        return Err(DiskError::Mixed {
+        return Err(DiskError::TlsMismatch {
             path: storage.to_owned(),
             theirs: theirs.to_owned(),
             ours: uri.to_owned(),
@@ -143,11 +144,11 @@ pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError>
     );
     addresses.insert(us, uri.into());
     let bytes = serde_json::to_vec(&all).map_err(|error| unreadable(&path, &error))?;
-    replace(storage, FILE, &bytes)
+    replace_atomically(storage, RAFT_STATE_FILE, &bytes)
 }
 
 fn unreadable(path: &Path, error: &serde_json::Error) -> DiskError {
-    DiskError::Record {
+    DiskError::InvalidStateFile {
         path: path.to_owned(),
         why: error.to_string(),
     }
@@ -162,9 +163,9 @@ mod tests {
     #[test]
     fn only_a_sole_peer_gets_its_address_updated() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
+        let path = dir.path().join(RAFT_STATE_FILE);
         let new = "http://10.0.0.9:6335";
-        follow_address(dir.path(), new).unwrap();
+        update_sole_peer_address(dir.path(), new).unwrap();
         assert!(!path.exists());
         let state = |voters: &str, addresses: &str| {
             format!(
@@ -176,15 +177,15 @@ mod tests {
         for (voters, addresses) in [("[7,8]", old), ("[7]", other), ("[8]", old), ("[7]", "{}")] {
             let text = state(voters, addresses);
             std::fs::write(&path, &text).unwrap();
-            follow_address(dir.path(), new).unwrap();
+            update_sole_peer_address(dir.path(), new).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
         // Enabling TLS is rejected, because this peer could not communicate with the peers that do not use it.
         std::fs::write(&path, state("[7,8]", other)).unwrap();
-        let why = follow_address(dir.path(), "https://10.0.0.1:6335").unwrap_err();
-        assert!(matches!(why, DiskError::Mixed { .. }), "{why}");
+        let why = update_sole_peer_address(dir.path(), "https://10.0.0.1:6335").unwrap_err();
+        assert!(matches!(why, DiskError::TlsMismatch { .. }), "{why}");
         std::fs::write(&path, state("[7]", old)).unwrap();
-        follow_address(dir.path(), new).unwrap();
+        update_sole_peer_address(dir.path(), new).unwrap();
         let now: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!(now["peer_address_by_id"]["7"], new);
         assert_eq!(now["state"]["hard_state"]["term"], 4);
@@ -193,7 +194,7 @@ mod tests {
     #[test]
     fn only_the_term_is_raised_and_never_lowered() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
+        let path = dir.path().join(RAFT_STATE_FILE);
         assert!(raise_term(dir.path(), 5).is_err());
         std::fs::write(&path, STATE).unwrap();
         raise_term(dir.path(), 3).unwrap();

@@ -13,7 +13,7 @@ use planner::records::{CrashCause, RaftEntryId};
 
 use super::{
     At, Disk, DiskError, LABEL_LIMIT, QUARANTINE, STATE_DIR, read_if_exists, remove_if_exists,
-    replace, sync_dir,
+    replace_atomically, sync_dir,
 };
 
 /// The two files of patch `0026`.
@@ -56,16 +56,17 @@ impl CollectionFiles {
     }
 
     /// How many replicas Qdrant loads when it starts.
-    pub(crate) fn loaded_replicas(&self) -> usize {
+    pub(crate) fn loadable_replica_count(&self) -> usize {
         self.loaded.len()
     }
 
     pub(crate) fn set_aside(&self) -> Result<(), DiskError> {
-        let mark = |shard: &ShardId| replace(&self.directory, &marker(*shard), OUR_MARKER);
+        let mark =
+            |shard: &ShardId| replace_atomically(&self.directory, &marker(*shard), OUR_MARKER);
         self.loaded.iter().try_for_each(mark)
     }
 
-    pub(crate) fn load_again(&self) -> Result<(), DiskError> {
+    pub(crate) fn undo_set_aside(&self) -> Result<(), DiskError> {
         for shard in &self.set_aside {
             remove_if_exists(&self.directory.join(marker(*shard)))?;
         }
@@ -75,18 +76,18 @@ impl CollectionFiles {
 
 impl Disk {
     /// The work that Qdrant has begun and not finished.
-    pub(crate) fn work_in_progress(&self) -> Result<Option<CrashCause>, DiskError> {
+    pub(crate) fn unfinished_qdrant_work(&self) -> Result<Option<CrashCause>, DiskError> {
         let bytes = read_if_exists(&self.storage.join(IN_PROGRESS), LABEL_LIMIT)?;
         // The file is incomplete while Qdrant writes it, and on a full disk.
         Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
 
-    pub(crate) fn clear_work_in_progress(&self) -> Result<(), DiskError> {
+    pub(crate) fn clear_unfinished_work_marker(&self) -> Result<(), DiskError> {
         remove_if_exists(&self.storage.join(IN_PROGRESS))
     }
 
     /// Looks the name up among the directories, so that it is never interpreted as a path.
-    pub(crate) fn collection(
+    pub(crate) fn find_collection(
         &self,
         name: &CollectionName,
     ) -> Result<Option<CollectionFiles>, DiskError> {
@@ -100,7 +101,7 @@ impl Disk {
     ///
     /// An unreadable directory is logged and skipped. Qdrant fails on it too, and the reconcile loop must go on to
     /// rebuild the node.
-    pub(crate) fn set_aside_replicas(
+    pub(crate) fn list_set_aside_replicas(
         &self,
         among: Option<&BTreeSet<CollectionName>>,
     ) -> BTreeSet<ShardRef> {
@@ -139,9 +140,9 @@ impl Disk {
     }
 
     /// Makes Qdrant read this entry as an empty one, from its next start on.
-    pub(crate) fn skip_entry(&self, id: RaftEntryId) -> Result<(), DiskError> {
+    pub(crate) fn skip_raft_entry(&self, id: RaftEntryId) -> Result<(), DiskError> {
         let path = self.storage.join(SKIPPED);
-        let invalid = |error: serde_json::Error| DiskError::Record {
+        let invalid = |error: serde_json::Error| DiskError::InvalidStateFile {
             path: path.clone(),
             why: error.to_string(),
         };
@@ -151,7 +152,7 @@ impl Disk {
         };
         skipped.push(id);
         let bytes = serde_json::to_vec(&skipped).map_err(invalid)?;
-        replace(&self.storage, SKIPPED, &bytes)
+        replace_atomically(&self.storage, SKIPPED, &bytes)
     }
 }
 
@@ -190,33 +191,33 @@ mod tests {
     fn loading_again_removes_only_the_markers_that_setting_aside_made() {
         let root = tempfile::tempdir().unwrap();
         let disk = disk(root.path());
-        let files = || disk.collection(&"c".into()).unwrap().unwrap();
+        let files = || disk.find_collection(&"c".into()).unwrap().unwrap();
         let marker = |shard| format!("collections/c/shard_{shard}.initializing");
         let marked = || [0, 1, 2].map(|shard| root.path().join(marker(shard)).exists());
         files().set_aside().unwrap();
         assert_eq!(marked(), [true, true, false]);
         assert_eq!(
-            disk.set_aside_replicas(None),
+            disk.list_set_aside_replicas(None),
             [ShardRef {
                 collection: "c".into(),
                 shard: ShardId(0)
             }]
             .into()
         );
-        files().load_again().unwrap();
+        files().undo_set_aside().unwrap();
         assert_eq!(marked(), [false, true, false]);
-        assert_eq!(disk.set_aside_replicas(None), [].into());
+        assert_eq!(disk.list_set_aside_replicas(None), [].into());
     }
 
     #[test]
     fn an_unreadable_collection_does_not_hide_the_others() {
         let root = tempfile::tempdir().unwrap();
         let disk = disk(root.path());
-        let files = disk.collection(&"c".into()).unwrap().unwrap();
+        let files = disk.find_collection(&"c".into()).unwrap().unwrap();
         files.set_aside().unwrap();
         std::os::unix::fs::symlink("a", root.path().join("collections/a")).unwrap();
-        assert!(disk.collection(&"a".into()).is_err());
-        assert_eq!(disk.set_aside_replicas(None).len(), 1);
+        assert!(disk.find_collection(&"a".into()).is_err());
+        assert_eq!(disk.list_set_aside_replicas(None).len(), 1);
     }
 
     #[test]
@@ -224,7 +225,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let disk = disk(root.path());
         for name in ["", ".", "..", "c/0", "../collections/c", "c\0"] {
-            assert!(disk.collection(&name.into()).unwrap().is_none(), "{name}");
+            assert!(
+                disk.find_collection(&name.into()).unwrap().is_none(),
+                "{name}"
+            );
         }
     }
 
@@ -233,9 +237,9 @@ mod tests {
         let (root, unpacked) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let disk = disk(root.path());
         fs::write(root.path().join("collections/c/0/segments/data"), "points").unwrap();
-        let files = disk.collection(&"c".into()).unwrap().unwrap();
+        let files = disk.find_collection(&"c".into()).unwrap().unwrap();
         disk.quarantine_collection(&files).unwrap();
-        assert!(disk.collection(&"c".into()).unwrap().is_none());
+        assert!(disk.find_collection(&"c".into()).unwrap().is_none());
         let mut bytes = Vec::new();
         archive_quarantine(root.path(), &mut bytes).unwrap();
         tar::Archive::new(&*bytes).unpack(&unpacked).unwrap();
@@ -248,7 +252,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let disk = disk(root.path());
         for index in [7, 9] {
-            disk.skip_entry(RaftEntryId { index, term: 2 }).unwrap();
+            disk.skip_raft_entry(RaftEntryId { index, term: 2 })
+                .unwrap();
         }
         let text = fs::read_to_string(root.path().join(SKIPPED)).unwrap();
         assert_eq!(text, r#"[{"index":7,"term":2},{"index":9,"term":2}]"#);

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use super::STATE_DIR;
 use crate::events;
-use crate::platform::vitals::{Disk, disk_space};
+use crate::platform::vitals::{DiskSpace, disk_space};
 
 const RESERVE: &str = "reserve";
 const LARGEST: u64 = 32 << 20;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps the reserve of this storage directory, for as long as the task runs.
-pub(crate) async fn maintain(storage: PathBuf) {
+pub(crate) async fn maintain_reserved_space(storage: PathBuf) {
     let mut was_failing = false;
     loop {
         let path = storage.join(STATE_DIR).join(RESERVE);
@@ -36,7 +36,7 @@ pub(crate) async fn maintain(storage: PathBuf) {
     }
 }
 
-fn adjust(path: &Path, disk: &Disk) -> io::Result<()> {
+fn adjust(path: &Path, disk: &DiskSpace) -> io::Result<()> {
     let size = (disk.size / 100).min(LARGEST);
     let held = match fs::metadata(path) {
         Ok(file) => file.len(),
@@ -68,7 +68,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(RESERVE);
         let allocated_kib = |free_kib: u64| {
-            let disk = Disk {
+            let disk = DiskSpace {
                 size: 100 << 20,
                 free: free_kib << 10,
                 inodes: 0,

@@ -7,11 +7,11 @@ use planner::records::Stage;
 fn label() -> DataLabel {
     let generation = GenerationId {
         number: 3,
-        token: "t".into(),
+        claim_token: "t".into(),
     };
     DataLabel {
         bootstrapper: Some(PeerId(7)),
-        stage: Stage::Member,
+        membership_stage: Stage::Member,
         ..DataLabel::bootstrapping(StoreId::from("s"), generation, None, false)
     }
 }
@@ -42,7 +42,7 @@ fn written_state_is_observed() {
     let (_dir, disk) = with_data();
     let seen = disk.observe().unwrap();
     assert_eq!(seen.label, Some(label()));
-    assert!(seen.joined && seen.collections && !seen.quarantined);
+    assert!(seen.has_joined_raft && seen.has_collections && !seen.has_quarantined_data);
     assert_eq!(seen.peer_id, Some(PeerId(11)));
     assert_eq!(seen.voters, [PeerId(11), PeerId(12)].into());
     assert_eq!(seen.commit_index, Some(9));
@@ -81,16 +81,16 @@ fn a_label_of_an_earlier_version_is_read() {
 fn a_discard_keeps_only_previously_quarantined_data() {
     let (_dir, disk) = with_data();
     disk.quarantine("000003-t").unwrap();
-    assert!(disk.observe().unwrap().quarantined);
+    assert!(disk.observe().unwrap().has_quarantined_data);
     fs::write(
         disk.storage.join("raft_state.json"),
         r#"{"state":{"hard_state":{"term":0}},"this_peer_id":1}"#,
     )
     .unwrap();
-    disk.discard().unwrap();
+    disk.discard_qdrant_data().unwrap();
     let seen = disk.observe().unwrap();
     assert_eq!(
-        (seen.label, seen.joined, seen.quarantined),
+        (seen.label, seen.has_joined_raft, seen.has_quarantined_data),
         (None, false, true)
     );
     assert!(
@@ -134,7 +134,12 @@ fn an_interrupted_quarantine_is_finished() {
         );
         let seen = disk.observe().unwrap();
         assert_eq!(
-            (seen.label, seen.collections, seen.joined, seen.quarantined),
+            (
+                seen.label,
+                seen.has_collections,
+                seen.has_joined_raft,
+                seen.has_quarantined_data
+            ),
             (None, false, false, true),
             "after {steps} steps"
         );
@@ -173,7 +178,10 @@ fn an_interrupted_discard_is_finished() {
 fn a_stale_marker_never_removes_collections() {
     let (_dir, disk) = with_data();
     disk.write(FREEING, b"").unwrap();
-    for error in [disk.finish_interrupted_cleanup().map(drop), disk.discard()] {
+    for error in [
+        disk.finish_interrupted_cleanup().map(drop),
+        disk.discard_qdrant_data(),
+    ] {
         let error = error.unwrap_err().to_string();
         assert!(error.contains("never removed"), "{error}");
     }
@@ -192,7 +200,7 @@ fn a_failed_quarantine_is_not_turned_into_a_discard() {
         quarantined.join("collections"),
     )
     .unwrap();
-    disk.discard().unwrap();
+    disk.discard_qdrant_data().unwrap();
     assert!(quarantined.join("collections/c/0").is_dir());
     assert!(quarantined.join("raft_state.json").is_file());
 }
@@ -250,7 +258,7 @@ async fn two_tasks_never_run_on_one_disk() {
     let first = disk.lock("one", Duration::ZERO).await.unwrap();
     let why = disk.lock("two", Duration::ZERO).await.unwrap_err();
     assert!(
-        matches!(&why, DiskError::Shared { by, .. } if by == "one"),
+        matches!(&why, DiskError::LockedByOtherTask { by, .. } if by == "one"),
         "{why}"
     );
     drop(first);

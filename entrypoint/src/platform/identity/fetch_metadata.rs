@@ -26,7 +26,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Retries until `read` accepts the response, a permanent error occurs, or `limit` elapses.
-pub(crate) async fn until_usable(
+pub(crate) async fn fetch_until_usable(
     http: &Wire,
     uri: &Url,
     limit: Duration,
@@ -69,7 +69,7 @@ pub(crate) async fn until_usable(
 /// Fetches the task metadata and, if the containers have different addresses, this container's own ID.
 async fn fetch(http: &Wire, base: &str, deadline: Instant) -> Result<TaskMetadata, MetadataError> {
     let mut metadata = parse_task_metadata(&get(http, &format!("{base}/task"), deadline).await?)?;
-    if metadata.is_ambiguous() {
+    if metadata.container_addresses_differ() {
         metadata.own_docker_id = Some(parse_own_docker_id(&get(http, base, deadline).await?)?);
     }
     Ok(metadata)
@@ -84,7 +84,7 @@ async fn get(http: &Wire, url: &str, deadline: Instant) -> Result<Vec<u8>, Metad
         let answer = http.send(request.map_err(Broken::Request)?, within).await?;
         match answer.code() {
             200 => Ok(Ok(answer.whole(MAX_RESPONSE_BYTES).await?)),
-            code => Ok(Err(MetadataError::Status(code))),
+            code => Ok(Err(MetadataError::HttpStatus(code))),
         }
     };
     let body = requested.await.map_err(failed)??;

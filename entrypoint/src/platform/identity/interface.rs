@@ -19,14 +19,14 @@ pub(crate) struct Interface {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InterfaceError {
     #[error("cannot list the network interfaces of this machine; set ENTRYPOINT_ADDRESS")]
-    List(#[source] nix::Error),
+    ListingFailed(#[source] nix::Error),
     #[error("this machine has only loopback or link-local addresses; set ENTRYPOINT_ADDRESS")]
-    None,
+    NoUsableAddress,
     #[error(
         "this machine has several addresses ({found}); set ENTRYPOINT_ADDRESS to the one at \
              which the other tasks reach this one"
     )]
-    Several {
+    SeveralAddresses {
         /// `interface address` pairs, separated by commas.
         found: String,
     },
@@ -36,7 +36,7 @@ pub(crate) enum InterfaceError {
 pub(super) fn list() -> Result<Vec<Interface>, InterfaceError> {
     use nix::net::if_::InterfaceFlags;
 
-    let all = nix::ifaddrs::getifaddrs().map_err(InterfaceError::List)?;
+    let all = nix::ifaddrs::getifaddrs().map_err(InterfaceError::ListingFailed)?;
     Ok(all
         .filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP))
         .filter_map(|entry| {
@@ -86,7 +86,7 @@ fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> + Clone 
 }
 
 /// Returns the local address that appears in the service's DNS records, if there is exactly one.
-pub(super) fn only_listed(interfaces: &[Interface], listed: &[IpAddr]) -> Option<IpAddr> {
+pub(super) fn sole_address_in_dns(interfaces: &[Interface], listed: &[IpAddr]) -> Option<IpAddr> {
     let mut ours = usable(interfaces).filter(|interface| listed.contains(&interface.address));
     match (ours.next(), ours.next()) {
         (Some(only), None) => Some(only.address),
@@ -95,12 +95,12 @@ pub(super) fn only_listed(interfaces: &[Interface], listed: &[IpAddr]) -> Option
 }
 
 /// Returns the only IPv4 address that is not loopback or link-local, or if there is none, the only such IPv6 address.
-pub(super) fn only_address(interfaces: &[Interface]) -> Result<IpAddr, InterfaceError> {
+pub(super) fn sole_routable_address(interfaces: &[Interface]) -> Result<IpAddr, InterfaceError> {
     let usable = usable(interfaces);
     let with_ipv4 = usable.clone().any(|interface| interface.address.is_ipv4());
     let mut usable = usable.filter(|interface| interface.address.is_ipv4() == with_ipv4);
     match (usable.next(), usable.next()) {
-        (None, _) => Err(InterfaceError::None),
+        (None, _) => Err(InterfaceError::NoUsableAddress),
         (Some(only), None) => Ok(only.address),
         (Some(first), Some(second)) => {
             let found: Vec<_> = [first, second]
@@ -108,7 +108,7 @@ pub(super) fn only_address(interfaces: &[Interface]) -> Result<IpAddr, Interface
                 .chain(usable)
                 .map(|interface| format!("{} {}", interface.name, interface.address))
                 .collect();
-            Err(InterfaceError::Several {
+            Err(InterfaceError::SeveralAddresses {
                 found: found.join(", "),
             })
         }
@@ -167,11 +167,15 @@ mod tests {
         let eth0 = interface("eth0", "10.0.1.5", "255.255.255.0");
         let local = interface("eth9", "169.254.172.2", "255.255.252.0");
         assert_eq!(
-            only_address(&[lo(), local, eth0.clone()]).unwrap(),
+            sole_routable_address(&[lo(), local, eth0.clone()]).unwrap(),
             eth0.address
         );
-        assert!(matches!(only_address(&[lo()]), Err(InterfaceError::None)));
-        let error = only_address(&[eth0, lo(), interface("eth1", "10.0.2.5", "255.255.255.0")]);
+        assert!(matches!(
+            sole_routable_address(&[lo()]),
+            Err(InterfaceError::NoUsableAddress)
+        ));
+        let error =
+            sole_routable_address(&[eth0, lo(), interface("eth1", "10.0.2.5", "255.255.255.0")]);
         assert_eq!(
             error.unwrap_err().to_string(),
             "this machine has several addresses (eth0 10.0.1.5, eth1 10.0.2.5); set \
@@ -184,9 +188,9 @@ mod tests {
         let eth0 = interface("eth0", "fd00::5", "ffff:ffff:ffff:ffff::");
         let local = interface("eth0", "fe80::5", "ffff:ffff:ffff:ffff::");
         let own = [lo(), local, eth0.clone()];
-        assert_eq!(only_address(&own).unwrap(), eth0.address);
+        assert_eq!(sole_routable_address(&own).unwrap(), eth0.address);
         let both = [eth0, interface("eth0", "10.0.1.5", "255.255.255.0")];
-        assert_eq!(only_address(&both).unwrap(), both[1].address);
+        assert_eq!(sole_routable_address(&both).unwrap(), both[1].address);
     }
 
     #[test]
@@ -195,7 +199,7 @@ mod tests {
         let own = [lo(), front.clone(), back.clone()];
         let listed = |all: &[&str]| {
             let all: Vec<IpAddr> = all.iter().map(|one| one.parse().unwrap()).collect();
-            only_listed(&own, &all)
+            sole_address_in_dns(&own, &all)
         };
         assert_eq!(listed(&["10.0.2.4", "10.0.2.5"]), Some(back.address));
         assert_eq!(listed(&["10.0.1.5", "10.0.2.5"]), None);

@@ -24,7 +24,7 @@ pub(crate) struct TaskMetadata {
     /// Availability Zone.
     pub zone: Option<AsciiWord>,
     /// When the task started pulling its images. `None` if the field is missing or not a valid timestamp.
-    pub pull_started: Option<Timestamp>,
+    pub image_pull_started_at: Option<Timestamp>,
     /// All containers, including those that ECS adds.
     pub containers: Vec<ContainerMetadata>,
     /// The `DockerId` of this process's container. Fetched only if the containers have different addresses.
@@ -37,7 +37,7 @@ pub(crate) struct ContainerMetadata {
     /// The container's ID, which is unique within the task.
     pub docker_id: Option<String>,
     /// Whether the container comes from the task definition (`Type` is `NORMAL`) rather than being added by ECS.
-    pub normal: bool,
+    pub is_from_task_definition: bool,
     pub created: Option<Timestamp>,
     /// The container's addresses, IPv4 first, excluding link-local ones.
     pub addresses: Vec<IpAddr>,
@@ -49,7 +49,7 @@ pub(crate) enum MetadataError {
     #[error("the request failed ({0})")]
     Request(String),
     #[error("the endpoint returned HTTP {0}")]
-    Status(u16),
+    HttpStatus(u16),
     #[error("the response is longer than {limit} bytes")]
     TooLarge { limit: usize },
     #[error("the response is truncated (JSON ends at line {line} column {column})")]
@@ -58,15 +58,15 @@ pub(crate) enum MetadataError {
     NotJson { line: usize, column: usize },
     /// The response is valid JSON but has an unexpected structure or value.
     #[error("the response is not valid task metadata v4: {what}")]
-    Shape { what: String },
+    UnexpectedStructure { what: String },
     /// A field that appears once the task is running is still missing.
     #[error("the response has no {what} yet")]
     Incomplete { what: &'static str },
     #[error("no local network interface has the address in the task metadata ({})", list(.addresses))]
-    NotLocal { addresses: Vec<IpAddr> },
+    AddressNotLocal { addresses: Vec<IpAddr> },
     /// The local interfaces could not be listed, so the address could not be checked.
     #[error(transparent)]
-    Interface(#[from] InterfaceError),
+    InterfaceListingFailed(#[from] InterfaceError),
 }
 
 impl MetadataError {
@@ -75,13 +75,13 @@ impl MetadataError {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Request(_)
-            | Self::Status(_)
+            | Self::HttpStatus(_)
             | Self::Truncated { .. }
             | Self::NotJson { .. }
             | Self::Incomplete { .. }
-            | Self::NotLocal { .. }
-            | Self::Interface(_) => true,
-            Self::TooLarge { .. } | Self::Shape { .. } => false,
+            | Self::AddressNotLocal { .. }
+            | Self::InterfaceListingFailed(_) => true,
+            Self::TooLarge { .. } | Self::UnexpectedStructure { .. } => false,
         }
     }
 }
@@ -116,7 +116,7 @@ impl TaskMetadata {
     }
 
     /// Whether the task's containers have different addresses, in which case this container must be identified by ID.
-    pub(crate) fn is_ambiguous(&self) -> bool {
+    pub(crate) fn container_addresses_differ(&self) -> bool {
         let mut addressed = self.addressed();
         let first = addressed.next();
         addressed.any(|other| Some(&other.addresses) != first.map(|first| &first.addresses))
@@ -124,9 +124,9 @@ impl TaskMetadata {
 
     /// The container's creation time, or else the start of the image pull, in Unix milliseconds. It is used to order
     /// tasks by age. Both timestamps come from ECS's clock.
-    pub(crate) fn created(&self) -> Option<u64> {
+    pub(crate) fn created_at_unix_ms(&self) -> Option<u64> {
         let own = self.own().and_then(|own| own.created);
-        let created = own.or(self.pull_started)?;
+        let created = own.or(self.image_pull_started_at)?;
         u64::try_from(created.as_millisecond()).ok()
     }
 
@@ -144,7 +144,7 @@ impl TaskMetadata {
             Some(id) => self
                 .addressed()
                 .find(|other| other.docker_id.as_ref() == Some(id)),
-            None if self.is_ambiguous() => None,
+            None if self.container_addresses_differ() => None,
             None => self.addressed().next(),
         }
     }
@@ -154,7 +154,7 @@ impl TaskMetadata {
     fn addressed(&self) -> impl Iterator<Item = &ContainerMetadata> {
         self.containers
             .iter()
-            .filter(|one| one.normal && !one.addresses.is_empty())
+            .filter(|one| one.is_from_task_definition && !one.addresses.is_empty())
     }
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataE
         family: checked("Family", raw.family, AsciiWord::new)?,
         revision_number: checked("Revision", raw.revision, AsciiWord::new)?,
         zone: checked("AvailabilityZone", raw.availability_zone, AsciiWord::new)?,
-        pull_started: time(raw.pull_started_at.as_deref()),
+        image_pull_started_at: time(raw.pull_started_at.as_deref()),
         containers: containers?,
         own_docker_id: None,
     })
@@ -231,10 +231,10 @@ impl RawContainer {
         }
         // The sort is stable, so addresses of the same family stay in interface order.
         addresses.sort_by_key(IpAddr::is_ipv6);
-        let normal = self.r#type.as_deref() == Some("NORMAL");
+        let is_from_task_definition = self.r#type.as_deref() == Some("NORMAL");
         Ok(ContainerMetadata {
             docker_id: present(self.docker_id),
-            normal,
+            is_from_task_definition,
             created: time(self.created_at.as_deref()),
             addresses,
         })
@@ -260,7 +260,7 @@ fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, MetadataError> {
             Category::Eof => MetadataError::Truncated { line, column },
             Category::Syntax | Category::Io => MetadataError::NotJson { line, column },
             // serde's message quotes the offending value, which may contain line breaks.
-            Category::Data => MetadataError::Shape {
+            Category::Data => MetadataError::UnexpectedStructure {
                 what: one_line(&error.to_string()),
             },
         }
@@ -287,14 +287,14 @@ fn checked<T>(
 }
 
 fn shape(field: &str, value: &str) -> MetadataError {
-    MetadataError::Shape {
+    MetadataError::UnexpectedStructure {
         what: format!("{field} is \"{}\"", one_line(value)),
     }
 }
 
 /// Escapes and truncates untrusted text for a one-line message.
 fn one_line(text: &str) -> String {
-    crate::config::Printable::new(text).as_str().to_owned()
+    crate::config::LogSafeText::new(text).as_str().to_owned()
 }
 
 #[cfg(test)]

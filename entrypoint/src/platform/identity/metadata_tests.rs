@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::config::Config;
-use crate::platform::identity::{IdentitySource, Interface, Machine, from_metadata};
+use crate::platform::identity::{AddressSource, HostNetworkInfo, Interface, from_metadata};
 
 const ARN: &str =
     "arn:aws:ecs:eu-central-1:123456789012:task/search/00112233445566778899aabbccddeeff";
@@ -64,14 +64,14 @@ fn config(entries: &[(&str, &str)]) -> Config {
     Config::from_env(&map).unwrap()
 }
 
-fn machine(addresses: &[&str]) -> Machine {
+fn machine(addresses: &[&str]) -> HostNetworkInfo {
     let interfaces = addresses.iter().enumerate().map(|(n, address)| Interface {
         name: format!("eth{n}"),
         address: address.parse().unwrap(),
         netmask: None,
         loopback: false,
     });
-    Machine {
+    HostNetworkInfo {
         interfaces: interfaces.collect(),
         hostname: None,
     }
@@ -87,7 +87,7 @@ fn the_documented_shape_gives_an_identity() {
     assert_eq!(identity.revision.as_deref(), Some("qdrant:17"));
     assert_eq!(identity.service, "qdrant-search");
     assert_eq!(identity.task_arn.as_deref(), Some(ARN));
-    assert_eq!(identity.source, IdentitySource::Metadata);
+    assert_eq!(identity.address_source, AddressSource::Metadata);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn overrides_apply_field_by_field() {
     ]);
     let identity = from_metadata(&config, &metadata, &machine(&[])).unwrap();
     assert_eq!(identity.address.to_string(), "192.0.2.7");
-    assert_eq!(identity.source, IdentitySource::Environment);
+    assert_eq!(identity.address_source, AddressSource::Environment);
     assert_eq!(
         (identity.task.as_str(), identity.service.as_str()),
         ("t", "s")
@@ -191,7 +191,7 @@ fn among_different_containers_ours_is_found_by_its_id() {
         task["Containers"].as_array_mut().unwrap().insert(0, other);
     })
     .unwrap();
-    assert!(metadata.is_ambiguous());
+    assert!(metadata.container_addresses_differ());
     assert!(metadata.own_addresses().is_err(), "chosen blindly");
     let bare = container("00112233445566778899aabbccddeeff-2", "10.0.17.42").to_string();
     metadata.own_docker_id = Some(parse_own_docker_id(bare.as_bytes()).unwrap());
@@ -210,7 +210,7 @@ fn containers_that_share_their_address_need_no_id() {
         task["Containers"].as_array_mut().unwrap().insert(0, other);
     })
     .unwrap();
-    assert!(!metadata.is_ambiguous());
+    assert!(!metadata.container_addresses_differ());
     assert_eq!(metadata.own_addresses().unwrap().len(), 1);
 }
 
@@ -240,7 +240,7 @@ fn an_invalid_structure_is_a_permanent_one_line_error() {
     ] {
         let error = answer.expect_err(what);
         assert!(
-            matches!(error, MetadataError::Shape { .. }),
+            matches!(error, MetadataError::UnexpectedStructure { .. }),
             "{what}: {error:?}"
         );
         assert!(!error.is_transient(), "{what}");
@@ -255,7 +255,10 @@ fn an_invalid_structure_is_a_permanent_one_line_error() {
     ] {
         let metadata = changed(|task| task["TaskARN"] = json!(arn)).unwrap();
         assert!(
-            matches!(metadata.task_id(), Err(MetadataError::Shape { .. })),
+            matches!(
+                metadata.task_id(),
+                Err(MetadataError::UnexpectedStructure { .. })
+            ),
             "{arn}"
         );
     }
@@ -367,7 +370,7 @@ proptest! {
 
 #[test]
 fn a_task_is_as_old_as_its_container() {
-    let of = |change: &dyn Fn(&mut Value)| changed(change).unwrap().created();
+    let of = |change: &dyn Fn(&mut Value)| changed(change).unwrap().created_at_unix_ms();
     let millisecond = |text: &str| {
         let at: jiff::Timestamp = text.parse().unwrap();
         u64::try_from(at.as_millisecond()).ok()

@@ -35,7 +35,7 @@ pub(crate) struct Identity {
     /// The task definition as `family:revision`.
     pub revision: Option<String>,
     /// When ECS created the task, in Unix milliseconds by ECS's clock.
-    pub created: Option<u64>,
+    pub created_at_unix_ms: Option<u64>,
     /// The service name that identifies the cluster. It comes from the configuration, from ECS or from the default, in
     /// that order.
     pub service: String,
@@ -44,14 +44,14 @@ pub(crate) struct Identity {
     /// ARN of the task; `None` outside ECS.
     pub task_arn: Option<String>,
     /// ARN (on Fargate) or name of the ECS cluster; `None` outside ECS.
-    pub cluster: Option<String>,
+    pub ecs_cluster: Option<String>,
     /// How `address` was determined.
-    pub source: IdentitySource,
+    pub address_source: AddressSource,
 }
 
 /// How this task's IP address was determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IdentitySource {
+pub(crate) enum AddressSource {
     /// ECS task metadata.
     Metadata,
     /// `ENTRYPOINT_ADDRESS`.
@@ -82,14 +82,14 @@ pub(crate) enum IdentityError {
 
 /// The machine's interfaces and host name, passed as a value so that tests do not depend on the real machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Machine {
+pub(crate) struct HostNetworkInfo {
     /// Every network interface that is up, once for each of its addresses.
     pub interfaces: Vec<Interface>,
     /// The host name, if it is a valid task ID.
     pub hostname: Option<SafeName>,
 }
 
-impl Machine {
+impl HostNetworkInfo {
     pub(crate) fn observe() -> Result<Self, InterfaceError> {
         Ok(Self {
             interfaces: interface::list()?,
@@ -109,18 +109,23 @@ pub(crate) async fn discover(
     match &config.aws.metadata_uri {
         // List the interfaces on every attempt, because the task's interface may come up late.
         Some(uri) => {
-            crate::platform::identity::fetch_metadata::until_usable(http, uri, limit, |answer| {
-                from_metadata(config, answer, &Machine::observe()?)
-            })
+            crate::platform::identity::fetch_metadata::fetch_until_usable(
+                http,
+                uri,
+                limit,
+                |answer| from_metadata(config, answer, &HostNetworkInfo::observe()?),
+            )
             .await
         }
         None => {
-            let machine = Machine::observe()?;
+            let machine = HostNetworkInfo::observe()?;
             match from_machine(config, &machine) {
-                Err(IdentityError::Interface(several @ InterfaceError::Several { .. })) => {
+                Err(IdentityError::Interface(
+                    several @ InterfaceError::SeveralAddresses { .. },
+                )) => {
                     let address = listed_address(config, &machine, limit).await;
                     let address = address.ok_or(IdentityError::Interface(several))?;
-                    Ok(of_machine(config, &machine, address, IdentitySource::Dns))
+                    Ok(of_machine(config, &machine, address, AddressSource::Dns))
                 }
                 known => known,
             }
@@ -130,12 +135,16 @@ pub(crate) async fn discover(
 
 /// Finds the local address that appears in the service's DNS records. In a container with several networks, this
 /// selects the one that the tasks share. Retries for up to `limit`, because registration may be delayed.
-async fn listed_address(config: &Config, machine: &Machine, limit: Duration) -> Option<IpAddr> {
-    let resolver = Resolver::configured(config).ok()??;
+async fn listed_address(
+    config: &Config,
+    machine: &HostNetworkInfo,
+    limit: Duration,
+) -> Option<IpAddr> {
+    let resolver = Resolver::from_config(config).ok()??;
     let began = tokio::time::Instant::now();
     loop {
         let answer = resolver.lookup().await;
-        let found = interface::only_listed(&machine.interfaces, answer.addresses());
+        let found = interface::sole_address_in_dns(&machine.interfaces, answer.addresses());
         if found.is_some() || began.elapsed() >= limit {
             return found;
         }
@@ -147,11 +156,11 @@ async fn listed_address(config: &Config, machine: &Machine, limit: Duration) -> 
 pub(crate) fn from_metadata(
     config: &Config,
     metadata: &TaskMetadata,
-    machine: &Machine,
+    machine: &HostNetworkInfo,
 ) -> Result<Identity, MetadataError> {
-    let (address, source) = match config.address {
-        Some(address) => (address, IdentitySource::Environment),
-        None => (own_address(metadata, machine)?, IdentitySource::Metadata),
+    let (address, address_source) = match config.address {
+        Some(address) => (address, AddressSource::Environment),
+        None => (own_address(metadata, machine)?, AddressSource::Metadata),
     };
     let task = match &config.task_id {
         Some(task) => task.clone(),
@@ -170,22 +179,25 @@ pub(crate) fn from_metadata(
             Some(revision) => Some(revision.as_str().to_owned()),
             None => metadata.revision(),
         },
-        created: metadata.created(),
+        created_at_unix_ms: metadata.created_at_unix_ms(),
         service: service.map_or(DEFAULT_SERVICE, SafeName::as_str).to_owned(),
         ecs_service: metadata.service.as_ref().map(SafeName::to_string),
         task_arn: metadata.task_arn.clone(),
-        cluster: metadata.cluster.clone(),
-        source,
+        ecs_cluster: metadata.cluster.clone(),
+        address_source,
     })
 }
 
 /// The identity of a process that runs outside ECS.
-pub(crate) fn from_machine(config: &Config, machine: &Machine) -> Result<Identity, IdentityError> {
+pub(crate) fn from_machine(
+    config: &Config,
+    machine: &HostNetworkInfo,
+) -> Result<Identity, IdentityError> {
     let (address, source) = match config.address {
-        Some(address) => (address, IdentitySource::Environment),
+        Some(address) => (address, AddressSource::Environment),
         None => (
-            interface::only_address(&machine.interfaces)?,
-            IdentitySource::Interface,
+            interface::sole_routable_address(&machine.interfaces)?,
+            AddressSource::Interface,
         ),
     };
     Ok(of_machine(config, machine, address, source))
@@ -193,9 +205,9 @@ pub(crate) fn from_machine(config: &Config, machine: &Machine) -> Result<Identit
 
 fn of_machine(
     config: &Config,
-    machine: &Machine,
+    machine: &HostNetworkInfo,
     address: IpAddr,
-    source: IdentitySource,
+    address_source: AddressSource,
 ) -> Identity {
     let task = config
         .task_id
@@ -213,7 +225,7 @@ fn of_machine(
             .revision
             .as_ref()
             .map(|revision| revision.as_str().to_owned()),
-        created: None,
+        created_at_unix_ms: None,
         service: config
             .service
             .as_ref()
@@ -221,17 +233,20 @@ fn of_machine(
             .to_owned(),
         ecs_service: None,
         task_arn: None,
-        cluster: None,
-        source,
+        ecs_cluster: None,
+        address_source,
     }
 }
 
 /// The first of the task's addresses that is local to this machine, preferring IPv4.
-fn own_address(metadata: &TaskMetadata, machine: &Machine) -> Result<IpAddr, MetadataError> {
+fn own_address(
+    metadata: &TaskMetadata,
+    machine: &HostNetworkInfo,
+) -> Result<IpAddr, MetadataError> {
     let addresses = metadata.own_addresses()?;
     addresses
         .iter()
         .find(|address| interface::is_local_address(&machine.interfaces, **address))
         .copied()
-        .ok_or(MetadataError::NotLocal { addresses })
+        .ok_or(MetadataError::AddressNotLocal { addresses })
 }

@@ -21,12 +21,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-pub(crate) use self::port::Port;
+pub(crate) use self::port::TlsDetectingListener;
 use crate::config::{Certificates, Config};
 use crate::events;
 use crate::log::error_chain;
 use crate::platform::disk::DiskError;
-use crate::store::authority::Authority;
+use crate::store::authority::CertificateAuthority;
 use crate::store::records::{StoreRecordError, StoreRecords};
 
 /// The certificate path in Qdrant's default configuration file, which is set whether or not the file exists.
@@ -40,7 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum TlsError {
     /// A certificate or key file cannot be read.
     #[error("cannot read the TLS file {path}")]
-    File {
+    UnreadableFile {
         path: PathBuf,
         #[source]
         source: pem::Error,
@@ -49,7 +49,7 @@ pub(crate) enum TlsError {
     #[error(
         "other tasks would reject the certificate {path}: it must be valid for the address {address} and be signed by QDRANT__TLS__CA_CERT; unset the QDRANT__TLS__* variables to let each task generate its own"
     )]
-    Refused {
+    UnacceptableOwnCertificate {
         path: PathBuf,
         address: IpAddr,
         #[source]
@@ -57,7 +57,7 @@ pub(crate) enum TlsError {
     },
     /// The CA file contains no usable trust anchor.
     #[error("cannot load the CA certificate in {path}")]
-    Authority {
+    UnusableCaFile {
         path: PathBuf,
         #[source]
         source: VerifierBuilderError,
@@ -66,7 +66,7 @@ pub(crate) enum TlsError {
     #[error(
         "QDRANT__CLUSTER__P2P__ENABLE_TLS: this task's address is {0}, and Qdrant 1.19 cannot verify a peer certificate for an IPv6 address; give the task an IPv4 address or unset the variable"
     )]
-    Ipv6(IpAddr),
+    Ipv6Unsupported(IpAddr),
     #[error("cannot generate a TLS certificate")]
     Generate(#[from] rcgen::Error),
     /// A generated certificate could not be written to disk.
@@ -76,7 +76,7 @@ pub(crate) enum TlsError {
     Store(#[source] StoreRecordError),
     /// rustls rejected the configuration.
     #[error("cannot set up TLS")]
-    Setup(#[from] rustls::Error),
+    RustlsConfig(#[from] rustls::Error),
 }
 
 /// The paths of the PEM files that Qdrant and the entrypoint both use.
@@ -112,7 +112,7 @@ impl Tls {
             return Ok(None);
         }
         if qdrant.p2p_tls && address.is_ipv6() {
-            return Err(TlsError::Ipv6(address));
+            return Err(TlsError::Ipv6Unsupported(address));
         }
         let files = match user_provided(&qdrant.certificates) {
             Some(files) => files,
@@ -131,22 +131,22 @@ impl Tls {
     }
 
     /// The client configuration for requests to Qdrant.
-    pub(crate) fn client(&self) -> &wire::Tls {
+    pub(crate) fn qdrant_client_config(&self) -> &wire::Tls {
         &self.client
     }
 
     /// The client configuration for other tasks' control ports, if they use TLS.
-    pub(crate) fn between_tasks(&self) -> Option<&wire::Tls> {
+    pub(crate) fn control_port_client_config(&self) -> Option<&wire::Tls> {
         self.everywhere.then_some(&self.client)
     }
 
     /// The server configuration for the control port, if it uses TLS.
-    pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn control_port_server_config(&self) -> Option<Arc<ServerConfig>> {
         self.everywhere.then(|| Arc::clone(&self.server))
     }
 
     /// The environment variables that point Qdrant at the certificate files.
-    pub(crate) fn env(&self) -> impl Iterator<Item = (OsString, OsString)> {
+    pub(crate) fn qdrant_env(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let Files { cert, key, ca } = self.files.clone();
         [
             ("QDRANT__TLS__CERT", cert),
@@ -179,15 +179,15 @@ async fn make(
     address: IpAddr,
     records: &mut StoreRecords,
 ) -> Result<Files, TlsError> {
-    let dir = own::CertificateDir::below(&config.qdrant.storage_path)?;
+    let dir = own::CertificateDir::create_in(&config.qdrant.storage_path)?;
     let has_valid_cert = dir.files().accepted_at(address).is_ok();
     let ours = match dir.authority() {
         Some(ours) => ours,
-        None => Authority::new()?,
+        None => CertificateAuthority::new()?,
     };
     let began = Instant::now();
     let authority = loop {
-        match records.authority(&ours).await {
+        match records.ensure_certificate_authority(&ours).await {
             Ok(authority) => break authority,
             Err(why) if has_valid_cert => {
                 tracing::warn!(
@@ -224,7 +224,7 @@ impl Files {
     fn accepted_at(&self, address: IpAddr) -> Result<Identity, TlsError> {
         let file = |path: &Path| {
             let path = path.to_owned();
-            move |source| TlsError::File { path, source }
+            move |source| TlsError::UnreadableFile { path, source }
         };
         let all = |path: &Path| -> Result<Vec<_>, TlsError> {
             let found = CertificateDer::pem_file_iter(path).map_err(file(path))?;
@@ -241,12 +241,12 @@ impl Files {
         let roots = Arc::new(roots);
         let identity = Identity { chain, key, roots };
         identity.verify(address).map_err(|problem| match problem {
-            Problem::Certificate(source) => TlsError::Refused {
+            Problem::Certificate(source) => TlsError::UnacceptableOwnCertificate {
                 path: self.cert.clone(),
                 address,
                 source,
             },
-            Problem::Authority(source) => TlsError::Authority {
+            Problem::Authority(source) => TlsError::UnusableCaFile {
                 path: self.ca.clone(),
                 source,
             },

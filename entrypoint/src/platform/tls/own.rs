@@ -14,15 +14,15 @@ use rcgen::{
 use super::Files;
 use crate::platform::disk;
 use crate::platform::disk::DiskError;
-use crate::store::authority::Authority;
+use crate::store::authority::CertificateAuthority;
 
 /// A certificate with its key, in PEM.
-pub(super) struct Issued {
+pub(super) struct IssuedCertificate {
     certificate: String,
     key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a new self-signed CA.
     pub(super) fn new() -> Result<Self, rcgen::Error> {
         let key = KeyPair::generate()?;
@@ -38,7 +38,7 @@ impl Authority {
         &self,
         address: IpAddr,
         name: Option<&str>,
-    ) -> Result<Issued, rcgen::Error> {
+    ) -> Result<IssuedCertificate, rcgen::Error> {
         let issuer = Issuer::new(ca_params(), KeyPair::from_pem(&self.key)?);
         let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let mut names: Vec<_> = loopback
@@ -57,7 +57,7 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         let key = KeyPair::generate()?;
-        Ok(Issued {
+        Ok(IssuedCertificate {
             certificate: params.signed_by(&key, &issuer)?.pem(),
             key: key.serialize_pem(),
         })
@@ -81,7 +81,7 @@ pub(super) struct CertificateDir(PathBuf);
 impl CertificateDir {
     const AUTHORITY: &str = "authority.json";
 
-    pub(super) fn below(storage: &Path) -> Result<Self, DiskError> {
+    pub(super) fn create_in(storage: &Path) -> Result<Self, DiskError> {
         Ok(Self(disk::create_private_dir(storage, "tls")?))
     }
 
@@ -95,12 +95,16 @@ impl CertificateDir {
 
     /// Returns the CA that signed the local certificate, or `None` if its file is missing or unreadable. The caller
     /// then generates a new CA.
-    pub(super) fn authority(&self) -> Option<Authority> {
+    pub(super) fn authority(&self) -> Option<CertificateAuthority> {
         let text = fs::read(self.0.join(Self::AUTHORITY)).ok()?;
         serde_json::from_slice(&text).ok()
     }
 
-    pub(super) fn save(&self, by: &Authority, issued: &Issued) -> Result<(), DiskError> {
+    pub(super) fn save(
+        &self,
+        by: &CertificateAuthority,
+        issued: &IssuedCertificate,
+    ) -> Result<(), DiskError> {
         let authority = serde_json::json!(by).to_string();
         for (name, text) in [
             ("ca.pem", &by.certificate),
@@ -108,7 +112,7 @@ impl CertificateDir {
             ("cert.pem", &issued.certificate),
             (Self::AUTHORITY, &authority),
         ] {
-            disk::replace(&self.0, name, text.as_bytes())?;
+            disk::replace_atomically(&self.0, name, text.as_bytes())?;
         }
         Ok(())
     }

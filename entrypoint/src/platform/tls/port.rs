@@ -22,16 +22,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKLOG: usize = 64;
 
 /// A TLS or plain TCP connection.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+pub(crate) trait MaybeTlsStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> MaybeTlsStream for T {}
 
 /// An axum listener that detects TLS from each connection's first byte.
-pub(crate) struct Port {
-    ready: mpsc::Receiver<(Box<dyn Stream>, SocketAddr)>,
+pub(crate) struct TlsDetectingListener {
+    ready: mpsc::Receiver<(Box<dyn MaybeTlsStream>, SocketAddr)>,
     at: SocketAddr,
 }
 
-impl Port {
+impl TlsDetectingListener {
     /// Takes over `listener`.
     ///
     /// # Errors
@@ -60,7 +60,7 @@ impl Port {
     }
 }
 
-async fn negotiate(stream: TcpStream, tls: TlsAcceptor) -> io::Result<Box<dyn Stream>> {
+async fn negotiate(stream: TcpStream, tls: TlsAcceptor) -> io::Result<Box<dyn MaybeTlsStream>> {
     let mut first = [0];
     match stream.peek(&mut first).await? {
         1 if first == [HANDSHAKE] => Ok(Box::new(tls.accept(stream).await?)),
@@ -68,8 +68,8 @@ async fn negotiate(stream: TcpStream, tls: TlsAcceptor) -> io::Result<Box<dyn St
     }
 }
 
-impl Listener for Port {
-    type Io = Box<dyn Stream>;
+impl Listener for TlsDetectingListener {
+    type Io = Box<dyn MaybeTlsStream>;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {

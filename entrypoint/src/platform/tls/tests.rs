@@ -58,7 +58,8 @@ impl Service {
 async fn serve(tls: &Tls) -> SocketAddr {
     let listener = TcpListener::bind((HERE, 0)).await.unwrap();
     let at = listener.local_addr().unwrap();
-    let port = Port::new(listener, tls.server().unwrap()).unwrap();
+    let port =
+        TlsDetectingListener::new(listener, tls.control_port_server_config().unwrap()).unwrap();
     let router = Router::new().route("/readyz", get(|| async { "yes" }));
     tokio::spawn(async move { axum::serve(port, router).await });
     at
@@ -81,11 +82,14 @@ async fn only_tasks_that_share_a_store_trust_each_other() {
     let one = service.task("one", "127.0.0.1").await;
     let two = service.task("two", "10.0.0.2").await;
     let at = serve(&one).await;
-    assert_eq!(ask("https", at, Some(two.client())).await, "ready");
+    assert_eq!(
+        ask("https", at, Some(two.qdrant_client_config())).await,
+        "ready"
+    );
     // Plain HTTP also works, because load balancer health checks need it.
     assert_eq!(ask("http", at, None).await, "ready");
     let stranger = Service::new().task("x", "127.0.0.1").await;
-    for tls in [None, Some(stranger.client())] {
+    for tls in [None, Some(stranger.qdrant_client_config())] {
         let why = ask("https", at, tls).await;
         assert!(why.contains("certificate"), "{why}");
     }
@@ -100,7 +104,7 @@ async fn qdrant_gets_the_ca_if_only_its_rest_port_uses_tls() {
     let service = Service::new();
     let plain_peers = [("QDRANT__CLUSTER__P2P__ENABLE_TLS", "false")];
     let tls = service.try_task("one", HERE, &plain_peers).await;
-    let env: BTreeMap<_, _> = tls.unwrap().unwrap().env().collect();
+    let env: BTreeMap<_, _> = tls.unwrap().unwrap().qdrant_env().collect();
     let ca = &env[std::ffi::OsStr::new("QDRANT__TLS__CA_CERT")];
     let pem = std::fs::read_to_string(ca).unwrap();
     assert!(pem.contains("BEGIN CERTIFICATE"), "{pem}");
@@ -114,7 +118,10 @@ async fn a_certificate_is_kept_until_the_address_changes() {
     let (cert, roots) = (read(&first), first.files.clone());
     assert!(roots.accepted_at("10.0.0.1".parse().unwrap()).is_ok());
     let elsewhere = roots.accepted_at("10.0.0.2".parse().unwrap());
-    assert!(matches!(elsewhere, Err(TlsError::Refused { .. })));
+    assert!(matches!(
+        elsewhere,
+        Err(TlsError::UnacceptableOwnCertificate { .. })
+    ));
     let again = service.task("one", "10.0.0.1").await;
     assert_eq!(read(&again), cert);
     // The certificate is also kept while the store is unavailable.
@@ -198,7 +205,10 @@ async fn plain_http_fallback_is_allowed_only_with_mixed_tls() {
     let at = listener.local_addr().unwrap();
     let router = Router::new().route("/readyz", get(|| async { "yes" }));
     tokio::spawn(async move { axum::serve(listener, router).await });
-    assert_eq!(ask("https", at, Some(lenient.client())).await, "ready");
-    let why = ask("https", at, Some(strict.client())).await;
+    assert_eq!(
+        ask("https", at, Some(lenient.qdrant_client_config())).await,
+        "ready"
+    );
+    let why = ask("https", at, Some(strict.qdrant_client_config())).await;
     assert!(why.contains("the server does not speak TLS"), "{why}");
 }

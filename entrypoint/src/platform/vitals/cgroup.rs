@@ -15,33 +15,34 @@ pub struct Memory {
     pub limit: Option<u64>,
     /// Memory that is not backed by a file, which the kernel cannot reclaim.
     pub anonymous: Option<u64>,
-    /// The size of the page cache.
-    pub cache: Option<u64>,
-    /// The part of the page cache that is memory-mapped.
-    pub mapped: Option<u64>,
+    #[serde(rename = "cache")]
+    pub page_cache: Option<u64>,
+    #[serde(rename = "mapped")]
+    pub mapped_page_cache: Option<u64>,
     /// The inactive part of the page cache, which the kernel reclaims first.
-    pub inactive: Option<u64>,
+    #[serde(rename = "inactive")]
+    pub inactive_page_cache: Option<u64>,
 }
 
 impl Memory {
     /// Usage minus the inactive page cache, as Kubernetes defines the working set.
     pub fn working_set(&self) -> Option<u64> {
-        Some(self.used.saturating_sub(self.inactive?))
+        Some(self.used.saturating_sub(self.inactive_page_cache?))
     }
 }
 
 /// The container's cumulative CPU usage and throttling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cpu {
-    /// CPU time consumed, in seconds.
-    pub used: f64,
+    #[serde(rename = "used")]
+    pub used_seconds: f64,
     /// The number of elapsed CPU quota periods.
-    pub periods: Option<u64>,
-    /// The number of periods in which the container was throttled.
-    pub throttled: Option<u64>,
-    /// The total time throttled, in seconds.
+    #[serde(rename = "periods")]
+    pub quota_periods: Option<u64>,
+    #[serde(rename = "throttled")]
+    pub throttled_periods: Option<u64>,
     #[serde(rename = "held_back")]
-    pub throttled_time: Option<f64>,
+    pub throttled_seconds: Option<f64>,
 }
 
 /// The candidate directories for this process's cgroup files, most likely first.
@@ -83,9 +84,9 @@ impl Cgroup {
             used,
             limit: limits.into_iter().flatten().min(),
             anonymous: of(&["anon", "total_rss", "rss"]),
-            cache: of(&["file", "total_cache", "cache"]),
-            mapped: of(&["file_mapped", "total_mapped_file", "mapped_file"]),
-            inactive: of(&["inactive_file", "total_inactive_file"]),
+            page_cache: of(&["file", "total_cache", "cache"]),
+            mapped_page_cache: of(&["file_mapped", "total_mapped_file", "mapped_file"]),
+            inactive_page_cache: of(&["inactive_file", "total_inactive_file"]),
         })
     }
 
@@ -95,10 +96,10 @@ impl Cgroup {
         let nanos = |count: u64| count as f64 / 1e9;
         let old = || number(&self.cpu, &["cpuacct.usage"]).map(nanos);
         Some(Cpu {
-            used: micros("usage_usec").or_else(old)?,
-            periods: stat.get("nr_periods").copied(),
-            throttled: stat.get("nr_throttled").copied(),
-            throttled_time: micros("throttled_usec")
+            used_seconds: micros("usage_usec").or_else(old)?,
+            quota_periods: stat.get("nr_periods").copied(),
+            throttled_periods: stat.get("nr_throttled").copied(),
+            throttled_seconds: micros("throttled_usec")
                 .or_else(|| stat.get("throttled_time").copied().map(nanos)),
         })
     }
@@ -185,10 +186,16 @@ mod tests {
         let memory = cgroup.memory().unwrap();
         assert_eq!((memory.used, memory.limit), (900, Some(1000)));
         assert_eq!(memory.working_set(), Some(800));
-        assert_eq!((memory.anonymous, memory.mapped), (Some(300), Some(200)));
+        assert_eq!(
+            (memory.anonymous, memory.mapped_page_cache),
+            (Some(300), Some(200))
+        );
         let cpu = cgroup.cpu().unwrap();
-        assert_eq!((cpu.used, cpu.throttled_time), (2.5, Some(0.5)));
-        assert_eq!((cpu.periods, cpu.throttled), (Some(10), Some(3)));
+        assert_eq!((cpu.used_seconds, cpu.throttled_seconds), (2.5, Some(0.5)));
+        assert_eq!(
+            (cpu.quota_periods, cpu.throttled_periods),
+            (Some(10), Some(3))
+        );
     }
 
     #[test]
@@ -216,7 +223,7 @@ mod tests {
         let cgroup = Cgroup::find(root.path());
         assert_eq!(cgroup.memory().unwrap().limit, Some(5000));
         let cpu = cgroup.cpu().unwrap();
-        assert_eq!((cpu.used, cpu.throttled_time), (1.5, Some(1.0)));
+        assert_eq!((cpu.used_seconds, cpu.throttled_seconds), (1.5, Some(1.0)));
     }
 
     #[test]

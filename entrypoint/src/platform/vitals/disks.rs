@@ -13,16 +13,15 @@ use tokio::task::JoinHandle;
 /// How long to wait for `statvfs`. A later result is picked up by the next sample.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a directory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DirectoryRole {
     /// Qdrant's data.
     Storage,
-    /// Temporary files.
     Temporary,
     /// The store that holds the backups, if it is a directory.
-    Repository,
+    #[serde(rename = "repository")]
+    BackupStore,
 }
 
 impl DirectoryRole {
@@ -31,14 +30,14 @@ impl DirectoryRole {
         match self {
             Self::Storage => "storage",
             Self::Temporary => "temporary",
-            Self::Repository => "repository",
+            Self::BackupStore => "repository",
         }
     }
 }
 
 /// The capacity and free space of one file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Disk {
+pub struct DiskSpace {
     /// Total size in bytes.
     pub size: u64,
     /// Bytes available to unprivileged processes such as Qdrant.
@@ -49,33 +48,33 @@ pub struct Disk {
     pub inodes_free: u64,
 }
 
-impl Disk {
+impl DiskSpace {
     /// Used and total bytes. Space reserved for root counts as used.
-    pub fn usage(&self) -> Usage {
+    pub fn used_and_total_bytes(&self) -> Usage {
         Usage {
-            used: self.size.saturating_sub(self.free),
-            size: self.size,
+            used_bytes: self.size.saturating_sub(self.free),
+            total_bytes: self.size,
         }
     }
 }
 
 /// The directories whose file systems are monitored.
 #[derive(Debug)]
-pub(crate) struct Disks {
+pub(crate) struct MonitoredDirectories {
     all: Vec<(DirectoryRole, PathBuf, PendingStat)>,
 }
 
 /// A `statvfs` call that has not returned yet.
-type PendingStat = Option<JoinHandle<Option<Disk>>>;
+type PendingStat = Option<JoinHandle<Option<DiskSpace>>>;
 
-impl Disks {
+impl MonitoredDirectories {
     pub(crate) fn new(all: impl IntoIterator<Item = (DirectoryRole, PathBuf)>) -> Self {
         let all = all.into_iter().map(|(place, path)| (place, path, None));
         Self { all: all.collect() }
     }
 
     /// Returns the usage of the file systems that respond in time.
-    pub(crate) async fn observe(&mut self) -> BTreeMap<DirectoryRole, Disk> {
+    pub(crate) async fn observe(&mut self) -> BTreeMap<DirectoryRole, DiskSpace> {
         let mut found = BTreeMap::new();
         for (place, path, pending) in &mut self.all {
             let running = pending.get_or_insert_with(|| {
@@ -94,11 +93,11 @@ impl Disks {
 }
 
 /// Measures the file system that contains `path`. If `path` does not exist yet, uses its nearest existing ancestor.
-pub(crate) fn disk_space(path: &Path) -> Option<Disk> {
+pub(crate) fn disk_space(path: &Path) -> Option<DiskSpace> {
     let existing = path.ancestors().find(|path| path.exists())?;
     let stat = statvfs(existing).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-    Some(Disk {
+    Some(DiskSpace {
         size: bytes(stat.blocks()),
         free: bytes(stat.blocks_available()),
         inodes: stat.files(),
@@ -113,7 +112,7 @@ mod tests {
     #[tokio::test]
     async fn a_missing_directory_uses_its_parents_file_system() {
         let folder = tempfile::tempdir().unwrap();
-        let mut disks = Disks::new([
+        let mut disks = MonitoredDirectories::new([
             (DirectoryRole::Storage, folder.path().to_owned()),
             (DirectoryRole::Temporary, folder.path().join("not/yet")),
         ]);
@@ -130,6 +129,6 @@ mod tests {
         let size = |place| found.get(&place).unwrap().size;
         assert!(size(DirectoryRole::Storage) > 0);
         assert_eq!(size(DirectoryRole::Storage), size(DirectoryRole::Temporary));
-        assert!(!found.contains_key(&DirectoryRole::Repository));
+        assert!(!found.contains_key(&DirectoryRole::BackupStore));
     }
 }

@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use planner::alarms::{ActiveAlarm, AlarmName};
-use planner::capacity::{Capacity, Usage};
+use planner::capacity::{Usage, UsageHistory};
 use serde::{Deserialize, Serialize};
 
 use self::cgroup::Cgroup;
 pub(crate) use self::cgroup::{Cpu, Memory};
-use self::disks::Disks;
-pub(crate) use self::disks::{DirectoryRole, Disk, disk_space};
-pub(crate) use self::pressure::ClientPressure;
-pub(crate) use self::process::{Network, Process};
+use self::disks::MonitoredDirectories;
+pub(crate) use self::disks::{DirectoryRole, DiskSpace, disk_space};
+pub(crate) use self::pressure::ClientLoadDetector;
+pub(crate) use self::process::{NetworkTraffic, ProcessUsage};
 use crate::config::{Config, StoreUrl};
 use crate::platform::oom::CgroupPaths;
 
@@ -36,13 +36,13 @@ pub struct Vitals {
     pub cpu: Option<Cpu>,
     /// The usage of each file system that responded in time.
     #[serde(default)]
-    pub disks: BTreeMap<DirectoryRole, Disk>,
+    pub disks: BTreeMap<DirectoryRole, DiskSpace>,
     /// The resource usage of the Qdrant process, if it is running.
     #[serde(default)]
-    pub qdrant: Option<Process>,
+    pub qdrant: Option<ProcessUsage>,
     /// The container's network traffic.
     #[serde(default)]
-    pub network: Option<Network>,
+    pub network: Option<NetworkTraffic>,
     /// The number of processes in this container that the OOM killer has killed.
     #[serde(default)]
     pub oom_kills: Option<u64>,
@@ -52,11 +52,11 @@ pub struct Vitals {
 pub(crate) struct Sampler {
     cgroup: Cgroup,
     kills: CgroupPaths,
-    disks: Disks,
+    disks: MonitoredDirectories,
     began: Instant,
-    memory: Capacity,
-    mappings: Capacity,
-    storage: Capacity,
+    memory: UsageHistory,
+    mappings: UsageHistory,
+    storage: UsageHistory,
     /// The last OOM kill count, and when it last increased.
     killed: Option<(u64, Option<Instant>)>,
 }
@@ -71,7 +71,7 @@ impl Sampler {
         let places = [
             (DirectoryRole::Storage, Some(storage)),
             (DirectoryRole::Temporary, Some(temporary(config))),
-            (DirectoryRole::Repository, repository),
+            (DirectoryRole::BackupStore, repository),
         ];
         let places = places
             .into_iter()
@@ -79,11 +79,11 @@ impl Sampler {
         Self {
             cgroup: Cgroup::find(Path::new("/")),
             kills: CgroupPaths::default(),
-            disks: Disks::new(places),
+            disks: MonitoredDirectories::new(places),
             began: Instant::now(),
-            memory: Capacity::default(),
-            mappings: Capacity::default(),
-            storage: Capacity::default(),
+            memory: UsageHistory::default(),
+            mappings: UsageHistory::default(),
+            storage: UsageHistory::default(),
             killed: None,
         }
     }
@@ -94,11 +94,11 @@ impl Sampler {
             memory: self.cgroup.memory(),
             cpu: self.cgroup.cpu(),
             disks: self.disks.observe().await,
-            qdrant: pid.and_then(Process::observe),
-            network: Network::observe(),
+            qdrant: pid.and_then(ProcessUsage::observe),
+            network: NetworkTraffic::observe(),
             oom_kills: self.kills.oom_kills(),
         };
-        let alarms = self.alarms(&vitals, pid.and_then(process::mappings));
+        let alarms = self.alarms(&vitals, pid.and_then(process::memory_mapping_usage));
         (vitals, alarms)
     }
 
@@ -111,14 +111,14 @@ impl Sampler {
             }
         };
         if let Some(disk) = vitals.disks.get(&DirectoryRole::Storage) {
-            let usage = self.storage.observe(at, disk.usage());
+            let usage = self.storage.observe(at, disk.used_and_total_bytes());
             raise(
                 usage.full,
                 AlarmName::DiskFull,
                 "this task's disk is almost full, and Qdrant rejects writes; delete data or increase the disk size",
             );
             raise(
-                usage.high && !usage.full,
+                usage.is_usage_high && !usage.full,
                 AlarmName::DiskHigh,
                 "this task's disk usage has reached 80 %; increase the disk size",
             );
@@ -130,8 +130,11 @@ impl Sampler {
         }
         let memory = vitals.memory.as_ref().and_then(unreclaimable);
         let memory = memory.map(|level| self.memory.observe(at, level));
-        let (high, soon) = memory.map_or((false, false), |memory| (memory.high, memory.fills_soon));
-        let many_mappings = mappings.is_some_and(|level| self.mappings.observe(at, level).high);
+        let (high, soon) = memory.map_or((false, false), |memory| {
+            (memory.is_usage_high, memory.fills_soon)
+        });
+        let many_mappings =
+            mappings.is_some_and(|level| self.mappings.observe(at, level).is_usage_high);
         raise(
             high || many_mappings,
             AlarmName::MemoryHigh,
@@ -169,8 +172,8 @@ impl Sampler {
 /// Anonymous memory relative to the limit. Only anonymous memory causes OOM kills: the page cache is reclaimable.
 fn unreclaimable(memory: &Memory) -> Option<Usage> {
     Some(Usage {
-        used: memory.anonymous?,
-        size: memory.limit?,
+        used_bytes: memory.anonymous?,
+        total_bytes: memory.limit?,
     })
 }
 
@@ -192,10 +195,13 @@ mod tests {
 
     #[tokio::test]
     async fn memory_mappings_are_counted_and_raise_an_alarm_near_their_limit() {
-        let own = process::mappings(std::process::id().into()).unwrap();
-        assert!(own.used > 3 && own.used < own.size, "{own:?}");
+        let own = process::memory_mapping_usage(std::process::id().into()).unwrap();
+        assert!(
+            own.used_bytes > 3 && own.used_bytes < own.total_bytes,
+            "{own:?}"
+        );
         let mut sampler = Sampler::new(&config(&[]));
-        let mut raised = |used, anonymous| {
+        let mut raised = |used_bytes, anonymous| {
             let vitals = Vitals {
                 memory: Some(Memory {
                     anonymous: Some(anonymous),
@@ -204,7 +210,13 @@ mod tests {
                 }),
                 ..Vitals::default()
             };
-            let alarms = sampler.alarms(&vitals, Some(Usage { used, size: 65_530 }));
+            let alarms = sampler.alarms(
+                &vitals,
+                Some(Usage {
+                    used_bytes,
+                    total_bytes: 65_530,
+                }),
+            );
             alarms.iter().map(|alarm| alarm.name).collect::<Vec<_>>()
         };
         assert_eq!(raised(52_000, 50), []);
@@ -216,7 +228,7 @@ mod tests {
     async fn disk_memory_and_kills_raise_their_alarms() {
         let mut sampler = Sampler::new(&config(&[]));
         let mut raised = |free: u64, anonymous, kills| {
-            let disk = Disk {
+            let disk = DiskSpace {
                 size: 100 << 30,
                 free: free << 30,
                 inodes: 0,

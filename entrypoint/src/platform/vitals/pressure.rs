@@ -16,13 +16,13 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// Whether the task is busy, and the CPU time at the previous sample.
 #[derive(Debug)]
-pub(crate) struct ClientPressure {
+pub(crate) struct ClientLoadDetector {
     cpus: f64,
     last: Option<(Instant, f64)>,
     busy: bool,
 }
 
-impl ClientPressure {
+impl ClientLoadDetector {
     pub(crate) fn new() -> Self {
         Self {
             cpus: std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64),
@@ -33,7 +33,7 @@ impl ClientPressure {
 
     /// Records a sample, and returns whether the task is busy. Queries Qdrant only while the CPUs are saturated.
     pub(crate) async fn observe(&mut self, cpu: Option<Cpu>, qdrant: &Client) -> bool {
-        self.busy = self.is_saturated(Instant::now(), cpu.map(|cpu| cpu.used))
+        self.busy = self.is_saturated(Instant::now(), cpu.map(|cpu| cpu.used_seconds))
             && has_clients(qdrant).await.unwrap_or_else(|error| {
                 tracing::debug!("Cannot count client requests: {}", error_chain(&error));
                 self.busy
@@ -64,9 +64,9 @@ mod tests {
 
     #[test]
     fn a_busy_task_stays_saturated_down_to_a_lower_threshold() {
-        let mut pressure = ClientPressure {
+        let mut pressure = ClientLoadDetector {
             cpus: 2.0,
-            ..ClientPressure::new()
+            ..ClientLoadDetector::new()
         };
         let (mut now, mut used) = (Instant::now(), 0.0);
         assert!(!pressure.is_saturated(now, Some(used)));

@@ -25,7 +25,7 @@ pub struct StopBudget {
 /// The error returned when the linger time and the margin together use up the whole stop timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "stop timeout {timeout:?} leaves Qdrant no time to exit: margin {margin:?} and linger {linger:?} use all \
+    "stop timeout {timeout:?} leaves Qdrant no time to exit: margin {exit_margin:?} and linger {linger:?} use all \
      of it; raise ENTRYPOINT_STOP_TIMEOUT (and the task's stopTimeout) or lower \
      ENTRYPOINT_STOP_MARGIN or ENTRYPOINT_STOP_LINGER"
 )]
@@ -33,7 +33,7 @@ pub struct BadStopBudget {
     /// Time between SIGTERM and the orchestrator's SIGKILL.
     pub timeout: Duration,
     /// The time at the end that is reserved for the entrypoint's own exit.
-    pub margin: Duration,
+    pub exit_margin: Duration,
     /// How long Qdrant keeps serving after SIGTERM.
     pub linger: Duration,
 }
@@ -51,7 +51,7 @@ impl StopBudget {
         if margin.saturating_add(linger) >= timeout {
             return Err(BadStopBudget {
                 timeout,
-                margin,
+                exit_margin: margin,
                 linger,
             });
         }
@@ -70,7 +70,7 @@ impl StopBudget {
 
     /// How much longer Qdrant should keep serving. `elapsed` is the time since SIGTERM.
     #[must_use]
-    pub fn linger_left(&self, elapsed: Duration) -> Duration {
+    pub fn serving_time_left(&self, elapsed: Duration) -> Duration {
         self.linger.saturating_sub(elapsed)
     }
 
@@ -80,7 +80,7 @@ impl StopBudget {
     /// closes its shards cleanly and exits within a second, which is better than being killed. Acknowledged writes are
     /// on disk either way (conformance test `sigint_under_load_loses_nothing`).
     #[must_use]
-    pub fn signal(&self, elapsed: Duration) -> Signal {
+    pub fn choose_stop_signal(&self, elapsed: Duration) -> Signal {
         if self.grace_period(elapsed) >= CONNECTION_DRAIN_TIME {
             Signal::SIGTERM
         } else {
@@ -91,7 +91,7 @@ impl StopBudget {
     /// The time left for handing replicas over to other tasks. `elapsed` is the time since SIGTERM. A third of the
     /// budget, at most [`SHARD_CLOSE_TIME`], is reserved for Qdrant's exit.
     #[must_use]
-    pub fn hand_over_left(&self, elapsed: Duration) -> Duration {
+    pub fn hand_over_time_left(&self, elapsed: Duration) -> Duration {
         let kill = self.kill_after();
         kill.saturating_sub((kill / 3).min(SHARD_CLOSE_TIME))
             .saturating_sub(elapsed)
@@ -101,8 +101,8 @@ impl StopBudget {
     /// time since SIGTERM. Half of the handover time is reserved for leaving, so that the cluster does not have to wait
     /// until it can declare the peer dead.
     #[must_use]
-    pub fn in_raft_left(&self, elapsed: Duration) -> Duration {
-        let most = self.hand_over_left(Duration::ZERO) / 2;
+    pub fn time_until_leaving_raft(&self, elapsed: Duration) -> Duration {
+        let most = self.hand_over_time_left(Duration::ZERO) / 2;
         self.linger.min(most).saturating_sub(elapsed)
     }
 
@@ -127,8 +127,8 @@ mod tests {
     fn the_defaults_leave_qdrant_22_seconds() {
         let b = StopBudget::new(s(30), s(3), s(5)).unwrap();
         assert_eq!(b.kill_after(), s(27));
-        assert_eq!(b.linger_left(s(0)), s(5));
-        assert_eq!(b.linger_left(s(2)), s(3));
+        assert_eq!(b.serving_time_left(s(0)), s(5));
+        assert_eq!(b.serving_time_left(s(2)), s(3));
         assert_eq!(b.grace_period(s(5)), s(22));
         assert_eq!(b.grace_period(s(40)), s(0));
     }
@@ -136,23 +136,27 @@ mod tests {
     #[test]
     fn the_handover_gets_the_time_that_qdrant_does_not_need() {
         let default = StopBudget::new(s(30), s(3), s(5)).unwrap();
-        assert_eq!(default.hand_over_left(s(0)), s(18));
-        assert_eq!(default.hand_over_left(s(20)), s(0));
+        assert_eq!(default.hand_over_time_left(s(0)), s(18));
+        assert_eq!(default.hand_over_time_left(s(20)), s(0));
         let long = StopBudget::new(s(120), s(3), s(5)).unwrap();
-        assert_eq!(long.hand_over_left(s(7)), s(100));
-        assert_eq!(default.in_raft_left(s(1)), s(4));
+        assert_eq!(long.hand_over_time_left(s(7)), s(100));
+        assert_eq!(default.time_until_leaving_raft(s(1)), s(4));
         let serves_long = StopBudget::new(s(30), s(3), s(20)).unwrap();
-        assert_eq!(serves_long.in_raft_left(s(0)), s(9));
+        assert_eq!(serves_long.time_until_leaving_raft(s(0)), s(9));
     }
 
     #[test]
     fn connections_are_drained_only_if_there_is_enough_time() {
         let short = StopBudget::new(s(30), s(3), s(5)).unwrap();
-        assert_eq!(short.signal(s(5)), Signal::SIGINT);
+        assert_eq!(short.choose_stop_signal(s(5)), Signal::SIGINT);
         let long = StopBudget::new(s(60), s(3), s(5)).unwrap();
-        assert_eq!(long.signal(s(5)), Signal::SIGTERM);
-        assert_eq!(long.signal(s(25)), Signal::SIGTERM);
-        assert_eq!(long.signal(s(26)), Signal::SIGINT, "too late to drain");
+        assert_eq!(long.choose_stop_signal(s(5)), Signal::SIGTERM);
+        assert_eq!(long.choose_stop_signal(s(25)), Signal::SIGTERM);
+        assert_eq!(
+            long.choose_stop_signal(s(26)),
+            Signal::SIGINT,
+            "too late to drain"
+        );
     }
 
     #[test]
@@ -174,7 +178,7 @@ mod tests {
                 prop_assert!(margin + linger >= timeout);
                 return Ok(());
             };
-            prop_assert!(b.linger_left(ms(0)) < b.kill_after());
+            prop_assert!(b.serving_time_left(ms(0)) < b.kill_after());
             let kill_at = ms(elapsed) + b.grace_period(ms(elapsed));
             prop_assert_eq!(kill_at, ms(elapsed.max(timeout - margin)));
         }

@@ -3,9 +3,9 @@
 
 use super::{
     error::SpawnError,
-    exit::{Exit, Stopped},
+    exit::{Exit, StopOutcome},
     fork, orphans,
-    spec::{Environment, Output, Spec, Stdin},
+    spec::{Environment, Output, SpawnSpec, Stdin},
 };
 use nix::{
     errno::Errno,
@@ -55,10 +55,10 @@ impl Shared {
 ///
 /// # Errors
 /// [`SpawnError`], whose message says how to fix the problem.
-pub async fn spawn(spec: Spec) -> Result<Child, SpawnError> {
+pub async fn spawn(spec: SpawnSpec) -> Result<Child, SpawnError> {
     let (tx, rx) = oneshot::channel();
     let program = spec.program.clone();
-    let thread = |source| SpawnError::Thread {
+    let thread = |source| SpawnError::ParentThreadFailed {
         program: program.clone(),
         source,
     };
@@ -114,7 +114,7 @@ impl Child {
             .await
             .ok()
             .and_then(|e| e.clone());
-        finished.unwrap_or_else(|| Exit::of(None, false, (None, None), self.uptime()))
+        finished.unwrap_or_else(|| Exit::from_status(None, false, (None, None), self.uptime()))
     }
 
     /// Sends a signal to the child only, not to its group. Returns false if it has already exited.
@@ -144,25 +144,25 @@ impl Child {
     /// Sends `signal` and waits for the child to exit. After `grace`, kills the process group and waits again; that
     /// wait is long only if the process is stuck in the kernel. With concurrent calls, the shortest grace period
     /// applies.
-    pub async fn stop(&self, signal: Signal, grace: Duration) -> Stopped {
+    pub async fn stop(&self, signal: Signal, grace: Duration) -> StopOutcome {
         // If the signal cannot be sent, SIGKILL still follows after the grace period.
         let _ = self.signal(signal);
         if let Ok(exit) = tokio::time::timeout(grace, self.wait()).await {
-            return Stopped {
+            return StopOutcome {
                 exit,
-                forced: false,
+                killed_after_grace_period: false,
             };
         }
-        let forced = self.kill();
-        Stopped {
+        let killed_after_grace_period = self.kill();
+        StopOutcome {
             exit: self.wait().await,
-            forced,
+            killed_after_grace_period,
         }
     }
 }
 
 /// The body of the parent thread, which lives exactly as long as the child.
-fn parent(mut spec: Spec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
+fn parent(mut spec: SpawnSpec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
     let oom_kills_before = spec.cgroup.oom_kills();
     let (mut process, shared) = match start(&mut spec) {
         Ok(started) => started,
@@ -198,23 +198,28 @@ fn parent(mut spec: Spec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
         *liveness = Life::Reaped;
         (status, killed_by_us)
     };
-    orphans::forget(shared.pid);
+    orphans::unregister_child(shared.pid);
     let oom_kills = (oom_kills_before, spec.cgroup.oom_kills());
-    exit_tx.send_replace(Some(Exit::of(status.ok(), killed_by_us, oom_kills, uptime)));
+    exit_tx.send_replace(Some(Exit::from_status(
+        status.ok(),
+        killed_by_us,
+        oom_kills,
+        uptime,
+    )));
 }
 
-fn start(spec: &mut Spec) -> Result<(StdChild, Arc<Shared>), SpawnError> {
-    SpawnError::precheck(&spec.program, spec.cwd.as_deref())?;
-    let mut command = command(spec).map_err(|source| SpawnError::Thread {
+fn start(spec: &mut SpawnSpec) -> Result<(StdChild, Arc<Shared>), SpawnError> {
+    SpawnError::check_executable(&spec.program, spec.cwd.as_deref())?;
+    let mut command = command(spec).map_err(|source| SpawnError::ParentThreadFailed {
         program: spec.program.clone(),
         source,
     })?;
-    fork::prepare(&mut command, spec.lowest_priority);
-    let registering = orphans::Registering::begin();
+    fork::set_up_child_before_exec(&mut command, spec.lowest_priority);
+    let registering = orphans::OwnChildrenGuard::acquire();
     let started = Instant::now();
     let process = command
         .spawn()
-        .map_err(|source| SpawnError::of(&spec.program, spec.cwd.as_deref(), source))?;
+        .map_err(|source| SpawnError::from_os_error(&spec.program, spec.cwd.as_deref(), source))?;
     let pid = Pid::from_raw(process.id().cast_signed());
     registering.add(pid);
 
@@ -231,7 +236,7 @@ fn start(spec: &mut Spec) -> Result<(StdChild, Arc<Shared>), SpawnError> {
     ))
 }
 
-fn command(spec: &mut Spec) -> io::Result<Command> {
+fn command(spec: &mut SpawnSpec) -> io::Result<Command> {
     let mut command = Command::new(&spec.program);
     command.args(&spec.args);
     match &spec.env {
@@ -249,7 +254,7 @@ fn command(spec: &mut Spec) -> io::Result<Command> {
         Stdin::Null => Stdio::null(),
         Stdin::Inherited => Stdio::inherit(),
     });
-    if let Output::To(to) = std::mem::replace(&mut spec.output, Output::Inherited) {
+    if let Output::Redirected(to) = std::mem::replace(&mut spec.output, Output::Inherited) {
         command.stdout(to.try_clone()?).stderr(to);
     }
     Ok(command)

@@ -11,9 +11,8 @@ use thiserror::Error;
 /// Why a program could not be started. Each message is one line, with a remedy where there is one.
 #[derive(Debug, Error)]
 pub enum SpawnError {
-    /// The program does not exist.
     #[error("cannot start {}: no such file; set ENTRYPOINT_QDRANT_BIN to the path of the Qdrant binary", program.display())]
-    Missing {
+    ProgramNotFound {
         /// The program's path.
         program: PathBuf,
     },
@@ -56,7 +55,7 @@ pub enum SpawnError {
     },
     /// The parent thread could not be created, or died before the child started.
     #[error("cannot start {}: its supervisor thread failed", program.display())]
-    Thread {
+    ParentThreadFailed {
         /// The program's path.
         program: PathBuf,
         /// The operating system's error.
@@ -71,7 +70,7 @@ const ELF_HEADER: usize = 20;
 impl SpawnError {
     /// Rejects files that the kernel cannot execute. Otherwise `execvp` passes them to /bin/sh, and a binary for
     /// another CPU fails with a confusing shell syntax error.
-    pub(super) fn precheck(program: &Path, cwd: Option<&Path>) -> Result<(), Self> {
+    pub(super) fn check_executable(program: &Path, cwd: Option<&Path>) -> Result<(), Self> {
         let path = cwd.unwrap_or(Path::new("")).join(program);
         // An unreadable file may still be executable, so leave the decision to exec.
         let (Some(theirs), Some(ours)) = (head(&path), head(Path::new("/proc/self/exe"))) else {
@@ -91,7 +90,7 @@ impl SpawnError {
     }
 
     /// Classifies a failed fork or exec, checking the file system where the error number is ambiguous.
-    pub(super) fn of(program: &Path, cwd: Option<&Path>, source: io::Error) -> Self {
+    pub(super) fn from_os_error(program: &Path, cwd: Option<&Path>, source: io::Error) -> Self {
         let program = program.to_path_buf();
         let errno = source.raw_os_error().map(Errno::from_raw);
         if let (Some(cwd), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOTDIR)) = (cwd, errno)
@@ -106,7 +105,7 @@ impl SpawnError {
             Some(Errno::ENOENT) if cwd.unwrap_or(Path::new("")).join(&program).exists() => {
                 Self::NoLoader { program }
             }
-            Some(Errno::ENOENT | Errno::ENOTDIR) => Self::Missing { program },
+            Some(Errno::ENOENT | Errno::ENOTDIR) => Self::ProgramNotFound { program },
             Some(Errno::EACCES | Errno::EPERM) => Self::NotExecutable {
                 program,
                 uid: nix::unistd::geteuid().as_raw(),
@@ -120,7 +119,7 @@ impl SpawnError {
     #[must_use]
     pub fn exit_code(&self) -> i32 {
         match self {
-            Self::Missing { .. } | Self::NoLoader { .. } => 127,
+            Self::ProgramNotFound { .. } | Self::NoLoader { .. } => 127,
             _ => 126,
         }
     }

@@ -1,6 +1,6 @@
 //! Describes how a child process exited.
 
-use crate::platform::oom::Oom;
+use crate::platform::oom::OomKilled;
 use nix::sys::signal::Signal;
 use std::{
     fmt,
@@ -17,7 +17,7 @@ pub struct Exit {
     /// The terminating signal, if any. If both this and `code` are `None`, the exit status was lost.
     pub signal: Option<i32>,
     /// Whether the kernel's OOM killer terminated the process.
-    pub oom: Oom,
+    pub oom: OomKilled,
     /// The entrypoint sent SIGKILL, for example because the grace period expired.
     pub killed_by_us: bool,
     /// How long the process ran, on the monotonic clock.
@@ -32,7 +32,7 @@ const KILLED: i32 = 128 + Signal::SIGKILL as i32;
 const LOST: i32 = 255;
 
 impl Exit {
-    pub(super) fn of(
+    pub(super) fn from_status(
         status: Option<ExitStatus>,
         killed_by_us: bool,
         oom_kills: (Option<u64>, Option<u64>),
@@ -41,29 +41,29 @@ impl Exit {
         let mut exit = Self {
             code: status.and_then(|s| s.code()),
             signal: status.and_then(|s| s.signal()),
-            oom: Oom::No,
+            oom: OomKilled::No,
             killed_by_us,
             uptime,
             at: SystemTime::now(),
         };
         exit.oom = if status.is_none() {
-            Oom::Unknown
+            OomKilled::Unknown
         } else {
-            Oom::classify_exit(exit.was_killed() && !killed_by_us, oom_kills.0, oom_kills.1)
+            OomKilled::classify_exit(exit.was_killed() && !killed_by_us, oom_kills.0, oom_kills.1)
         };
         exit
     }
 
     /// The exit code to pass on: the child's own, 128 + n for signal n, or 255 if the status was lost.
     #[must_use]
-    pub fn exit_code(&self) -> i32 {
+    pub fn code_to_propagate(&self) -> i32 {
         self.code.or(self.signal.map(|n| 128 + n)).unwrap_or(LOST)
     }
 
     /// Whether the process was terminated by SIGKILL, or a wrapper script exited with code 137.
     #[must_use]
     pub fn was_killed(&self) -> bool {
-        self.exit_code() == KILLED
+        self.code_to_propagate() == KILLED
     }
 
     /// Whether the process exited normally with code 0.
@@ -87,9 +87,9 @@ impl fmt::Display for Exit {
         if self.was_killed() {
             f.write_str(match (self.killed_by_us, self.oom) {
                 (true, _) => ", killed by the entrypoint",
-                (_, Oom::Yes) => ", out of memory",
-                (_, Oom::No) => ", not an OOM kill",
-                (_, Oom::Unknown) => ", possibly an OOM kill",
+                (_, OomKilled::Yes) => ", out of memory",
+                (_, OomKilled::No) => ", not an OOM kill",
+                (_, OomKilled::Unknown) => ", possibly an OOM kill",
             })?;
         }
         Ok(())
@@ -98,11 +98,10 @@ impl fmt::Display for Exit {
 
 /// The result of [`Child::stop`](super::Child::stop).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stopped {
-    /// How the child exited.
+pub struct StopOutcome {
     pub exit: Exit,
     /// The child did not exit within the grace period, so its process group was killed.
-    pub forced: bool,
+    pub killed_after_grace_period: bool,
 }
 
 #[cfg(test)]
@@ -110,7 +109,7 @@ mod tests {
     use super::*;
 
     fn exit(raw: i32, by_us: bool, counters: (Option<u64>, Option<u64>)) -> Exit {
-        let mut e = Exit::of(
+        let mut e = Exit::from_status(
             Some(ExitStatus::from_raw(raw)),
             by_us,
             counters,
@@ -122,26 +121,29 @@ mod tests {
 
     #[test]
     fn codes_and_signals_follow_the_shells_convention() {
-        assert_eq!(exit(3 << 8, false, (None, None)).exit_code(), 3);
-        assert_eq!(exit(15, false, (None, None)).exit_code(), 143);
-        assert_eq!(exit(9, false, (None, None)).exit_code(), 137);
+        assert_eq!(exit(3 << 8, false, (None, None)).code_to_propagate(), 3);
+        assert_eq!(exit(15, false, (None, None)).code_to_propagate(), 143);
+        assert_eq!(exit(9, false, (None, None)).code_to_propagate(), 137);
         assert_eq!(
-            Exit::of(None, false, (None, None), Duration::ZERO).exit_code(),
+            Exit::from_status(None, false, (None, None), Duration::ZERO).code_to_propagate(),
             255
         );
     }
 
     #[test]
     fn a_kill_by_the_entrypoint_is_never_an_oom_kill() {
-        assert_eq!(exit(9, false, (Some(1), Some(2))).oom, Oom::Yes);
-        assert_eq!(exit(137 << 8, false, (Some(1), Some(2))).oom, Oom::Yes);
-        assert_eq!(exit(9, false, (Some(1), Some(1))).oom, Oom::No);
-        assert_eq!(exit(9, false, (None, Some(1))).oom, Oom::Unknown);
-        assert_eq!(exit(9, true, (Some(1), Some(2))).oom, Oom::No);
-        assert_eq!(exit(101 << 8, false, (Some(1), Some(2))).oom, Oom::No);
+        assert_eq!(exit(9, false, (Some(1), Some(2))).oom, OomKilled::Yes);
         assert_eq!(
-            Exit::of(None, false, (Some(1), Some(1)), Duration::ZERO).oom,
-            Oom::Unknown
+            exit(137 << 8, false, (Some(1), Some(2))).oom,
+            OomKilled::Yes
+        );
+        assert_eq!(exit(9, false, (Some(1), Some(1))).oom, OomKilled::No);
+        assert_eq!(exit(9, false, (None, Some(1))).oom, OomKilled::Unknown);
+        assert_eq!(exit(9, true, (Some(1), Some(2))).oom, OomKilled::No);
+        assert_eq!(exit(101 << 8, false, (Some(1), Some(2))).oom, OomKilled::No);
+        assert_eq!(
+            Exit::from_status(None, false, (Some(1), Some(1)), Duration::ZERO).oom,
+            OomKilled::Unknown
         );
     }
 

@@ -18,12 +18,12 @@ use crate::platform::priority;
 /// The parent is the calling *thread*: the child is killed when that thread ends, even if the process continues. Spawn
 /// `command` from a thread that outlives the child. The kernel clears this setting on exec of a set-uid file or one
 /// with file capabilities; the Qdrant binary is neither.
-pub(super) fn prepare(command: &mut Command, yields: bool) {
+pub(super) fn set_up_child_before_exec(command: &mut Command, yields: bool) {
     command.process_group(0);
     let parent = Pid::this();
     let between = move || {
         if yields {
-            priority::lower(priority::LOWEST);
+            priority::set_thread_niceness(priority::LOWEST);
         }
         between_fork_and_exec(parent)
     };

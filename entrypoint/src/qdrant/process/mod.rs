@@ -18,10 +18,10 @@ pub mod passthrough;
 pub mod recovery;
 mod spec;
 
-pub use crate::platform::oom::{CgroupPaths, Oom};
+pub use crate::platform::oom::{CgroupPaths, OomKilled};
 pub use budget::{BadStopBudget, StopBudget};
 pub use child::{Child, spawn};
 pub use error::SpawnError;
-pub use exit::{Exit, Stopped};
+pub use exit::{Exit, StopOutcome};
 pub use orphans::Reaper;
-pub use spec::{Environment, Output, Spec, Stdin};
+pub use spec::{Environment, Output, SpawnSpec, Stdin};

@@ -26,10 +26,10 @@ static OURS: Mutex<BTreeSet<Pid>> = Mutex::new(BTreeSet::new());
 static CHANGED: Notify = Notify::const_new();
 
 /// Locks the list of our own children during a fork, so that a child that exits at once is not mistaken for an orphan.
-pub(super) struct Registering(Option<MutexGuard<'static, BTreeSet<Pid>>>);
+pub(super) struct OwnChildrenGuard(Option<MutexGuard<'static, BTreeSet<Pid>>>);
 
-impl Registering {
-    pub(super) fn begin() -> Self {
+impl OwnChildrenGuard {
+    pub(super) fn acquire() -> Self {
         Self(Some(OURS.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
@@ -40,7 +40,7 @@ impl Registering {
     }
 }
 
-impl Drop for Registering {
+impl Drop for OwnChildrenGuard {
     fn drop(&mut self) {
         // Unlock before notifying, or the reaper would find the list locked and go back to sleep.
         self.0 = None;
@@ -49,7 +49,7 @@ impl Drop for Registering {
 }
 
 /// Removes a pid from the list of our own children. Call this after the child has been reaped.
-pub(super) fn forget(pid: Pid) {
+pub(super) fn unregister_child(pid: Pid) {
     OURS.lock()
         .unwrap_or_else(PoisonError::into_inner)
         .remove(&pid);
@@ -94,9 +94,8 @@ impl Reaper {
         })
     }
 
-    /// The number of orphans reaped so far.
     #[must_use]
-    pub fn reaped(&self) -> watch::Receiver<u64> {
+    pub fn reaped_count(&self) -> watch::Receiver<u64> {
         self.reaped.subscribe()
     }
 

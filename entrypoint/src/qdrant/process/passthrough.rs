@@ -6,11 +6,11 @@
 //! is passed on, and recovery mode is supported. Unlike the script, the entrypoint exits only after Qdrant has.
 
 use super::{
-    Child, Environment, Exit, Output, Reaper, SpawnError, Spec, Stdin,
-    recovery::{Decision, RECOVERY_MODE, Recovery},
+    Child, Environment, Exit, Output, Reaper, SpawnError, SpawnSpec, Stdin,
+    recovery::{Decision, RECOVERY_MODE_VARIABLE, RecoveryModeSettings},
     spawn,
 };
-use crate::qdrant::BOOTSTRAP_VARIABLE;
+use crate::qdrant::ALLOW_BOOTSTRAP_VARIABLE;
 use nix::sys::signal::Signal;
 use std::{
     ffi::{OsStr, OsString},
@@ -35,27 +35,27 @@ const OURS: [&str; 4] = ["-h", "--help", "--json", "--url"];
 pub struct Passthrough {
     /// Qdrant's arguments, byte for byte.
     pub args: Vec<OsString>,
-    /// What triggered pass-through mode.
-    pub why: Trigger,
+    pub trigger: Trigger,
 }
 
-/// The trigger for pass-through mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trigger {
     /// The first argument is a flag that the entrypoint does not handle.
-    Flag(OsString),
+    UnhandledFlag(OsString),
     /// The first argument names Qdrant or the official script, as `command` in a compose file does.
-    Program(OsString),
+    QdrantProgramName(OsString),
     /// There are no arguments, and the named environment variable is set.
-    Variable(&'static str),
+    EnvVariable(&'static str),
 }
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Flag(flag) => write!(f, "first argument is Qdrant's {}", flag.display()),
-            Self::Program(name) => write!(f, "first argument is the program {}", name.display()),
-            Self::Variable(name) => write!(f, "{name} is set"),
+            Self::UnhandledFlag(flag) => write!(f, "first argument is Qdrant's {}", flag.display()),
+            Self::QdrantProgramName(name) => {
+                write!(f, "first argument is the program {}", name.display())
+            }
+            Self::EnvVariable(name) => write!(f, "{name} is set"),
         }
     }
 }
@@ -68,10 +68,10 @@ pub fn detect(
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> Option<Passthrough> {
     let Some((first, rest)) = args.split_first() else {
-        let name = variable_set(env_get)?;
+        let name = find_trigger_variable(env_get)?;
         return Some(Passthrough {
             args: Vec::new(),
-            why: Trigger::Variable(name),
+            trigger: Trigger::EnvVariable(name),
         });
     };
     if first.as_encoded_bytes().starts_with(b"-") {
@@ -79,7 +79,7 @@ pub fn detect(
             || first.as_encoded_bytes().starts_with(b"--url=");
         return (!ours).then(|| Passthrough {
             args: args.to_vec(),
-            why: Trigger::Flag(first.clone()),
+            trigger: Trigger::UnhandledFlag(first.clone()),
         });
     }
     let name = Path::new(first).file_name()?;
@@ -88,13 +88,13 @@ pub fn detect(
         .any(|p| name == OsStr::new(p))
         .then(|| Passthrough {
             args: rest.to_vec(),
-            why: Trigger::Program(first.clone()),
+            trigger: Trigger::QdrantProgramName(first.clone()),
         })
 }
 
 /// Whether PID 1 is an entrypoint in pass-through mode, given the path of its `cmdline` file. Returns false if the file
 /// is unreadable or PID 1 is another program.
-pub fn is_what_pid_one_does(
+pub fn is_pid_one_passthrough(
     command_line: &Path,
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> bool {
@@ -113,7 +113,7 @@ pub fn is_what_pid_one_does(
 }
 
 /// Returns the first of `QDRANT_URI` and `QDRANT_BOOTSTRAP` that is set.
-pub fn variable_set(env_get: impl Fn(&str) -> Option<OsString>) -> Option<&'static str> {
+pub fn find_trigger_variable(env_get: impl Fn(&str) -> Option<OsString>) -> Option<&'static str> {
     VARIABLES.into_iter().find(|name| env_get(name).is_some())
 }
 
@@ -128,11 +128,11 @@ pub async fn run(
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> i32 {
     // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
-    let bootstrap_env = match env_get(BOOTSTRAP_VARIABLE) {
+    let bootstrap_env = match env_get(ALLOW_BOOTSTRAP_VARIABLE) {
         Some(_) => Vec::new(),
-        None => vec![(BOOTSTRAP_VARIABLE.into(), "true".into())],
+        None => vec![(ALLOW_BOOTSTRAP_VARIABLE.into(), "true".into())],
     };
-    let recovery = Recovery::from_env(env_get);
+    let recovery = RecoveryModeSettings::from_env(env_get);
     // Install the handlers before starting the child, so that no signal is lost during its startup.
     let (mut signals, reaper) = match listen() {
         Ok(listening) => listening,
@@ -157,7 +157,7 @@ async fn supervise(
     args: Vec<OsString>,
     program: PathBuf,
     env: Vec<(OsString, OsString)>,
-    recovery: &Recovery,
+    recovery: &RecoveryModeSettings,
     signals: &mut mpsc::UnboundedReceiver<Signal>,
 ) -> i32 {
     let mut recovering: Option<OsString> = None;
@@ -167,9 +167,9 @@ async fn supervise(
         plus.extend(
             recovering
                 .iter()
-                .map(|message| (RECOVERY_MODE.into(), message.clone())),
+                .map(|message| (RECOVERY_MODE_VARIABLE.into(), message.clone())),
         );
-        let mut spec = Spec::new(
+        let mut spec = SpawnSpec::new(
             program.clone(),
             args.clone(),
             Environment::InheritedPlus(plus),
@@ -187,13 +187,13 @@ async fn supervise(
             stopping,
             recovering.is_some(),
         ) {
-            Decision::Leave(why) => {
+            Decision::NoRecoveryMode(why) => {
                 if recovery.allowed && exit.was_killed() {
                     tracing::warn!(event = "recovery.refused", %exit, why);
                 }
-                return exit.exit_code();
+                return exit.code_to_propagate();
             }
-            Decision::Rerun(message) => {
+            Decision::RestartInRecoveryMode(message) => {
                 tracing::warn!(event = "recovery.started", %exit, message);
                 recovering = Some(message.into());
             }
@@ -267,13 +267,13 @@ mod tests {
             std::fs::write(file.path(), line).unwrap();
             let env = |name: &str| (uri && name == "QDRANT_URI").then(OsString::new);
             assert_eq!(
-                is_what_pid_one_does(file.path(), env),
+                is_pid_one_passthrough(file.path(), env),
                 passes,
                 "{}",
                 line.escape_ascii()
             );
         }
-        assert!(!is_what_pid_one_does(Path::new("/nonexistent"), |_| None));
+        assert!(!is_pid_one_passthrough(Path::new("/nonexistent"), |_| None));
     }
 
     use super::*;
@@ -308,7 +308,7 @@ mod tests {
         ] {
             let p = on(&[flag, "check-config", ""], &[]).unwrap_or_else(|| panic!("{flag}"));
             assert_eq!(p.args, [flag, "check-config", ""]);
-            assert_eq!(p.why, Trigger::Flag(flag.into()));
+            assert_eq!(p.trigger, Trigger::UnhandledFlag(flag.into()));
         }
         let odd = OsString::from_vec(b"--uri=\xff\xfe".to_vec());
         assert_eq!(
@@ -322,7 +322,7 @@ mod tests {
         for name in ["./qdrant", "qdrant", "/qdrant/qdrant", "./entrypoint.sh"] {
             let p = on(&[name, "--uri", "http://a b:6335"], &[]).unwrap();
             assert_eq!(p.args, ["--uri", "http://a b:6335"]);
-            assert_eq!(p.why, Trigger::Program(name.into()));
+            assert_eq!(p.trigger, Trigger::QdrantProgramName(name.into()));
         }
     }
 
@@ -330,8 +330,8 @@ mod tests {
     fn variables_count_only_without_a_sub_command() {
         let p = on(&[], &["QDRANT_BOOTSTRAP"]).unwrap();
         assert_eq!(
-            (p.args, p.why),
-            (vec![], Trigger::Variable("QDRANT_BOOTSTRAP"))
+            (p.args, p.trigger),
+            (vec![], Trigger::EnvVariable("QDRANT_BOOTSTRAP"))
         );
         assert!(on(&[], &["QDRANT_URI", "QDRANT_BOOTSTRAP"]).is_some());
         assert_eq!(on(&["check-config"], &["QDRANT_URI"]), None);

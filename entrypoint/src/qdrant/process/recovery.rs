@@ -6,7 +6,7 @@
 //! so a missing file means that it was killed while loading.
 
 use super::exit::Exit;
-use crate::platform::oom::Oom;
+use crate::platform::oom::OomKilled;
 use std::{
     ffi::{OsStr, OsString},
     io,
@@ -14,14 +14,14 @@ use std::{
 };
 
 /// The variable that enables Qdrant's recovery mode. Its value is the error message that Qdrant returns to requests.
-pub const RECOVERY_MODE: &str = "QDRANT__STORAGE__RECOVERY_MODE";
+pub const RECOVERY_MODE_VARIABLE: &str = "QDRANT__STORAGE__RECOVERY_MODE";
 const ALLOW: &str = "QDRANT_ALLOW_RECOVERY_MODE";
 const INIT_FILE: &str = "QDRANT_INIT_FILE_PATH";
 const DEFAULT_INIT_FILE: &str = ".qdrant-initialized";
 
 /// The user's recovery mode settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recovery {
+pub struct RecoveryModeSettings {
     /// Whether `QDRANT_ALLOW_RECOVERY_MODE` is exactly `true`, as the official script requires.
     pub allowed: bool,
     /// `QDRANT_INIT_FILE_PATH`, default `.qdrant-initialized`; relative to Qdrant's working directory.
@@ -43,12 +43,12 @@ pub enum InitFile {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// Do not start recovery mode, for the given reason.
-    Leave(&'static str),
-    /// Start Qdrant once more, with [`RECOVERY_MODE`] set to this message.
-    Rerun(String),
+    NoRecoveryMode(&'static str),
+    /// Start Qdrant once more, with [`RECOVERY_MODE_VARIABLE`] set to this message.
+    RestartInRecoveryMode(String),
 }
 
-impl Recovery {
+impl RecoveryModeSettings {
     /// Reads the two variables of the official script.
     #[must_use]
     pub fn from_env(env_get: impl Fn(&str) -> Option<OsString>) -> Self {
@@ -90,33 +90,37 @@ impl Recovery {
         rerun: bool,
     ) -> Decision {
         if !self.allowed {
-            return Decision::Leave("QDRANT_ALLOW_RECOVERY_MODE is not true");
+            return Decision::NoRecoveryMode("QDRANT_ALLOW_RECOVERY_MODE is not true");
         }
         if !exit.was_killed() {
-            return Decision::Leave("Qdrant was not killed");
+            return Decision::NoRecoveryMode("Qdrant was not killed");
         }
         if stopping || exit.killed_by_us {
-            return Decision::Leave("the entrypoint is stopping Qdrant");
+            return Decision::NoRecoveryMode("the entrypoint is stopping Qdrant");
         }
         if rerun {
-            return Decision::Leave("Qdrant was already in recovery mode");
+            return Decision::NoRecoveryMode("Qdrant was already in recovery mode");
         }
         match init_file {
-            InitFile::Present => Decision::Leave("Qdrant had initialised"),
-            InitFile::Unknown => Decision::Leave("Qdrant's init file could not be checked"),
-            InitFile::Missing => Decision::Rerun(message(exit.oom)),
+            InitFile::Present => Decision::NoRecoveryMode("Qdrant had initialised"),
+            InitFile::Unknown => {
+                Decision::NoRecoveryMode("Qdrant's init file could not be checked")
+            }
+            InitFile::Missing => Decision::RestartInRecoveryMode(message(exit.oom)),
         }
     }
 }
 
 /// The error message that Qdrant returns in recovery mode.
-fn message(oom: Oom) -> String {
+fn message(oom: OomKilled) -> String {
     let cause = match oom {
-        Oom::Yes => "The kernel killed Qdrant while it was loading: out of memory.",
-        Oom::No => {
+        OomKilled::Yes => "The kernel killed Qdrant while it was loading: out of memory.",
+        OomKilled::No => {
             "Qdrant was killed while it was loading, but not by this container's memory limit."
         }
-        Oom::Unknown => "Qdrant was killed while it was loading, probably for lack of memory.",
+        OomKilled::Unknown => {
+            "Qdrant was killed while it was loading, probably for lack of memory."
+        }
     };
     format!(
         "{cause} It now runs in recovery mode: collections are not loaded and can only be deleted. \
@@ -130,7 +134,7 @@ mod tests {
     use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
 
     fn exit(raw: i32) -> Exit {
-        Exit::of(
+        Exit::from_status(
             Some(ExitStatus::from_raw(raw)),
             false,
             (Some(0), Some(1)),
@@ -138,14 +142,16 @@ mod tests {
         )
     }
 
-    fn allowed() -> Recovery {
-        Recovery::from_env(|k| (k == ALLOW).then(|| "true".into()))
+    fn allowed() -> RecoveryModeSettings {
+        RecoveryModeSettings::from_env(|k| (k == ALLOW).then(|| "true".into()))
     }
 
     #[test]
     fn only_a_kill_while_loading_leads_to_recovery_mode_once() {
         let r = allowed();
-        let Decision::Rerun(text) = r.decide(&exit(9), InitFile::Missing, false, false) else {
+        let Decision::RestartInRecoveryMode(text) =
+            r.decide(&exit(9), InitFile::Missing, false, false)
+        else {
             panic!("not rerun");
         };
         assert!(
@@ -154,13 +160,13 @@ mod tests {
         );
         assert!(matches!(
             r.decide(&exit(137 << 8), InitFile::Missing, false, false),
-            Decision::Rerun(_)
+            Decision::RestartInRecoveryMode(_)
         ));
 
-        let left = |r: &Recovery, raw, file, stopping, rerun| {
+        let left = |r: &RecoveryModeSettings, raw, file, stopping, rerun| {
             matches!(
                 r.decide(&exit(raw), file, stopping, rerun),
-                Decision::Leave(_)
+                Decision::NoRecoveryMode(_)
             )
         };
         assert!(left(&r, 9, InitFile::Present, false, false));
@@ -169,7 +175,7 @@ mod tests {
         assert!(left(&r, 9, InitFile::Missing, false, true));
         assert!(left(&r, 15, InitFile::Missing, false, false));
         assert!(left(&r, 101 << 8, InitFile::Missing, false, false));
-        let not_allowed = Recovery {
+        let not_allowed = RecoveryModeSettings {
             allowed: false,
             ..r.clone()
         };
@@ -178,17 +184,17 @@ mod tests {
         ours.killed_by_us = true;
         assert!(matches!(
             r.decide(&ours, InitFile::Missing, false, false),
-            Decision::Leave("the entrypoint is stopping Qdrant")
+            Decision::NoRecoveryMode("the entrypoint is stopping Qdrant")
         ));
     }
 
     #[test]
     fn the_variables_are_parsed_like_the_official_script_does() {
         assert_eq!(allowed().init_file, PathBuf::from(".qdrant-initialized"));
-        assert!(!Recovery::from_env(|k| (k == ALLOW).then(|| "1".into())).allowed);
-        assert!(!Recovery::from_env(|_| None).allowed);
+        assert!(!RecoveryModeSettings::from_env(|k| (k == ALLOW).then(|| "1".into())).allowed);
+        assert!(!RecoveryModeSettings::from_env(|_| None).allowed);
         let with = |path: &'static str| {
-            Recovery::from_env(move |k| (k == INIT_FILE).then(|| path.into())).init_file
+            RecoveryModeSettings::from_env(move |k| (k == INIT_FILE).then(|| path.into())).init_file
         };
         assert_eq!(with("/data/ready"), PathBuf::from("/data/ready"));
         assert_eq!(with(""), PathBuf::from(".qdrant-initialized"));
@@ -201,18 +207,18 @@ mod tests {
         assert_eq!(r.check_init_file(dir.path()), InitFile::Missing);
         std::fs::create_dir(dir.path().join(DEFAULT_INIT_FILE)).unwrap();
         assert_eq!(r.check_init_file(dir.path()), InitFile::Missing);
-        let file = Recovery {
+        let file = RecoveryModeSettings {
             init_file: "ready".into(),
             ..r
         };
         std::fs::write(dir.path().join("ready"), "").unwrap();
         assert_eq!(file.check_init_file(dir.path()), InitFile::Present);
-        let below_a_file = Recovery {
+        let below_a_file = RecoveryModeSettings {
             init_file: "ready/x".into(),
             ..file.clone()
         };
         assert_eq!(below_a_file.check_init_file(dir.path()), InitFile::Missing);
-        let endless = Recovery {
+        let endless = RecoveryModeSettings {
             init_file: "x".repeat(5000).into(),
             ..file
         };

@@ -5,16 +5,14 @@ use std::{ffi::OsString, os::fd::OwnedFd, path::PathBuf};
 
 /// A program to start, with its arguments, environment and standard streams.
 #[derive(Debug)]
-pub struct Spec {
+pub struct SpawnSpec {
     /// The program's path. A name without a slash is looked up in `PATH`.
     pub program: PathBuf,
     /// The arguments, without the program name.
     pub args: Vec<OsString>,
-    /// The child's environment variables.
     pub env: Environment,
     /// The working directory; `None` inherits the parent's.
     pub cwd: Option<PathBuf>,
-    /// The source of standard input.
     pub stdin: Stdin,
     /// The destination of standard output and standard error.
     pub output: Output,
@@ -24,7 +22,7 @@ pub struct Spec {
     pub cgroup: CgroupPaths,
 }
 
-impl Spec {
+impl SpawnSpec {
     /// Creates a spec with empty standard input, and the parent's output streams and working directory.
     #[must_use]
     pub fn new(program: PathBuf, args: Vec<OsString>, env: Environment) -> Self {
@@ -65,5 +63,5 @@ pub enum Output {
     /// The child writes directly to the parent's streams, so a slow reader cannot block the parent.
     Inherited,
     /// Both streams go to this file or pipe.
-    To(OwnedFd),
+    Redirected(OwnedFd),
 }

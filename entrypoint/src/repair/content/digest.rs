@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::ShardRef;
-use planner::repair::content::{PointDigest, Sketch};
+use planner::repair::content::{PointDigest, VectorSketch};
 use qdrant_api::{Client, Error, PointId, WholePoint};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -24,24 +24,24 @@ pub(crate) const ROUTE: &str = "/v1/digests";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The stack of the hashing thread, which recurses into nested payloads.
 const STACK: usize = 8 << 20;
-/// The maximum number of points in a page.
-pub(super) const MAX_POINTS: u32 = 512;
+pub(super) const MAX_PAGE_POINTS: u32 = 512;
 
 /// The tolerated error, relative to the vector's length, for each named vector that Qdrant may re-encode.
-pub(crate) type Tolerances = BTreeMap<String, f64>;
+pub(crate) type VectorTolerances = BTreeMap<String, f64>;
 
 /// The body of a request to [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PageRequest {
     /// The peer that the request is meant for. Another task may have taken over that peer's address.
-    pub peer: PeerId,
+    #[serde(rename = "peer")]
+    pub expected_peer: PeerId,
     #[serde(flatten)]
     pub(super) shard: ShardRef,
     pub(super) offset: Option<PointId>,
     pub(super) limit: NonZeroU32,
-    pub(super) tolerances: Tolerances,
-    /// Whether the response lists the digest of each point.
-    pub(super) detailed: bool,
+    pub(super) tolerances: VectorTolerances,
+    #[serde(rename = "detailed")]
+    pub(super) with_point_digests: bool,
 }
 
 /// The response from [`ROUTE`].
@@ -49,11 +49,14 @@ pub(crate) struct PageRequest {
 pub(crate) struct PageDigest {
     /// A hash over the digests of all points in the page.
     pub(super) hash: u64,
-    pub(super) count: usize,
-    /// The size in bytes of Qdrant's response for this page.
-    pub(super) bytes: usize,
-    pub(super) next: Option<PointId>,
-    pub(super) points: Vec<(PointId, PointDigest)>,
+    #[serde(rename = "count")]
+    pub(super) point_count: usize,
+    #[serde(rename = "bytes")]
+    pub(super) qdrant_response_bytes: usize,
+    #[serde(rename = "next")]
+    pub(super) next_offset: Option<PointId>,
+    #[serde(rename = "points")]
+    pub(super) point_digests: Vec<(PointId, PointDigest)>,
 }
 
 /// Reads and hashes one page. `client` connects to the internal port of the local Qdrant.
@@ -62,11 +65,14 @@ pub(crate) struct PageDigest {
 ///
 /// # Errors
 /// The request to Qdrant failed, or no thread can be started.
-pub(crate) async fn page(client: Client, request: PageRequest) -> anyhow::Result<PageDigest> {
+pub(crate) async fn read_page_digest(
+    client: Client,
+    request: PageRequest,
+) -> anyhow::Result<PageDigest> {
     let (runtime, (sender, result)) = (Handle::current(), oneshot::channel());
     let thread = std::thread::Builder::new().name("digest".to_owned());
     thread.stack_size(STACK).spawn(move || {
-        priority::lower(priority::BACKGROUND);
+        priority::set_thread_niceness(priority::BACKGROUND);
         // Fails only if the leader has stopped waiting.
         drop(sender.send(runtime.block_on(read_and_hash(&client, &request))));
     })?;
@@ -81,30 +87,33 @@ async fn read_and_hash(client: &Client, request: &PageRequest) -> Result<PageDig
         let limit = limit.unwrap_or(NonZeroU32::MIN);
         client.scroll_replica_split(collection, shard, request.offset.as_ref(), limit)
     };
-    let most = request.limit.get().min(MAX_POINTS) as usize;
-    let (_, page) = super::largest_read(most, read).await?;
-    let (mut all, mut points) = (Vec::new(), Vec::new());
+    let most = request.limit.get().min(MAX_PAGE_POINTS) as usize;
+    let (_, page) = super::read_with_shrinking_limit(most, read).await?;
+    let (mut all, mut point_digests) = (Vec::new(), Vec::new());
     for point in &page.points {
         let digest = digest_with(&point.rest, &point.dense, &request.tolerances);
-        let projections = digest.sketches.iter().flat_map(|sketch| sketch.projections);
+        let projections = digest
+            .vector_sketches
+            .iter()
+            .flat_map(|sketch| sketch.projections);
         let words = [digest.hash]
             .into_iter()
-            .chain(digest.floats.iter().copied());
+            .chain(digest.payload_float_bits.iter().copied());
         all.extend(
             words
                 .chain(projections.map(f64::to_bits))
                 .flat_map(u64::to_le_bytes),
         );
-        if request.detailed {
-            points.push((point.rest.id.clone(), digest));
+        if request.with_point_digests {
+            point_digests.push((point.rest.id.clone(), digest));
         }
     }
     Ok(PageDigest {
         hash: hash(&all),
-        count: page.points.len(),
-        bytes: page.bytes,
-        next: page.next_page_offset,
-        points,
+        point_count: page.points.len(),
+        qdrant_response_bytes: page.bytes,
+        next_offset: page.next_page_offset,
+        point_digests,
     })
 }
 
@@ -136,7 +145,7 @@ struct Canonical {
     components: Vec<f32>,
 }
 
-pub(crate) fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest {
+pub(crate) fn digest(point: &WholePoint, tolerances: &VectorTolerances) -> PointDigest {
     digest_with(point, &BTreeMap::new(), tolerances)
 }
 
@@ -144,7 +153,7 @@ pub(crate) fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest
 fn digest_with(
     point: &WholePoint,
     dense: &BTreeMap<String, Vec<f32>>,
-    tolerances: &Tolerances,
+    tolerances: &VectorTolerances,
 ) -> PointDigest {
     let mut canonical = Canonical::default();
     match &point.id {
@@ -168,7 +177,7 @@ fn digest_with(
             .iter()
             .map(|(name, floats)| (name.as_str(), Vector::Dense(floats))),
     );
-    let mut sketches = Vec::new();
+    let mut vector_sketches = Vec::new();
     for (name, vector) in vectors {
         canonical.text(name);
         let tolerance = tolerances.get(name);
@@ -181,12 +190,12 @@ fn digest_with(
             }
         }
         let components = std::mem::take(&mut canonical.components);
-        sketches.extend(tolerance.map(|tolerance| sketch(&components, *tolerance)));
+        vector_sketches.extend(tolerance.map(|tolerance| sketch(&components, *tolerance)));
     }
     PointDigest {
         hash: hash(&canonical.exact),
-        floats: canonical.floats,
-        sketches,
+        payload_float_bits: canonical.floats,
+        vector_sketches,
     }
 }
 
@@ -246,7 +255,7 @@ impl Canonical {
     }
 }
 
-fn sketch(components: &[f32], relative_tolerance: f64) -> Sketch {
+fn sketch(components: &[f32], relative_tolerance: f64) -> VectorSketch {
     let (mut projections, mut squares) = ([0.0; 8], 0.0);
     let mut state = 0_u64;
     for component in components {
@@ -270,7 +279,7 @@ fn sketch(components: &[f32], relative_tolerance: f64) -> Sketch {
         ];
         squares += component * component;
     }
-    Sketch {
+    VectorSketch {
         projections,
         tolerance: relative_tolerance * f64::sqrt(squares),
     }
@@ -395,9 +404,9 @@ mod tests {
             json!({"": [1.5], "cosine": [0.75, 0.25]}),
         );
         assert_eq!(digest.hash, 9_910_850_713_428_678_599);
-        assert_eq!(digest.floats, [0.5_f64.to_bits()]);
+        assert_eq!(digest.payload_float_bits, [0.5_f64.to_bits()]);
         assert_eq!(
-            digest.sketches[0].projections,
+            digest.vector_sketches[0].projections,
             [1.0, 0.5, -0.5, 0.5, -1.0, 1.0, 1.0, 1.0]
         );
     }

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ContentVerifier;
-use super::shard::{self, Progress};
+use super::ContentComparer;
+use super::shard::{self, ComparisonProgress};
 use crate::config::RepairMode;
 use crate::events;
 use crate::log::error_chain;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
-use crate::runtime::leader::{Due, LeaderJob, Next};
+use crate::runtime::leader::{LeaderJob, NextStep, ProgressDeadline};
 
 const POSITIONS: MetadataKey<Vec<Position>> = MetadataKey::unversioned("entrypoint.compared_until");
 /// How often expired points are deleted, and when that first happens in a term.
@@ -33,12 +33,12 @@ struct Position {
 }
 
 struct ShardLoop {
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<ComparisonProgress>,
     _task: AbortOnDropHandle<()>,
 }
 
-pub(super) struct ShardLoops {
-    verifier: Arc<ContentVerifier>,
+pub(super) struct ShardComparisonLoops {
+    verifier: Arc<ContentComparer>,
     loops: BTreeMap<ShardRef, ShardLoop>,
     /// The positions in the cluster metadata, once they are read.
     recorded: Option<Vec<Position>>,
@@ -50,8 +50,8 @@ pub(super) struct ShardLoops {
     unknown: Option<String>,
 }
 
-impl ShardLoops {
-    pub(super) fn new(verifier: Arc<ContentVerifier>) -> Self {
+impl ShardComparisonLoops {
+    pub(super) fn new(verifier: Arc<ContentComparer>) -> Self {
         Self {
             verifier,
             loops: BTreeMap::new(),
@@ -70,11 +70,12 @@ impl ShardLoops {
             self.loops.entry(shard.clone()).or_insert_with(|| {
                 let mut recorded = self.recorded.iter().flatten();
                 let position = recorded.find(|position| position.shard == *shard);
-                let (sender, progress) = watch::channel(Progress {
-                    position: position.map(|position| position.next.clone()),
-                    ..Progress::default()
+                let (sender, progress) = watch::channel(ComparisonProgress {
+                    resume_from: position.map(|position| position.next.clone()),
+                    ..ComparisonProgress::default()
                 });
-                let verify = shard::verify(Arc::clone(&self.verifier), shard.clone(), sender);
+                let verify =
+                    shard::run_comparison_loop(Arc::clone(&self.verifier), shard.clone(), sender);
                 ShardLoop {
                     progress,
                     _task: AbortOnDropHandle::new(tokio::spawn(verify)),
@@ -107,11 +108,12 @@ impl ShardLoops {
         };
         self.last_recorded = Instant::now();
         let positions = self.loops.iter().filter_map(|(shard, it)| {
-            let next = it.progress.borrow().position.clone()?;
+            let next = it.progress.borrow().resume_from.clone()?;
             let shard = shard.clone();
             Some(Position { shard, next })
         });
-        let written = POSITIONS.update(&self.verifier.client, recorded, positions.collect());
+        let written =
+            POSITIONS.write_if_changed(&self.verifier.client, recorded, positions.collect());
         if let Err(error) = written.await {
             let what = "Failed to record the position of the content comparison";
             tracing::warn!(
@@ -137,29 +139,29 @@ impl ShardLoops {
     }
 }
 
-impl LeaderJob for ShardLoops {
+impl LeaderJob for ShardComparisonLoops {
     /// Comparisons resume where they stopped if this task regains the leadership within this time.
     const GRACE: Duration = Duration::from_secs(30);
 
-    fn begin(&mut self) -> Next {
-        Next::OnUpdate
+    fn begin(&mut self) -> NextStep {
+        NextStep::AfterNextIteration
     }
 
-    async fn step(&mut self) -> Next {
+    async fn step(&mut self) -> NextStep {
         self.unknown = self.follow_shards().await.err();
         if self.unknown.is_none() {
             self.record_positions().await;
         }
         self.expire_saved_points().await;
         match self.unknown {
-            Some(_) => Next::OnUpdate,
-            None => Next::After(self.verifier.retry()),
+            Some(_) => NextStep::AfterNextIteration,
+            None => NextStep::AfterDelay(self.verifier.retry()),
         }
     }
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<ProgressDeadline> {
         if let Some(why) = &self.unknown {
-            return vec![Due::new("all shards", None, why)];
+            return vec![ProgressDeadline::new("all shards", None, why)];
         }
         // A large transfer may take hours, and the controller aborts one that stalls.
         if self.verifier.is_transferring() {
@@ -167,15 +169,25 @@ impl LeaderJob for ShardLoops {
         }
         let (rest, mut due) = (self.verifier.rest(), Vec::new());
         if let Some((since, why)) = &self.expiry_failure {
-            due.push(Due::new("expired saved points", Some(*since), why).every(EXPIRY_INTERVAL));
+            due.push(
+                ProgressDeadline::new("expired saved points", Some(*since), why)
+                    .extended_by(EXPIRY_INTERVAL),
+            );
         }
         for (shard, it) in &self.loops {
             let progress = it.progress.borrow();
             let work = format_args!("shard {shard}");
-            due.push(Due::new(work, progress.advanced, &progress.reason).every(rest));
+            due.push(
+                ProgressDeadline::new(work, progress.last_page_read_at, &progress.stall_reason)
+                    .extended_by(rest),
+            );
             if let Some(blocked) = &progress.blocked {
                 let work = format_args!("some points of shard {shard}");
-                due.push(Due::new(work, Some(blocked.since), &blocked.reason));
+                due.push(ProgressDeadline::new(
+                    work,
+                    Some(blocked.since),
+                    &blocked.reason,
+                ));
             }
         }
         due

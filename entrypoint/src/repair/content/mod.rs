@@ -22,15 +22,15 @@ use planner::names::{CollectionName, ShardRef};
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Client, ErrorKind, PointId};
 
-use self::loops::ShardLoops;
-use self::rules::Rules;
+use self::loops::ShardComparisonLoops;
+use self::rules::TolerancesAndRateLimits;
 use self::throttle::{Priority, Throttle};
-use super::Findings;
-use super::compare_clocks::{DELAY_PER_COLLECTION, SHORT_INTERVAL, UNDELAYED_COLLECTIONS};
-use super::saved_points::{SavedPoints, StoreOwner};
+use super::ComparisonFindings;
+use super::compare_clocks::{DELAY_PER_COLLECTION, RECHECK_INTERVAL, UNDELAYED_COLLECTIONS};
+use super::saved_points::{SavedPoints, TaskAndStoreId};
 use crate::config::RepairMode;
 use crate::platform::discovery::Prober;
-use crate::runtime::cluster::PlannedCluster;
+use crate::runtime::cluster::ClusterAtPlanning;
 use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::cluster::timers::Timers;
@@ -44,27 +44,27 @@ const RETRY: Duration = Duration::from_secs(5);
 type Replicas = BTreeMap<PeerId, String>;
 
 /// The state that the comparison loops of all shards share.
-pub(crate) struct ContentVerifier {
+pub(crate) struct ContentComparer {
     /// The client for the local Qdrant.
     client: Client,
     prober: Prober,
     interval: Duration,
     mode: RepairMode,
-    findings: Findings,
+    findings: ComparisonFindings,
     saved_points: SavedPoints,
     leadership: Leadership,
     throttle: Throttle,
-    rules: Mutex<BTreeMap<CollectionName, (Instant, Rules)>>,
+    rules: Mutex<BTreeMap<CollectionName, (Instant, TolerancesAndRateLimits)>>,
 }
 
-impl ContentVerifier {
+impl ContentComparer {
     /// `interval` is the delay between two full comparisons of a shard.
     pub(crate) fn new(
         client: Client,
         prober: Prober,
         interval: Duration,
         mode: RepairMode,
-        findings: Findings,
+        findings: ComparisonFindings,
         saved_points: SavedPoints,
         leadership: Leadership,
     ) -> Self {
@@ -82,15 +82,15 @@ impl ContentVerifier {
     }
 
     /// Creates the job that runs the comparisons for one term of this task as leader.
-    pub(crate) fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
-        ShardLoops::new(Arc::clone(self))
+    pub(crate) fn leader_job(self: &Arc<Self>) -> impl LeaderJob + use<> {
+        ShardComparisonLoops::new(Arc::clone(self))
     }
 
     /// Keeps the state and the metrics of exactly these shards.
     fn retain(&self, shards: &BTreeSet<ShardRef>) {
-        self.findings.retain(|shard| shards.contains(shard));
+        self.findings.retain_shards(|shard| shards.contains(shard));
         if let Some(cluster) = self.cluster() {
-            (self.throttle).retain(|peer| cluster.view.peers.contains_key(&peer));
+            (self.throttle).retain_peers(|peer| cluster.view.peers.contains_key(&peer));
         }
         let collections: BTreeSet<_> = shards.iter().map(|shard| &shard.collection).collect();
         self.cached_rules()
@@ -98,12 +98,12 @@ impl ContentVerifier {
         self.update_status(|status| {
             status
                 .comparison
-                .compared
+                .last_compared_at
                 .retain(|shard, _| shards.contains(shard));
             for shard in shards {
                 status
                     .comparison
-                    .compared
+                    .last_compared_at
                     .entry(shard.clone())
                     .or_insert_with(Instant::now);
             }
@@ -111,12 +111,12 @@ impl ContentVerifier {
     }
 
     /// The controller's latest view.
-    fn cluster(&self) -> Option<Arc<PlannedCluster>> {
+    fn cluster(&self) -> Option<Arc<ClusterAtPlanning>> {
         let shared_state = self.findings.shared_state.borrow();
         shared_state.signals.controller.cluster.clone()
     }
 
-    fn store_owner(&self) -> StoreOwner {
+    fn store_owner(&self) -> TaskAndStoreId {
         let status = &self.findings.shared_state.borrow().status;
         (status.task.clone(), status.store_id.clone())
     }
@@ -169,7 +169,7 @@ impl ContentVerifier {
 
     /// The delay before replicas that are known to differ are compared again.
     fn soon(&self) -> Duration {
-        self.interval.min(SHORT_INTERVAL)
+        self.interval.min(RECHECK_INTERVAL)
     }
 
     fn retry(&self) -> Duration {
@@ -216,7 +216,7 @@ impl ContentVerifier {
                 .await?;
         IncompleteReplicaRecord::read(&self.client)
             .await?
-            .mark(&mut view);
+            .annotate_view(&mut view);
         Ok(view)
     }
 
@@ -226,7 +226,7 @@ impl ContentVerifier {
         collection: &CollectionName,
         max_age: Duration,
         (replicas, priority): (&Replicas, Priority),
-    ) -> anyhow::Result<Rules> {
+    ) -> anyhow::Result<TolerancesAndRateLimits> {
         let cached = || {
             let cached = self.cached_rules().get(collection).cloned();
             cached
@@ -241,7 +241,9 @@ impl ContentVerifier {
             if let Some(rules) = cached() {
                 return Ok(rules);
             }
-            let rules = Rules::of(&self.client.describe_collection(&collection.0).await?.config);
+            let rules = TolerancesAndRateLimits::from_collection_config(
+                &self.client.describe_collection(&collection.0).await?.config,
+            );
             self.cached_rules()
                 .insert(collection.clone(), (Instant::now(), rules.clone()));
             Ok(rules)
@@ -249,7 +251,9 @@ impl ContentVerifier {
         self.throttle.run(replicas, priority, read).await
     }
 
-    fn cached_rules(&self) -> MutexGuard<'_, BTreeMap<CollectionName, (Instant, Rules)>> {
+    fn cached_rules(
+        &self,
+    ) -> MutexGuard<'_, BTreeMap<CollectionName, (Instant, TolerancesAndRateLimits)>> {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -263,7 +267,10 @@ impl ContentVerifier {
 }
 
 /// Calls `read` for `most` points, and for ever fewer while its response is too large. Also returns that number.
-pub(super) async fn largest_read<T, F: Future<Output = Result<T, qdrant_api::Error>>>(
+pub(super) async fn read_with_shrinking_limit<
+    T,
+    F: Future<Output = Result<T, qdrant_api::Error>>,
+>(
     mut most: usize,
     read: impl Fn(usize) -> F,
 ) -> Result<(usize, T), qdrant_api::Error> {
@@ -278,7 +285,7 @@ pub(super) async fn largest_read<T, F: Future<Output = Result<T, qdrant_api::Err
 }
 
 /// A point's id as users write it.
-pub(super) fn name(id: &PointId) -> String {
+pub(super) fn format_point_id(id: &PointId) -> String {
     match id {
         PointId::Num(number) => number.to_string(),
         PointId::Uuid(uuid) => uuid.clone(),
@@ -295,7 +302,7 @@ fn comparable(shared_state: &SharedState, shard: &ShardRef) -> Option<Replicas> 
 /// The shard's replicas, if all are Active and none is being transferred or restored.
 fn active_replicas(view: &ClusterView, shard: &ShardRef) -> Option<Replicas> {
     let collection = view.collection(&shard.collection)?;
-    if collection.busy_with.is_some()
+    if collection.running_operation.is_some()
         || collection
             .transfers
             .iter()

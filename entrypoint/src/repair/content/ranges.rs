@@ -40,14 +40,14 @@ impl IdRange {
     }
 
     /// All ids, in the order in which a comparison that begins at `start` reads them, last first.
-    pub(crate) fn around(start: Option<PointId>) -> Vec<Self> {
+    pub(crate) fn wrapping_around_from(start: Option<PointId>) -> Vec<Self> {
         let (before, after) = Self::default().split(start);
         [before].into_iter().chain(after).collect()
     }
 }
 
 /// Adds an id range to the sorted, disjoint `ranges`, merging it with those that it touches.
-pub(super) fn insert(ranges: &mut Vec<IdRange>, mut range: IdRange) {
+pub(super) fn insert_and_merge(ranges: &mut Vec<IdRange>, mut range: IdRange) {
     let is_before = |one: &IdRange, other: &IdRange| one.until.is_some() && one.until < other.from;
     let mut first = ranges.partition_point(|old| is_before(old, &range));
     let mut end = ranges.partition_point(|old| !is_before(&range, old));
@@ -86,12 +86,14 @@ mod tests {
 
     #[test]
     fn a_comparison_covers_all_ids_wherever_it_begins() {
-        assert_eq!(IdRange::around(None), [IdRange::default()]);
-        let [last, first] = IdRange::around(Some(5.into())).try_into().unwrap();
+        assert_eq!(IdRange::wrapping_around_from(None), [IdRange::default()]);
+        let [last, first] = IdRange::wrapping_around_from(Some(5.into()))
+            .try_into()
+            .unwrap();
         assert_eq!((&first.from, &last.until), (&Some(5.into()), &first.from));
         assert!(!first.overlaps(&last) && first.overlaps(&range(4, 6)));
         let mut all = vec![first];
-        insert(&mut all, last);
+        insert_and_merge(&mut all, last);
         assert_eq!(all, [IdRange::default()]);
     }
 
@@ -99,10 +101,10 @@ mod tests {
     fn ranges_are_merged_and_bounded_but_never_lost() {
         let mut ranges = Vec::new();
         for (from, until) in [(4, 5), (0, 1), (1, 2), (7, 8), (3, 7)] {
-            insert(&mut ranges, range(from, until));
+            insert_and_merge(&mut ranges, range(from, until));
         }
         assert_eq!(ranges, [range(0, 2), range(3, 8)]);
-        (1..10_000).for_each(|at| insert(&mut ranges, range(at * 10, at * 10 + 1)));
+        (1..10_000).for_each(|at| insert_and_merge(&mut ranges, range(at * 10, at * 10 + 1)));
         assert_eq!(ranges.len(), MAX_RANGES);
         assert_eq!(ranges.last(), Some(&range(40_940, 99_991)));
     }

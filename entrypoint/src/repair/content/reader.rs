@@ -9,20 +9,23 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
-use planner::repair::clock_gaps::ClockGaps;
-use planner::repair::content::{self, Candidates, Confirmed, ReplicaValues, STABLE_READS, Tally};
-use planner::repair::lineage::Lineage;
-use planner::repair::missing_writes::ClockTicks;
+use planner::repair::clock_gaps::WriteClockGaps;
+use planner::repair::content::{
+    self, PointDigestsByReplica, PointVoteTally, READS_TO_CONFIRM_DIFFERENCE, RereadOutcome,
+    SuspectedDifferences,
+};
+use planner::repair::lineage::ReplicaCopyLineage;
+use planner::repair::missing_writes::WriteClockTicks;
 use qdrant_api::{Client, PointId};
 use tokio::time::Instant;
 
 use super::digest::{self, PageDigest, PageRequest};
 use super::ranges::IdRange;
-use super::rules::Rules;
+use super::rules::TolerancesAndRateLimits;
 use super::throttle::Priority;
-use super::{ContentVerifier, Replicas};
-use crate::platform::discovery::host_of;
-use crate::repair::compare_clocks::ticks_of;
+use super::{ContentComparer, Replicas};
+use crate::platform::discovery::ip_of_peer_uri;
+use crate::repair::compare_clocks::read_replica_clock_ticks;
 
 /// The target page size. Larger pages are read more efficiently, but delay a concurrent search for longer.
 const PAGE_BYTES: usize = 128 << 10;
@@ -40,31 +43,31 @@ const POLLS: u32 = 10;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct PageReader {
-    pub verifier: Arc<ContentVerifier>,
+    pub comparer: Arc<ContentComparer>,
     pub shard: ShardRef,
     pub priority: Priority,
     /// The number of points to request in the next page.
     limit: usize,
     last_read: Option<Instant>,
-    pub gaps: ClockGaps,
+    pub clock_gaps: WriteClockGaps,
     clocks_read: Instant,
 }
 
 impl PageReader {
-    pub(crate) fn new(verifier: Arc<ContentVerifier>, shard: ShardRef) -> Self {
+    pub(crate) fn new(comparer: Arc<ContentComparer>, shard: ShardRef) -> Self {
         Self {
-            verifier,
+            comparer,
             shard,
             priority: Priority::Routine,
             limit: FIRST_LIMIT,
             last_read: None,
-            gaps: ClockGaps::default(),
+            clock_gaps: WriteClockGaps::default(),
             clocks_read: Instant::now(),
         }
     }
 
     /// Returns whether the page at `offset` is identical on all replicas, and where the next page starts.
-    pub(crate) async fn is_identical(
+    pub(crate) async fn is_page_identical(
         &mut self,
         replicas: &Replicas,
         offset: Option<&PointId>,
@@ -72,8 +75,8 @@ impl PageReader {
         let pages = self.pages(replicas, offset, usize::MAX, false).await?;
         let mut hashes = pages.iter().map(|page| page.hash);
         let first = hashes.next();
-        let count = pages.iter().map(|page| page.count).min().unwrap_or(0);
-        self.verifier
+        let count = pages.iter().map(|page| page.point_count).min().unwrap_or(0);
+        self.comparer
             .update_status(|status| status.comparison.compared_points += count as u64);
         Ok((hashes.all(|hash| Some(hash) == first), next_offset(&pages)))
     }
@@ -81,11 +84,11 @@ impl PageReader {
     /// Finds the points that differ between replicas in the first page of `range`, and in the pages that follow while
     /// they differ too. Also returns the part of `range` that was read, and the remaining part. Raises the priority
     /// once a difference persists.
-    pub(crate) async fn confirm(
+    pub(crate) async fn find_leading_differences(
         &mut self,
         replicas: &Replicas,
         range: &IdRange,
-    ) -> Result<(Confirmed<PointId>, IdRange, Option<IdRange>)> {
+    ) -> Result<(RereadOutcome<PointId>, IdRange, Option<IdRange>)> {
         let (mut differing, mut next) = (BTreeMap::new(), range.from.clone());
         for _ in 0..BATCH_PAGES {
             let more;
@@ -99,7 +102,7 @@ impl PageReader {
         let (read, rest) = range.split(next);
         if !differing.is_empty() {
             // Refresh the comparison tolerances, because a named vector may have been added since they were read.
-            self.verifier
+            self.comparer
                 .rules(
                     &self.shard.collection,
                     REREAD_PAUSE,
@@ -107,9 +110,9 @@ impl PageReader {
                 )
                 .await?;
         }
-        let mut candidates = Candidates::new(differing);
-        for _ in 0..2 * STABLE_READS {
-            let mut ids = candidates.to_reread();
+        let mut candidates = SuspectedDifferences::new(differing);
+        for _ in 0..2 * READS_TO_CONFIRM_DIFFERENCE {
+            let mut ids = candidates.points_to_reread();
             if ids.is_empty() {
                 break;
             }
@@ -121,7 +124,7 @@ impl PageReader {
                 differing.extend(more);
                 ids.retain(|id| *id != from && next.as_ref().is_some_and(|next| *id >= next));
             }
-            candidates.reread(differing, drained && !self.hides_points(replicas).await?);
+            candidates.record_reread(differing, drained && !self.hides_points(replicas).await?);
             if candidates.any_persists() {
                 self.priority = Priority::Urgent;
             }
@@ -130,51 +133,58 @@ impl PageReader {
     }
 
     /// Finds the points that differ in all of `range`.
-    pub(crate) async fn confirm_all(
+    pub(crate) async fn find_all_differences(
         &mut self,
         replicas: &Replicas,
         range: &IdRange,
-    ) -> Result<Confirmed<PointId>> {
-        let (mut points, _, mut rest) = self.confirm(replicas, range).await?;
+    ) -> Result<RereadOutcome<PointId>> {
+        let (mut points, _, mut rest) = self.find_leading_differences(replicas, range).await?;
         while let Some(range) = rest {
             let more;
-            (more, _, rest) = self.confirm(replicas, &range).await?;
-            points.differing.extend(more.differing);
-            points.changing.extend(more.changing);
+            (more, _, rest) = self.find_leading_differences(replicas, &range).await?;
+            points.differing_points.extend(more.differing_points);
+            points.inconclusive_points.extend(more.inconclusive_points);
         }
         Ok(points)
     }
 
     /// The replicas that count as one witness, according to the controller's latest view.
-    pub(crate) fn witnesses(&self) -> Result<Lineage> {
-        let cluster = self.verifier.cluster();
+    pub(crate) fn witnesses(&self) -> Result<ReplicaCopyLineage> {
+        let cluster = self.comparer.cluster();
         let cluster = cluster.context("this task is no longer the leader")?;
-        Ok(content::witnesses(&cluster.view, &self.shard, &self.gaps))
+        Ok(content::witness_groups(
+            &cluster.view,
+            &self.shard,
+            &self.clock_gaps,
+        ))
     }
 
     /// Counts the votes on the points that differ.
-    pub(crate) fn tally(&self, points: &Confirmed<PointId>) -> Result<Tally> {
-        let (witnesses, mut tally) = (self.witnesses()?, Tally::default());
-        for (id, values) in &points.differing {
-            tally.add(super::name(id), content::vote(values, &witnesses).as_ref());
+    pub(crate) fn tally_votes(&self, points: &RereadOutcome<PointId>) -> Result<PointVoteTally> {
+        let (witnesses, mut tally) = (self.witnesses()?, PointVoteTally::default());
+        for (id, values) in &points.differing_points {
+            tally.add(
+                super::format_point_id(id),
+                content::vote(values, &witnesses).as_ref(),
+            );
         }
         Ok(tally)
     }
 
     /// The number of points to save or copy at once.
-    pub(crate) fn batch(&self) -> usize {
+    pub(crate) fn batch_size(&self) -> usize {
         (self.limit * 8).clamp(1, BATCH_POINTS)
     }
 
-    pub(crate) async fn rules(&self, replicas: &Replicas) -> Result<Rules> {
-        let (verifier, budget) = (&self.verifier, (replicas, self.priority));
+    pub(crate) async fn rules(&self, replicas: &Replicas) -> Result<TolerancesAndRateLimits> {
+        let (verifier, budget) = (&self.comparer, (replicas, self.priority));
         (verifier.rules(&self.shard.collection, verifier.interval, budget)).await
     }
 
     /// A client for the internal port of a replica's peer.
     pub(crate) fn internal_client(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
         let uri = replicas.get(&peer).context("the peer holds no replica")?;
-        Ok(self.verifier.client.at(uri.parse()?))
+        Ok(self.comparer.client.at(uri.parse()?))
     }
 
     /// Waits briefly for all replicas to apply every write that any of them has received, except those that they
@@ -182,7 +192,7 @@ impl PageReader {
     async fn drain(&mut self, replicas: &Replicas) -> Result<bool> {
         let before = self.read_clocks(replicas).await?;
         let mut polls = 0..POLLS;
-        while !self.gaps.caught_up(&before) {
+        while !self.clock_gaps.all_replicas_caught_up(&before) {
             if polls.next().is_none() {
                 return Ok(false);
             }
@@ -224,16 +234,17 @@ impl PageReader {
     pub(crate) async fn read_clocks(
         &mut self,
         replicas: &Replicas,
-    ) -> Result<BTreeMap<PeerId, ClockTicks>> {
+    ) -> Result<BTreeMap<PeerId, WriteClockTicks>> {
         let step = self.clocks_read.elapsed();
         let mut all = BTreeMap::new();
         for peer in replicas.keys() {
             all.insert(
                 *peer,
-                ticks_of(&self.internal_client(replicas, *peer)?, &self.shard).await?,
+                read_replica_clock_ticks(&self.internal_client(replicas, *peer)?, &self.shard)
+                    .await?,
             );
         }
-        self.gaps.observe(&all, step);
+        self.clock_gaps.observe(&all, step);
         self.clocks_read = Instant::now();
         Ok(all)
     }
@@ -244,13 +255,13 @@ impl PageReader {
         replicas: &Replicas,
         offset: Option<&PointId>,
         most: usize,
-    ) -> Result<(BTreeMap<PointId, ReplicaValues>, Option<PointId>)> {
+    ) -> Result<(BTreeMap<PointId, PointDigestsByReplica>, Option<PointId>)> {
         let pages = self.pages(replicas, offset, most, true).await?;
         let next = next_offset(&pages);
-        let absent: ReplicaValues = replicas.keys().map(|peer| (*peer, None)).collect();
-        let mut points: BTreeMap<PointId, ReplicaValues> = BTreeMap::new();
+        let absent: PointDigestsByReplica = replicas.keys().map(|peer| (*peer, None)).collect();
+        let mut points: BTreeMap<PointId, PointDigestsByReplica> = BTreeMap::new();
         for (peer, page) in replicas.keys().zip(pages) {
-            for (id, digest) in page.points {
+            for (id, digest) in page.point_digests {
                 points
                     .entry(id)
                     .or_insert_with(|| absent.clone())
@@ -269,9 +280,9 @@ impl PageReader {
         replicas: &Replicas,
         offset: Option<&PointId>,
         most: usize,
-        detailed: bool,
+        with_point_digests: bool,
     ) -> Result<Vec<PageDigest>> {
-        let verifier = Arc::clone(&self.verifier);
+        let verifier = Arc::clone(&self.comparer);
         let rules = self.rules(replicas).await?;
         if let Some(last) = self.last_read {
             tokio::time::sleep_until(last + rules.min_read_interval).await;
@@ -279,18 +290,18 @@ impl PageReader {
         let limit = u32::try_from(self.limit.min(most)).unwrap_or(u32::MAX);
         let requests = replicas.iter().map(|(peer, uri)| {
             let request = PageRequest {
-                peer: *peer,
+                expected_peer: *peer,
                 shard: self.shard.clone(),
                 offset: offset.cloned(),
                 limit: NonZeroU32::new(limit).unwrap_or(NonZeroU32::MIN),
                 tolerances: rules.tolerances.clone(),
-                detailed,
+                with_point_digests,
             };
             request_page(&verifier, uri, request)
         });
         let requests: Vec<_> = requests.collect();
         let (throttle, priority) = (&verifier.throttle, self.priority);
-        let pages = match detailed {
+        let pages = match with_point_digests {
             // Simultaneous reads rarely see a write on only some replicas.
             true => {
                 throttle
@@ -310,15 +321,15 @@ impl PageReader {
         let pages: Vec<_> = pages?;
         let point_bytes = pages
             .iter()
-            .filter_map(|page| page.bytes.checked_div(page.count));
+            .filter_map(|page| page.qdrant_response_bytes.checked_div(page.point_count));
         let fitting = PAGE_BYTES / point_bytes.max().unwrap_or(0).max(1);
         // A holder cuts a page short before a very large point. Finding out costs it a read of that point, so approach
         // it in smaller pages.
-        let requested = limit.min(digest::MAX_POINTS) as usize;
+        let requested = limit.min(digest::MAX_PAGE_POINTS) as usize;
         let cut = pages
             .iter()
-            .filter(|it| it.next.is_some() && it.count < requested);
-        let safe = cut.map(|page| page.count / 2).min();
+            .filter(|it| it.next_offset.is_some() && it.point_count < requested);
+        let safe = cut.map(|page| page.point_count / 2).min();
         self.limit = safe.unwrap_or(self.limit * 2).min(fitting).max(1);
         Ok(pages)
     }
@@ -327,16 +338,20 @@ impl PageReader {
 /// Returns the lowest next-page offset of all replicas. Replicas with different point ids end their pages at different
 /// offsets, and only the ids below the lowest were read from all of them.
 fn next_offset(pages: &[PageDigest]) -> Option<PointId> {
-    pages.iter().filter_map(|page| page.next.clone()).min()
+    pages
+        .iter()
+        .filter_map(|page| page.next_offset.clone())
+        .min()
 }
 
 async fn request_page(
-    verifier: &ContentVerifier,
+    verifier: &ContentComparer,
     uri: &str,
     request: PageRequest,
 ) -> Result<PageDigest> {
-    let peer = request.peer;
-    let host = host_of(uri).with_context(|| format!("the address of peer {peer} is unknown"))?;
+    let peer = request.expected_peer;
+    let host =
+        ip_of_peer_uri(uri).with_context(|| format!("the address of peer {peer} is unknown"))?;
     let body = serde_json::to_vec(&request)?;
     let response = verifier
         .prober

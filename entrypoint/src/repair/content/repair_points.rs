@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::content::{self, Confirmed, ReplicaValues, Tally};
+use planner::repair::content::{self, PointDigestsByReplica, PointVoteTally, RereadOutcome};
 use planner::repair::guard;
 use planner::repair::missing_writes::MissingData;
 use qdrant_api::PointId;
 
 use super::ranges::IdRange;
 use super::reader::PageReader;
-use super::saver::Saver;
-use super::{Replicas, digest, largest_read};
+use super::saver::PointSaver;
+use super::{Replicas, digest, read_with_shrinking_limit};
 use crate::config::RepairMode;
 use crate::events;
 use crate::qdrant::probe_commit;
-use crate::repair::saved_points::Reason;
+use crate::repair::saved_points::SaveReason;
 use crate::runtime::status::SharedState;
 
 /// How many times one page is overwritten before the repair fails.
@@ -32,30 +32,29 @@ const ATTEMPTS: u32 = 5;
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What has become of the points in an id range.
-pub(super) struct Page {
+pub(super) struct PageRepairOutcome {
     pub ids: IdRange,
-    pub repaired: Tally,
-    /// The points that still differ.
-    pub still_differing: Tally,
+    pub repaired: PointVoteTally,
+    pub still_differing: PointVoteTally,
     /// Whether some points could not be compared.
     is_changing: bool,
     pub failure: Option<String>,
 }
 
-impl Page {
+impl PageRepairOutcome {
     /// Why the page is not settled, unless the only reason is that points have no majority.
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn blocking_reason(&self) -> Option<String> {
         let changing = "points change between all reads, or a replica has pending writes or unoptimized points";
         (self.failure.clone()).or_else(|| self.is_changing.then(|| changing.to_owned()))
     }
 }
 
 /// Points with their digests on every replica.
-type Points<'a> = Vec<(&'a PointId, &'a ReplicaValues)>;
+type Points<'a> = Vec<(&'a PointId, &'a PointDigestsByReplica)>;
 
 #[derive(Default)]
 pub(super) struct PointRepairer {
-    saver: Saver,
+    saver: PointSaver,
     last_failure: Option<String>,
 }
 
@@ -66,14 +65,14 @@ impl PointRepairer {
         reader: &mut PageReader,
         replicas: &Replicas,
         ids: IdRange,
-        mut points: Confirmed<PointId>,
-    ) -> Page {
-        let mut repaired = Tally::default();
+        mut points: RereadOutcome<PointId>,
+    ) -> PageRepairOutcome {
+        let mut repaired = PointVoteTally::default();
         let mut result = Ok(());
-        if reader.verifier.mode == RepairMode::Act && !points.differing.is_empty() {
+        if reader.comparer.mode == RepairMode::Execute && !points.differing_points.is_empty() {
             result = (self.repair(reader, replicas, &ids, &mut points, &mut repaired)).await;
         }
-        let left = reader.tally(&points);
+        let left = reader.tally_votes(&points);
         let failure = (result.as_ref().err().or(left.as_ref().err()))
             .map(|error| format!("the repair waits: {error:#}"));
         if let Some(failure) = &failure
@@ -85,11 +84,11 @@ impl PointRepairer {
                 "Points of shard {shard} differ, and {failure}"
             );
         }
-        Page {
+        PageRepairOutcome {
             ids,
             repaired,
             still_differing: left.unwrap_or_default(),
-            is_changing: !points.changing.is_empty(),
+            is_changing: !points.inconclusive_points.is_empty(),
             failure,
         }
     }
@@ -100,16 +99,16 @@ impl PointRepairer {
         reader: &mut PageReader,
         replicas: &Replicas,
         ids: &IdRange,
-        points: &mut Confirmed<PointId>,
-        repaired: &mut Tally,
+        points: &mut RereadOutcome<PointId>,
+        repaired: &mut PointVoteTally,
     ) -> Result<()> {
         let (mut attempts, mut written) = (0..ATTEMPTS, BTreeSet::new());
         loop {
             let witnesses = reader.witnesses()?;
             let mut outvoted = BTreeMap::<_, Points<'_>>::new();
             let mut undecided = BTreeMap::<_, Points<'_>>::new();
-            let mut tally = Tally::default();
-            for (id, values) in &points.differing {
+            let mut tally = PointVoteTally::default();
+            for (id, values) in &points.differing_points {
                 let Some(majority) = content::vote(values, &witnesses) else {
                     for peer in content::one_holder_of_each_value(values) {
                         undecided.entry(peer).or_default().push((id, values));
@@ -117,18 +116,18 @@ impl PointRepairer {
                     continue;
                 };
                 for target in &majority.outvoted {
-                    let route = (majority.source, *target);
+                    let route = (majority.source_peer, *target);
                     outvoted.entry(route).or_default().push((id, values));
                 }
                 if written.insert(id.clone()) {
-                    tally.add(super::name(id), Some(&majority));
+                    tally.add(super::format_point_id(id), Some(&majority));
                 }
             }
-            if outvoted.is_empty() && points.changing.is_disjoint(&written) {
+            if outvoted.is_empty() && points.inconclusive_points.is_disjoint(&written) {
                 // Any of these replicas may be lost before an operator decides.
                 for (peer, points) in undecided {
                     (self.saver)
-                        .save(reader, replicas, (peer, Reason::NoMajority), &points)
+                        .save(reader, replicas, (peer, SaveReason::NoMajority), &points)
                         .await?;
                 }
                 return Ok(());
@@ -140,7 +139,7 @@ impl PointRepairer {
                 self.overwrite(reader, replicas, route, &points).await?;
             }
             repaired.merge(&tally);
-            *points = reader.confirm_all(replicas, ids).await?;
+            *points = reader.find_all_differences(replicas, ids).await?;
         }
     }
 
@@ -151,16 +150,16 @@ impl PointRepairer {
         (source, target): (PeerId, PeerId),
         points: &Points<'_>,
     ) -> Result<()> {
-        let (verifier, shard) = (&reader.verifier, &reader.shard);
+        let (verifier, shard) = (&reader.comparer, &reader.shard);
         mark(reader, target).await?;
-        let saving = (target, Reason::Overwritten);
+        let saving = (target, SaveReason::Overwritten);
         self.saver.save(reader, replicas, saving, points).await?;
         let mut view = verifier.fresh_view().await?;
         probe_commit(&verifier.client).await?;
         view.can_commit = Observed::Known(true);
-        let saved =
-            (points.iter()).map(|(id, values)| (*values, self.saver.has(saving, id, values)));
-        guard::may_rewrite(&view, (shard, target), &reader.witnesses()?, saved)
+        let saved = (points.iter())
+            .map(|(id, values)| (*values, self.saver.is_value_saved(saving, id, values)));
+        guard::may_overwrite_points(&view, (shard, target), &reader.witnesses()?, saved)
             .map_err(|refusal| anyhow!("{refusal}"))?;
         let ids: Vec<_> = points.iter().map(|(id, _)| (*id).clone()).collect();
         copy(reader, replicas, (source, target), &ids).await?;
@@ -175,8 +174,11 @@ impl PointRepairer {
 
 /// Has the controller mark the replica on `target` as incomplete, and waits until it has.
 async fn mark(reader: &PageReader, target: PeerId) -> Result<()> {
-    let (findings, shard) = (&reader.verifier.findings, &reader.shard);
-    findings.mark(shard, [(target, Some(MissingData::Unclear))].into());
+    let (findings, shard) = (&reader.comparer.findings, &reader.shard);
+    findings.report_to_controller(
+        shard,
+        [(target, Some(MissingData::OutvotedOnSomePoints))].into(),
+    );
     let is_marked = |shared_state: &SharedState| {
         let cluster = shared_state.signals.controller.cluster.as_ref();
         let replica = cluster.and_then(|it| it.view.shard(shard)?.replicas.get(&target));
@@ -201,9 +203,12 @@ async fn copy(
     let rules = reader.rules(replicas).await?;
     while !ids.is_empty() {
         let start = Instant::now();
-        let most = ids.len().min(reader.batch()).min(rules.write_batch);
+        let most = ids
+            .len()
+            .min(reader.batch_size())
+            .min(rules.max_points_per_write);
         let read = |count| source.stored_points(collection, shard, ids.split_at(count).0);
-        let (count, points) = largest_read(most, read).await?;
+        let (count, points) = read_with_shrinking_limit(most, read).await?;
         // This process may have been frozen since the read.
         ensure!(
             start.elapsed() <= digest::TIMEOUT,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::digest::Tolerances;
+use super::digest::VectorTolerances;
 
 /// The tolerance for cosine vectors. Qdrant normalizes them again, with CPU-dependent instructions, when it moves a
 /// point to another segment or streams it to another replica.
@@ -19,19 +19,18 @@ const RATE_SHARE: f64 = 0.05;
 const WRITE_DIVISOR: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Rules {
-    pub tolerances: Tolerances,
+pub(crate) struct TolerancesAndRateLimits {
+    pub tolerances: VectorTolerances,
     /// The minimum time between two page reads of one shard.
     pub min_read_interval: Duration,
-    /// The maximum number of points in one write.
-    pub write_batch: usize,
+    pub max_points_per_write: usize,
     /// The minimum time for each point that is written.
     write_gap: Duration,
 }
 
-impl Rules {
+impl TolerancesAndRateLimits {
     /// `config` is the collection's configuration, as returned by `GET /collections/{name}`.
-    pub(crate) fn of(config: &Value) -> Self {
+    pub(crate) fn from_collection_config(config: &Value) -> Self {
         let vectors = config.pointer("/params/vectors");
         let unnamed = vectors.filter(|vectors| vectors.get("size").is_some_and(Value::is_number));
         let named = vectors
@@ -61,7 +60,7 @@ impl Rules {
         Self {
             tolerances: tolerances.collect(),
             min_read_interval: limit("read_rate_limit").map_or(Duration::ZERO, gap),
-            write_batch: batch.map_or(usize::MAX, |batch| batch as usize),
+            max_points_per_write: batch.map_or(usize::MAX, |batch| batch as usize),
             write_gap: writes.map_or(Duration::ZERO, |writes| Duration::from_secs(60) / writes),
         }
     }
@@ -91,7 +90,12 @@ mod tests {
 
     #[test]
     fn only_vectors_that_qdrant_re_encodes_have_a_tolerance() {
-        let of = |vectors| Rules::of(&json!({"params": {"vectors": vectors}})).tolerances;
+        let of = |vectors| {
+            TolerancesAndRateLimits::from_collection_config(
+                &json!({"params": {"vectors": vectors}}),
+            )
+            .tolerances
+        };
         assert_eq!(
             of(json!({"size": 4, "distance": "Cosine"})),
             [(String::new(), COSINE)].into()
@@ -118,9 +122,11 @@ mod tests {
         ] {
             let strict =
                 json!({"enabled": true, "upsert_max_batchsize": batch, "write_rate_limit": rate});
-            let rules = Rules::of(&json!({"strict_mode_config": strict}));
-            let pause = rules.write_pause(rules.write_batch).as_secs();
-            assert_eq!((rules.write_batch, pause), expected);
+            let rules = TolerancesAndRateLimits::from_collection_config(
+                &json!({"strict_mode_config": strict}),
+            );
+            let pause = rules.write_pause(rules.max_points_per_write).as_secs();
+            assert_eq!((rules.max_points_per_write, pause), expected);
         }
     }
 
@@ -128,7 +134,9 @@ mod tests {
     fn strict_mode_bounds_the_rate_of_pages_while_it_is_enabled() {
         for (enabled, expected) in [(true, 2), (false, 0)] {
             let strict = json!({"enabled": enabled, "read_rate_limit": 600});
-            let rules = Rules::of(&json!({"strict_mode_config": strict}));
+            let rules = TolerancesAndRateLimits::from_collection_config(
+                &json!({"strict_mode_config": strict}),
+            );
             assert_eq!(rules.min_read_interval.as_secs(), expected);
         }
     }

@@ -9,33 +9,31 @@ use std::time::Instant;
 
 use anyhow::Result;
 use planner::names::ShardRef;
-use planner::repair::clock_gaps::{ClockGaps, PERMANENT_AFTER};
-use planner::repair::content::Tally;
+use planner::repair::clock_gaps::{GAP_PERMANENT_AFTER, WriteClockGaps};
+use planner::repair::content::PointVoteTally;
 use qdrant_api::PointId;
 use tokio::sync::watch;
 
 use super::ranges::{self, IdRange};
 use super::reader::PageReader;
-use super::repair_points::{Page, PointRepairer};
+use super::repair_points::{PageRepairOutcome, PointRepairer};
 use super::throttle::Priority;
-use super::{ContentVerifier, Replicas};
+use super::{ContentComparer, Replicas};
 use crate::config::RepairMode;
 
-/// How far a shard's comparison has come.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct ComparisonProgress {
     /// Where the next leader begins. It stays `None` for a shard that is read within one interval.
-    pub position: Option<PointId>,
-    /// When a page was last read.
-    pub advanced: Option<Instant>,
+    pub resume_from: Option<PointId>,
+    pub last_page_read_at: Option<Instant>,
     /// Why the last attempt to read a page failed or had to wait.
-    pub reason: String,
-    pub blocked: Option<Blocked>,
+    pub stall_reason: String,
+    pub blocked: Option<BlockedComparison>,
 }
 
 /// The first points that can be neither compared nor repaired.
 #[derive(Debug)]
-pub(super) struct Blocked {
+pub(super) struct BlockedComparison {
     from: Option<PointId>,
     pub since: Instant,
     pub reason: String,
@@ -46,11 +44,11 @@ struct Round {
     /// The id ranges that remain to be read, last first.
     unreadable: Vec<IdRange>,
     /// The gaps between the replicas' clocks before the first page was read.
-    gaps: Option<ClockGaps>,
+    gaps: Option<WriteClockGaps>,
     priority: Priority,
     /// The points that this round has overwritten. They stay in the alarm until the recheck after all ids are read, so
     /// that monitoring sees a quick repair too.
-    repaired: Tally,
+    repaired: PointVoteTally,
     /// When the next round begins; set once all ids are read.
     next: Option<Instant>,
     is_reported: bool,
@@ -60,10 +58,10 @@ impl Round {
     fn new(replicas: Replicas, start: Option<PointId>, priority: Priority) -> Self {
         Self {
             replicas,
-            unreadable: IdRange::around(start),
+            unreadable: IdRange::wrapping_around_from(start),
             gaps: None,
             priority,
-            repaired: Tally::default(),
+            repaired: PointVoteTally::default(),
             next: None,
             is_reported: false,
         }
@@ -78,7 +76,7 @@ impl Round {
 #[derive(Default)]
 struct Unsettled {
     ranges: Vec<IdRange>,
-    tally: Tally,
+    tally: PointVoteTally,
     /// Why differing points could not be saved or repaired.
     failure: Option<String>,
     /// The first range that is unsettled for another reason than a missing majority, and that reason.
@@ -90,9 +88,9 @@ impl Unsettled {
         self.ranges.iter().any(|old| old.overlaps(ids))
     }
 
-    fn add(&mut self, page: Page) {
-        let obstacle = page.obstacle();
-        if obstacle.is_none() && !page.still_differing.differs() {
+    fn add(&mut self, page: PageRepairOutcome) {
+        let obstacle = page.blocking_reason();
+        if obstacle.is_none() && !page.still_differing.any_point_differs() {
             return;
         }
         if !self.overlaps(&page.ids) {
@@ -101,7 +99,7 @@ impl Unsettled {
         let obstacle = obstacle.map(|why| (page.ids.from.clone(), why));
         self.obstacle = self.obstacle.take().or(obstacle);
         self.failure = self.failure.take().or(page.failure);
-        ranges::insert(&mut self.ranges, page.ids);
+        ranges::insert_and_merge(&mut self.ranges, page.ids);
     }
 }
 
@@ -113,20 +111,20 @@ struct Comparison {
     began: Instant,
     unsettled: Unsettled,
     next_recheck: Instant,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<ComparisonProgress>,
 }
 
-pub(super) async fn verify(
-    verifier: Arc<ContentVerifier>,
+pub(super) async fn run_comparison_loop(
+    verifier: Arc<ContentComparer>,
     shard: ShardRef,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<ComparisonProgress>,
 ) {
-    let mut suspicion = verifier.findings.suspicion(&shard);
+    let mut suspicion = verifier.findings.watch_urgent_requests(&shard);
     let (priority, mut wake) = match verifier.is_suspect(&shard) {
         true => (Priority::Urgent, Instant::now()),
         false => (Priority::Routine, Instant::now() + verifier.soon()),
     };
-    let position = progress.borrow().position.clone();
+    let position = progress.borrow().resume_from.clone();
     let mut comparison = Comparison {
         reader: PageReader::new(Arc::clone(&verifier), shard.clone()),
         settler: PointRepairer::default(),
@@ -165,7 +163,7 @@ pub(super) async fn verify(
 
 impl Comparison {
     fn waits(&self, reason: &str) {
-        (self.progress).send_modify(|progress| reason.clone_into(&mut progress.reason));
+        (self.progress).send_modify(|progress| reason.clone_into(&mut progress.stall_reason));
     }
 
     fn begin_again(&mut self, replicas: Replicas, priority: Priority) {
@@ -184,16 +182,16 @@ impl Comparison {
     async fn step(&mut self, suspicion: &watch::Receiver<()>) -> Result<Instant> {
         let (now, replicas) = (Instant::now(), self.round.replicas.clone());
         let has_unsettled = !self.unsettled.ranges.is_empty();
-        let needs_recheck =
-            has_unsettled || (self.round.unreadable.is_empty() && self.round.repaired.differs());
+        let needs_recheck = has_unsettled
+            || (self.round.unreadable.is_empty() && self.round.repaired.any_point_differs());
         self.reader.priority = self.round.priority;
         if self.round.gaps.is_none() {
             self.reader.read_clocks(&replicas).await?;
-            self.round.gaps = Some(self.reader.gaps.clone());
+            self.round.gaps = Some(self.reader.clock_gaps.clone());
         } else if needs_recheck && now >= self.next_recheck {
             let rechecked = self.recheck(&replicas).await;
             // Rechecks take at most half of the time, so that the round goes on however many points differ.
-            self.next_recheck = Instant::now() + now.elapsed().max(self.reader.verifier.soon());
+            self.next_recheck = Instant::now() + now.elapsed().max(self.reader.comparer.soon());
             if let Err(error) = &rechecked {
                 let first = self.unsettled.ranges.first().and_then(|it| it.from.clone());
                 self.unsettled.obstacle = Some((first, format!("{error:#}")));
@@ -217,13 +215,14 @@ impl Comparison {
 
     /// Reads the first page of `range`, and settles it and the following ones if they differ.
     async fn scan(&mut self, replicas: &Replicas, range: &IdRange) -> Result<()> {
-        let (identical, next) = (self.reader.is_identical(replicas, range.from.as_ref())).await?;
+        let (identical, next) =
+            (self.reader.is_page_identical(replicas, range.from.as_ref())).await?;
         let rest = match identical {
             true => range.split(next).1,
             false => {
                 let (page, rest) = self.settle(replicas, range, true).await?;
                 if self.unsettled.ranges.is_empty() {
-                    self.next_recheck = Instant::now() + self.reader.verifier.soon();
+                    self.next_recheck = Instant::now() + self.reader.comparer.soon();
                 }
                 self.unsettled.add(page);
                 rest
@@ -233,13 +232,13 @@ impl Comparison {
         self.round.unreadable.extend(rest);
         if self.round.unreadable.is_empty() {
             let PageReader {
-                verifier, shard, ..
+                comparer, shard, ..
             } = &self.reader;
-            self.next_recheck = Instant::now() + verifier.soon();
-            self.round.next = Some(Instant::now() + verifier.rest());
+            self.next_recheck = Instant::now() + comparer.soon();
+            self.round.next = Some(Instant::now() + comparer.rest());
             self.round.priority = Priority::Routine;
-            verifier.update_status(|status| {
-                let compared = status.comparison.compared.entry(shard.clone());
+            comparer.update_status(|status| {
+                let compared = status.comparison.last_compared_at.entry(shard.clone());
                 compared.and_modify(|at| *at = Instant::now());
             });
         }
@@ -265,12 +264,12 @@ impl Comparison {
             }
         }
         // Pending writes can hide a known difference, which must not end its alarm.
-        if !unsettled.tally.differs() && !unsettled.ranges.is_empty() {
+        if !unsettled.tally.any_point_differs() && !unsettled.ranges.is_empty() {
             unsettled.tally = std::mem::take(&mut self.unsettled.tally);
         }
         self.unsettled = unsettled;
         if self.round.unreadable.is_empty() {
-            self.round.repaired = Tally::default();
+            self.round.repaired = PointVoteTally::default();
         }
         Ok(())
     }
@@ -281,16 +280,19 @@ impl Comparison {
         replicas: &Replicas,
         range: &IdRange,
         is_scan: bool,
-    ) -> Result<(Page, Option<IdRange>)> {
-        let (points, ids, rest) = self.reader.confirm(replicas, range).await?;
-        let found = self.reader.tally(&points)?;
+    ) -> Result<(PageRepairOutcome, Option<IdRange>)> {
+        let (points, ids, rest) = self
+            .reader
+            .find_leading_differences(replicas, range)
+            .await?;
+        let found = self.reader.tally_votes(&points)?;
         let is_known = !is_scan || self.unsettled.overlaps(&ids);
-        if found.differs() && !(is_known && self.unsettled.tally.differs()) {
+        if found.any_point_differs() && !(is_known && self.unsettled.tally.any_point_differs()) {
             self.raise_alarm(&found);
         }
         let page = (self.settler).repair_points(&mut self.reader, replicas, ids, points);
         let page = page.await;
-        if page.repaired.differs() && !self.round.unreadable.is_empty() {
+        if page.repaired.any_point_differs() && !self.round.unreadable.is_empty() {
             self.round.repaired.merge(&page.repaired);
             self.round.priority = Priority::Urgent;
         }
@@ -304,14 +306,14 @@ impl Comparison {
         replicas: &Replicas,
         suspicion: &watch::Receiver<()>,
     ) -> Result<Instant> {
-        let (verifier, shard) = (Arc::clone(&self.reader.verifier), self.reader.shard.clone());
+        let (verifier, shard) = (Arc::clone(&self.reader.comparer), self.reader.shard.clone());
         let earlier = self.round.gaps.clone().unwrap_or_default();
-        if earlier != ClockGaps::default() && verifier.mode == RepairMode::Act {
+        if earlier != WriteClockGaps::default() && verifier.mode == RepairMode::Execute {
             // Whatever the missed writes have changed is equal now. If their gaps stayed, the comparison of clocks
             // would mark these replicas, and every copy of them, again.
             self.reader.read_clocks(replicas).await?;
-            let Some(missed) = self.reader.gaps.to_close(&earlier) else {
-                return Ok(Instant::now() + PERMANENT_AFTER);
+            let Some(missed) = self.reader.clock_gaps.ticks_to_close_gaps(&earlier) else {
+                return Ok(Instant::now() + GAP_PERMANENT_AFTER);
             };
             for (peer, ticks) in missed {
                 let ticks = ticks.into_iter();
@@ -323,7 +325,9 @@ impl Comparison {
         }
         if !suspicion.has_changed()? {
             let equal = replicas.keys().map(|peer| (*peer, None));
-            verifier.findings.mark(&shard, equal.collect());
+            verifier
+                .findings
+                .report_to_controller(&shard, equal.collect());
             self.round.is_reported = true;
             self.settler = PointRepairer::default();
         }
@@ -331,24 +335,26 @@ impl Comparison {
     }
 
     /// Sets the alarm to all known differences and those that were just `found`, or clears it if there are none.
-    fn raise_alarm(&self, found: &Tally) {
+    fn raise_alarm(&self, found: &PointVoteTally) {
         let mut all = self.unsettled.tally.clone();
         all.merge(&self.round.repaired);
         all.merge(found);
-        let text = all.differs().then(|| match &self.unsettled.failure {
-            Some(failure) => format!("{all}; {failure}"),
-            None => all.to_string(),
-        });
-        (self.reader.verifier.findings).content(&self.reader.shard, text);
+        let text = all
+            .any_point_differs()
+            .then(|| match &self.unsettled.failure {
+                Some(failure) => format!("{all}; {failure}"),
+                None => all.to_string(),
+            });
+        (self.reader.comparer.findings).set_content_difference(&self.reader.shard, text);
     }
 
     fn publish(&self) {
-        self.raise_alarm(&Tally::default());
+        self.raise_alarm(&PointVoteTally::default());
         self.progress.send_modify(|progress| {
             let before = progress.blocked.take();
             progress.blocked = self.unsettled.obstacle.clone().map(|(from, reason)| {
                 let same = before.filter(|before| before.from == from);
-                Blocked {
+                BlockedComparison {
                     from,
                     since: same.map_or_else(Instant::now, |same| same.since),
                     reason,
@@ -360,14 +366,14 @@ impl Comparison {
     fn advanced(&self) {
         // The next leader begins at a known difference, so that its alarm continues.
         let position = match self.unsettled.ranges.first() {
-            Some(first) if self.unsettled.tally.differs() => first.from.clone(),
+            Some(first) if self.unsettled.tally.any_point_differs() => first.from.clone(),
             _ => self.round.position(),
         };
-        let is_long = self.began.elapsed() > self.reader.verifier.interval;
+        let is_long = self.began.elapsed() > self.reader.comparer.interval;
         self.progress.send_modify(|progress| {
-            progress.advanced = Some(Instant::now());
-            if is_long || progress.position.is_some() {
-                progress.position = position;
+            progress.last_page_read_at = Some(Instant::now());
+            if is_long || progress.resume_from.is_some() {
+                progress.resume_from = position;
             }
         });
     }

@@ -65,7 +65,7 @@ impl Throttle {
     }
 
     /// Forgets the nodes that have left the cluster.
-    pub(crate) fn retain(&self, is_member: impl Fn(PeerId) -> bool) {
+    pub(crate) fn retain_peers(&self, is_member: impl Fn(PeerId) -> bool) {
         let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
         budgets.retain(|(peer, _), _| is_member(*peer));
     }

@@ -22,16 +22,17 @@ use jiff::civil::Date;
 use planner::ids::{PeerId, StoreId, TaskId};
 use planner::names::ShardRef;
 use planner::repair::content::PointDigest;
-use planner::repair::saved_points::{KEPT_DAYS, is_expired};
+use planner::repair::saved_points::{RETENTION_DAYS, is_expired};
 use qdrant_api::{ShardKey, WholePoint};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::put_back::{Outcome, PutBackError, Request};
-use super::content::digest::Tolerances;
+use super::content::digest::VectorTolerances;
 use crate::store::blocking::{Call, Pool};
 use crate::store::records::ensure_not_foreign;
 use crate::store::{
-    Cipher, Key, Op, Prefix, Store, StoreError, StoreHandle, read_through, remove_leftovers, sha256,
+    Cipher, Key, Op, Prefix, Store, StoreError, StoreHandle, read_and_checksum,
+    remove_unfinished_blobs, sha256,
 };
 
 const DIRECTORY: &str = "saved-points";
@@ -88,7 +89,7 @@ impl From<EntryId> for String {
 )]
 #[serde(rename_all = "snake_case")]
 #[schema(as = SaveReason)]
-pub(crate) enum Reason {
+pub(crate) enum SaveReason {
     /// The majority's values have replaced them.
     Overwritten,
     /// The replicas disagree, and no value has a majority.
@@ -102,16 +103,17 @@ pub(crate) struct Origin {
     pub shard: ShardRef,
     pub shard_key: Option<ShardKey>,
     pub peer: PeerId,
-    pub reason: Reason,
+    pub reason: SaveReason,
     /// When the first values were saved. It separates one repair of a replica from the next.
-    pub since: Timestamp,
+    #[serde(rename = "since")]
+    pub first_saved_at: Timestamp,
 }
 
 /// The points that were saved together.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct SavedBatch {
     /// What the digests were computed with.
-    pub tolerances: Tolerances,
+    pub tolerances: VectorTolerances,
     pub points: Vec<SavedPoint>,
 }
 
@@ -133,18 +135,20 @@ pub(crate) struct Entry {
     pub shard: u32,
     /// The peer whose replica held the values.
     pub peer: u64,
-    pub reason: Reason,
-    pub points: u64,
+    pub reason: SaveReason,
+    #[serde(rename = "points")]
+    pub point_count: u64,
     /// When the first values were saved.
     #[schema(value_type = String, format = DateTime)]
-    pub since: Timestamp,
+    #[serde(rename = "since")]
+    pub first_saved_at: Timestamp,
     /// The last day, in UTC, on which the entry is kept.
     #[schema(value_type = String, format = Date)]
     pub kept_until: Date,
 }
 
 /// This task, and the store that its cluster belongs to.
-pub(crate) type StoreOwner = (TaskId, Option<StoreId>);
+pub(crate) type TaskAndStoreId = (TaskId, Option<StoreId>);
 
 /// The files of an entry with their numbers of points, oldest first.
 type Parts = BTreeMap<Key, u64>;
@@ -176,9 +180,9 @@ impl SavedPoints {
     /// Adds `part` to today's entry for `origin`, and returns once it is durable.
     pub(crate) async fn save(
         &self,
-        (task, ours): StoreOwner,
+        (task, ours): TaskAndStoreId,
         origin: &Origin,
-        part: &Part,
+        part: &SavedBatch,
     ) -> Result<EntryId> {
         ensure_not_foreign(&self.records, task, ours).await?;
         let (origin, plain) = (serde_json::to_vec(origin)?, serde_json::to_vec(part)?);
@@ -190,7 +194,7 @@ impl SavedPoints {
         let (time, count) = (Timestamp::now().as_nanosecond(), part.points.len());
         let part_key = key(&id, &format!("{time:020}-{count}.part"))?;
         let (origin_key, cipher) = (key(&id, ORIGIN)?, Arc::clone(&self.cipher));
-        self.run(Op::Write, move |store| {
+        self.run(Op::WriteBlob, move |store| {
             let sealed = cipher.seal(&plain)?;
             store.put(&origin_key, &origin)?;
             let mut writer = store.begin(&part_key)?;
@@ -214,18 +218,22 @@ impl SavedPoints {
                 shard: origin.shard.shard.0,
                 peer: origin.peer.0,
                 reason: origin.reason,
-                since: origin.since,
-                points: parts.values().sum(),
-                kept_until: id.day.saturating_add(jiff::Span::new().days(KEPT_DAYS)),
+                first_saved_at: origin.first_saved_at,
+                point_count: parts.values().sum(),
+                kept_until: id
+                    .day
+                    .saturating_add(jiff::Span::new().days(RETENTION_DAYS)),
                 id,
             });
         }
-        entries.sort_by(|one, other| (other.since, &other.id).cmp(&(one.since, &one.id)));
+        entries.sort_by(|one, other| {
+            (other.first_saved_at, &other.id).cmp(&(one.first_saved_at, &one.id))
+        });
         Ok(entries)
     }
 
     /// Deletes the entries that have expired.
-    pub(crate) async fn expire(&self, (task, ours): StoreOwner) -> Result<()> {
+    pub(crate) async fn expire(&self, (task, ours): TaskAndStoreId) -> Result<()> {
         let expired = |id: &EntryId| is_expired(id.day.until(today()).ok().map(|it| it.get_days()));
         for id in self.ids().await?.into_iter().filter(expired) {
             ensure_not_foreign(&self.records, task.clone(), ours.clone()).await?;
@@ -237,7 +245,7 @@ impl SavedPoints {
             }
             let folder = folder(&id)?;
             self.run(Op::Remove, move |store| {
-                remove_leftovers(store, &folder, TIMEOUT).map(|_| store.prune(&folder))
+                remove_unfinished_blobs(store, &folder, TIMEOUT).map(|_| store.prune(&folder))
             })
             .await?;
         }
@@ -275,14 +283,14 @@ impl SavedPoints {
         .await
     }
 
-    async fn part(&self, file: &Key) -> Result<Part> {
+    async fn part(&self, file: &Key) -> Result<SavedBatch> {
         let (key, cipher) = (file.clone(), Arc::clone(&self.cipher));
         let plain = self.run(Op::Read, move |store| {
             let Some(mut reader) = store.blob(&key)? else {
                 return Ok(None);
             };
             let mut sealed = Vec::new();
-            read_through(reader.as_mut(), |bytes| {
+            read_and_checksum(reader.as_mut(), |bytes| {
                 sealed.extend_from_slice(bytes);
                 Ok::<_, StoreError>(())
             })?;

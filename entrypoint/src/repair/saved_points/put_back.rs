@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use planner::repair::saved_points::may_put_back;
+use planner::repair::saved_points::may_restore_saved_point;
 use qdrant_api::{Client, PointId, UpdateStatus, WholePoint};
 use serde::{Deserialize, Serialize};
 
-use super::{EntryId, Origin, Part, SavedPoint, SavedPoints};
-use crate::repair::content::rules::Rules;
-use crate::repair::content::{digest, largest_read, name};
+use super::{EntryId, Origin, SavedBatch, SavedPoint, SavedPoints};
+use crate::repair::content::rules::TolerancesAndRateLimits;
+use crate::repair::content::{digest, format_point_id, read_with_shrinking_limit};
 
 /// After this time, a request returns and the client continues with another, so that no proxy times out.
 const SLICE: Duration = Duration::from_secs(10);
@@ -27,7 +27,8 @@ pub(crate) struct Request {
     pub id: EntryId,
     /// Also write the points that clients have changed or deleted since they were saved.
     #[serde(default)]
-    pub overwrite: bool,
+    #[serde(rename = "overwrite")]
+    pub overwrite_client_changes: bool,
     /// Only count the points.
     #[serde(default)]
     pub dry_run: bool,
@@ -44,28 +45,32 @@ pub(crate) struct Outcome {
     /// The points that were written, or would be in a dry run.
     pub restored: u64,
     /// The ids of the first of those.
-    pub restored_ids: Vec<String>,
+    #[serde(rename = "restored_ids")]
+    pub first_restored_ids: Vec<String>,
     /// The points that were skipped because clients have changed or deleted them.
-    pub changed: u64,
+    #[serde(rename = "changed")]
+    pub skipped_as_changed: u64,
     /// The ids of the first of those.
-    pub changed_ids: Vec<String>,
+    #[serde(rename = "changed_ids")]
+    pub first_skipped_ids: Vec<String>,
     /// The `offset` for the next request, unless all points are done.
-    pub next: Option<u64>,
+    #[serde(rename = "next")]
+    pub next_offset: Option<u64>,
 }
 
 impl Outcome {
     /// Adds the result of the next request.
     pub(crate) fn add(&mut self, mut more: Self) {
         for (earlier, ids) in [
-            (&mut self.restored_ids, &mut more.restored_ids),
-            (&mut self.changed_ids, &mut more.changed_ids),
+            (&mut self.first_restored_ids, &mut more.first_restored_ids),
+            (&mut self.first_skipped_ids, &mut more.first_skipped_ids),
         ] {
             ids.splice(..0, earlier.drain(..));
             ids.truncate(NAMED);
         }
         *self = Self {
             restored: self.restored + more.restored,
-            changed: self.changed + more.changed,
+            skipped_as_changed: self.skipped_as_changed + more.skipped_as_changed,
             ..more
         };
     }
@@ -96,7 +101,9 @@ impl SavedPoints {
             Err(error) if error.is_not_found() => {
                 return Err(PutBackError::NoCollection(collection));
             }
-            described => Rules::of(&described.map_err(anyhow::Error::from)?.config),
+            described => TolerancesAndRateLimits::from_collection_config(
+                &described.map_err(anyhow::Error::from)?.config,
+            ),
         };
         let mut outcome = Outcome {
             collection,
@@ -113,10 +120,12 @@ impl SavedPoints {
             let mut points = part.points.get(skipped as usize..).unwrap_or_default();
             while !points.is_empty() {
                 if done > request.offset && began.elapsed() >= SLICE {
-                    outcome.next = Some(done);
+                    outcome.next_offset = Some(done);
                     return Ok(outcome);
                 }
-                let batch = points.split_at(points.len().min(rules.write_batch)).0;
+                let batch = points
+                    .split_at(points.len().min(rules.max_points_per_write))
+                    .0;
                 let count =
                     put_batch(&client, request, (&origin, &part), batch, &mut outcome).await?;
                 (points, done) = (points.split_at(count).1, done + count as u64);
@@ -133,14 +142,14 @@ impl SavedPoints {
 async fn put_batch(
     client: &Client,
     request: &Request,
-    (origin, part): (&Origin, &Part),
+    (origin, part): (&Origin, &SavedBatch),
     points: &[SavedPoint],
     outcome: &mut Outcome,
 ) -> anyhow::Result<usize> {
     let (collection, key) = (&origin.shard.collection.0, origin.shard_key.as_ref());
     let ids: Vec<PointId> = points.iter().map(|it| it.point.id.clone()).collect();
     let read = |count| client.whole_points(collection, key, ids.split_at(count).0);
-    let (count, current) = largest_read(ids.len(), read).await?;
+    let (count, current) = read_with_shrinking_limit(ids.len(), read).await?;
     let digest = |point: &WholePoint| (point.id.clone(), digest::digest(point, &part.tolerances));
     let current: BTreeMap<_, _> = current.iter().map(digest).collect();
     let mut writes = Vec::new();
@@ -149,14 +158,16 @@ async fn put_batch(
         replica_digests,
     } in points.iter().take(count)
     {
-        let named = if request.overwrite || may_put_back(replica_digests, current.get(&point.id)) {
+        let named = if request.overwrite_client_changes
+            || may_restore_saved_point(replica_digests, current.get(&point.id))
+        {
             writes.push(point);
-            &mut outcome.restored_ids
+            &mut outcome.first_restored_ids
         } else {
-            outcome.changed += 1;
-            &mut outcome.changed_ids
+            outcome.skipped_as_changed += 1;
+            &mut outcome.first_skipped_ids
         };
-        named.extend((named.len() < NAMED).then(|| name(&point.id)));
+        named.extend((named.len() < NAMED).then(|| format_point_id(&point.id)));
     }
     if !request.dry_run && !writes.is_empty() {
         let result = client.upsert_whole_points(collection, key, &writes).await?;

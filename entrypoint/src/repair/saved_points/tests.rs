@@ -15,7 +15,7 @@ pub(crate) fn open(root: &Path, password: &str) -> SavedPoints {
     SavedPoints::new(store, backups.cipher())
 }
 
-fn owner(store: &str) -> StoreOwner {
+fn owner(store: &str) -> TaskAndStoreId {
     ("task".into(), Some(store.into()))
 }
 
@@ -27,12 +27,12 @@ fn origin(peer: u64) -> Origin {
         },
         shard_key: Some(ShardKey::Number(7)),
         peer: PeerId(peer),
-        reason: Reason::Overwritten,
-        since: Timestamp::UNIX_EPOCH,
+        reason: SaveReason::Overwritten,
+        first_saved_at: Timestamp::UNIX_EPOCH,
     }
 }
 
-fn part(ids: std::ops::Range<u64>) -> Part {
+fn part(ids: std::ops::Range<u64>) -> SavedBatch {
     let point = |id: u64| SavedPoint {
         point: WholePoint {
             id: id.into(),
@@ -41,8 +41,8 @@ fn part(ids: std::ops::Range<u64>) -> Part {
         },
         replica_digests: vec![None],
     };
-    Part {
-        tolerances: Tolerances::new(),
+    SavedBatch {
+        tolerances: VectorTolerances::new(),
         points: ids.map(point).collect(),
     }
 }
@@ -60,7 +60,7 @@ async fn the_points_of_one_replica_form_one_entry_that_only_the_password_opens()
     let listed = saved.list().await.unwrap();
     let total = |peer| {
         (listed.iter().filter(|it| it.peer == peer))
-            .map(|it| it.points)
+            .map(|it| it.point_count)
             .sum::<u64>()
     };
     assert_eq!((total(1), total(2)), (5, 1));
@@ -124,12 +124,17 @@ async fn each_repair_of_a_replica_has_its_own_entry() {
     let root = tempfile::tempdir().unwrap();
     let saved = open(root.path(), "p");
     for second in [1, 2] {
-        let since = Timestamp::from_second(second).unwrap();
-        let origin = Origin { since, ..origin(1) };
+        let first_saved_at = Timestamp::from_second(second).unwrap();
+        let origin = Origin {
+            first_saved_at,
+            ..origin(1)
+        };
         saved.save(owner("a"), &origin, &part(0..1)).await.unwrap();
     }
     let listed = saved.list().await.unwrap().into_iter();
-    let listed: Vec<_> = listed.map(|it| (it.since.as_second(), it.points)).collect();
+    let listed: Vec<_> = listed
+        .map(|it| (it.first_saved_at.as_second(), it.point_count))
+        .collect();
     assert_eq!(listed, [(2, 1), (1, 1)]);
 }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use planner::backup::restore::decision::RestoreDecision;
+use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::names::CollectionName;
-use planner::records::{NameChange, RestoreJob};
+use planner::records::{NameTakeover, RestoreJob};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
@@ -26,12 +26,14 @@ pub(crate) struct RestoreResponse {
     pub accepted: AcceptedRequest,
     /// Only a dry run has this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub deletes: Vec<DeletedCollection>,
+    #[serde(rename = "deletes")]
+    pub would_delete: Vec<CollectionToDelete>,
 }
 
 /// A collection in the cluster that the request would delete.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-pub(crate) struct DeletedCollection {
+#[schema(as = DeletedCollection)]
+pub(crate) struct CollectionToDelete {
     #[schema(value_type = String)]
     pub name: CollectionName,
     /// Qdrant's estimate. Null if the collection cannot be counted.
@@ -39,15 +41,17 @@ pub(crate) struct DeletedCollection {
 }
 
 /// The existing collections that the job deletes at its end.
-pub(super) fn replaced(job: &RestoreJob) -> impl Iterator<Item = &CollectionName> {
+pub(super) fn collections_replaced_by_job(
+    job: &RestoreJob,
+) -> impl Iterator<Item = &CollectionName> {
     let pieces = job.collections.values();
     pieces
-        .filter(|piece| matches!(piece.name_change, NameChange::Replace { .. }))
+        .filter(|piece| matches!(piece.name_takeover, NameTakeover::ReplaceExisting { .. }))
         .map(|piece| piece.existing_name())
 }
 
 /// Fails if `lost` has a collection that the operator does not expect to lose.
-pub(super) fn ensure_expected<'a>(
+pub(super) fn ensure_losses_expected<'a>(
     lost: impl IntoIterator<Item = &'a CollectionName>,
     expected: Option<&BTreeSet<CollectionName>>,
 ) -> Result<(), RequestError> {
@@ -67,13 +71,15 @@ pub(super) fn ensure_expected<'a>(
 
 impl RestoreRequests {
     /// The collections that `taken` would delete, with their points.
-    pub(crate) async fn deletes(
+    pub(crate) async fn collections_to_delete(
         &self,
         taken: &AcceptedRequest,
-    ) -> Result<Vec<DeletedCollection>, RequestError> {
+    ) -> Result<Vec<CollectionToDelete>, RequestError> {
         let names: Vec<CollectionName> = match taken {
-            AcceptedRequest::Job(job) => replaced(job).cloned().collect(),
-            AcceptedRequest::Decision(decision) => self.cleared_by(decision).await?,
+            AcceptedRequest::ManualRestore(job) => {
+                collections_replaced_by_job(job).cloned().collect()
+            }
+            AcceptedRequest::OperatorDecision(decision) => self.cleared_by(decision).await?,
         };
         let deadline = Instant::now() + COUNT_TIMEOUT;
         let counted = stream::iter(names).map(|name| self.counted(name, deadline));
@@ -83,9 +89,11 @@ impl RestoreRequests {
     /// The lost collections that disaster recovery has already created. It deletes no others.
     async fn cleared_by(
         &self,
-        decision: &RestoreDecision,
+        decision: &OperatorRestoreDecision,
     ) -> Result<Vec<CollectionName>, RequestError> {
-        let record = metadata::RESTORE.read(&self.qdrant).await?;
+        let record = metadata::DISASTER_RECOVERY_PROGRESS
+            .read(&self.qdrant)
+            .await?;
         let Some(record) = record.filter(|record| !record.finished) else {
             return Ok(Vec::new());
         };
@@ -95,11 +103,11 @@ impl RestoreRequests {
             .into_keys()
             .filter(|name| existing.contains(&name.0));
         Ok(created
-            .filter(|name| decision.lost_collections.contains(name))
+            .filter(|name| decision.collections_accepted_as_lost.contains(name))
             .collect())
     }
 
-    async fn counted(&self, name: CollectionName, deadline: Instant) -> DeletedCollection {
+    async fn counted(&self, name: CollectionName, deadline: Instant) -> CollectionToDelete {
         let points = match timeout_at(deadline, self.qdrant.count(&name.0, false, None)).await {
             Ok(Ok(points)) => Some(points),
             Ok(Err(error)) => {
@@ -108,6 +116,6 @@ impl RestoreRequests {
             }
             Err(_elapsed) => None,
         };
-        DeletedCollection { name, points }
+        CollectionToDelete { name, points }
     }
 }

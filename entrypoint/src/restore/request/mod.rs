@@ -13,15 +13,15 @@ use axum::http::StatusCode;
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
 use planner::backup::restore::capacity::check_capacity;
-use planner::backup::restore::choose::unexplained_losses;
-use planner::backup::restore::decision::{self, RestoreChoice, RestoreDecision};
+use planner::backup::restore::choose::unexpectedly_missing_collections;
+use planner::backup::restore::decision::{self, OperatorRestoreDecision, RestoreChoice};
 use planner::backup::restore::deleted_collections;
 use planner::backup::restore::disaster_recovery;
 use planner::backup::restore::job;
 pub use planner::backup::restore::request::RestoreRequest;
 use planner::backup::restore::request::{
-    ExistingCollections, Refusal, check_qdrant_version, job_collections, named_backup,
-    newest_backup, resolve_collection,
+    ExistingCollections, Refusal, check_qdrant_version, check_requested_backup,
+    newest_usable_backup, plan_job_collections, resolve_collection,
 };
 use planner::capacity::Usage;
 use planner::ids::{StoreId, TaskId, Token};
@@ -30,13 +30,13 @@ use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
 use planner::records::{self, FORMAT, RestoreJob, RestoreJobState, RestoreProgress};
-use planner::release::{UNKNOWN, is_older};
+use planner::release::{UNKNOWN_VERSION, is_older_version};
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::loss::{DeletedCollection, RestoreResponse};
+pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 use super::foreign_data;
 use super::sources::RestoreSources;
 use crate::backup::catalog::BackupCatalog;
@@ -58,7 +58,8 @@ const MAX_OWNER_BYTES: usize = 200;
 #[serde(deny_unknown_fields)]
 pub struct CancelRestore {
     /// The operator who cancels the restore.
-    pub owner: String,
+    #[serde(rename = "owner")]
+    pub requester: String,
 }
 
 /// The record that an accepted request wrote, or would write in a dry run.
@@ -66,41 +67,46 @@ pub struct CancelRestore {
 #[serde(rename_all = "snake_case")]
 pub enum AcceptedRequest {
     /// A manual restore into a serving cluster.
-    Job(RestoreJob),
+    #[serde(rename = "job")]
+    ManualRestore(RestoreJob),
     /// A decision to use a specific backup or to accept data loss.
     #[serde(rename = "wish")]
-    Decision(RestoreDecision),
+    OperatorDecision(OperatorRestoreDecision),
 }
 
 impl AcceptedRequest {
     /// A one-line description of the accepted restore request, for the log.
     pub(crate) fn summary(&self) -> String {
         match self {
-            Self::Job(job) => {
+            Self::ManualRestore(job) => {
                 let names: Vec<_> = job.collections.keys().map(ToString::to_string).collect();
                 format!(
                     "{} requested a restore of {} from backup {}{}",
-                    job.by,
+                    job.requested_by,
                     names.join(", "),
                     job.backup,
-                    job.in_store()
+                    job.source_store_message_suffix()
                 )
             }
-            Self::Decision(RestoreDecision {
-                by,
+            Self::OperatorDecision(OperatorRestoreDecision {
+                decided_by,
                 choice,
-                lost_collections,
+                collections_accepted_as_lost,
                 ..
             }) => {
-                let lost_collections: Vec<_> =
-                    lost_collections.iter().map(ToString::to_string).collect();
-                let lost_collections = lost_collections.join(", ");
+                let collections_accepted_as_lost: Vec<_> = collections_accepted_as_lost
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect();
+                let collections_accepted_as_lost = collections_accepted_as_lost.join(", ");
                 match choice {
                     RestoreChoice::UseBackup(backup) => format!(
-                        "{by} chose backup {backup} for disaster recovery; lost collections: [{lost_collections}]"
+                        "{decided_by} chose backup {backup} for disaster recovery; lost collections: [{collections_accepted_as_lost}]"
                     ),
                     RestoreChoice::AcceptLoss => {
-                        format!("{by} accepted data loss; lost collections: [{lost_collections}]")
+                        format!(
+                            "{decided_by} accepted data loss; lost collections: [{collections_accepted_as_lost}]"
+                        )
                     }
                 }
             }
@@ -111,24 +117,26 @@ impl AcceptedRequest {
 /// The restore records in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = RestoreRecords)]
-pub struct Progress {
+pub struct RestoreRecords {
     /// The disaster recovery that started this generation.
     #[schema(value_type = Option<Object>)]
     #[serde(rename = "everything")]
     pub disaster_recovery: Option<RestoreProgress>,
     /// The most recent manual restore.
     #[schema(value_type = Option<Object>)]
-    pub job: Option<RestoreJob>,
+    #[serde(rename = "job")]
+    pub latest_manual_restore: Option<RestoreJob>,
 }
 
 /// The response of `GET /v1/restores`. Earlier releases send only the records.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct RestoreReport {
     #[serde(flatten)]
-    pub records: Progress,
+    pub records: RestoreRecords,
     /// Why disaster recovery is waiting for an operator's decision, if it is.
     #[serde(default)]
-    pub needs_decision: Option<String>,
+    #[serde(rename = "needs_decision")]
+    pub needs_decision_reason: Option<String>,
     /// What the restore is doing or waiting for.
     #[serde(default)]
     pub activity: String,
@@ -149,7 +157,6 @@ pub(crate) struct RestoredBytes {
 /// Why a restore request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The backup, collection or job does not exist.
@@ -160,23 +167,22 @@ pub enum RequestError {
     Conflict(String),
     /// Required state is temporarily unreadable.
     #[error("{0}")]
-    Unreadable(String),
+    StateUnreadable(String),
     /// Qdrant did not list its collections or aliases, or did not count points.
     #[error("cannot query Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// A record could not be read or written.
     #[error("cannot access the cluster metadata")]
-    Metadata(#[from] MetadataError),
+    MetadataAccessFailed(#[from] MetadataError),
 }
 
 impl RequestError {
-    /// The HTTP status that the control port returns.
-    pub(crate) fn code(&self) -> StatusCode {
+    pub(crate) fn http_status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Conflict(_) => StatusCode::CONFLICT,
-            Self::Unreadable(_) | Self::Qdrant(_) | Self::Metadata(_) => {
+            Self::StateUnreadable(_) | Self::Qdrant(_) | Self::MetadataAccessFailed(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         }
@@ -197,7 +203,7 @@ impl From<Refusal> for RequestError {
             Refusal::Invalid(why) => Self::Invalid(why),
             Refusal::NotFound(why) => Self::NotFound(why),
             Refusal::Conflict(why) => Self::Conflict(why),
-            Refusal::Unreadable(why) => Self::Unreadable(why),
+            Refusal::StateUnreadable(why) => Self::StateUnreadable(why),
         }
     }
 }
@@ -212,11 +218,11 @@ impl From<qdrant_api::Error> for RequestError {
 #[derive(Clone, Debug)]
 pub struct LocalView {
     /// The store's identity, once it has been read.
-    pub store: Option<StoreId>,
+    pub store_id: Option<StoreId>,
     /// The oldest Qdrant version among the members.
-    pub oldest_qdrant: Observed<String>,
+    pub oldest_qdrant_version: Observed<String>,
     /// A member task whose version is too old to restore from another cluster's store, if there is one.
-    pub outdated_member: Option<TaskId>,
+    pub member_too_old_for_other_store: Option<TaskId>,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
 }
@@ -236,7 +242,7 @@ impl RestoreRequests {
     pub fn new(config: &Config, qdrant: Client, sources: RestoreSources) -> Self {
         Self {
             qdrant,
-            backup_store: sources.own().clone(),
+            backup_store: sources.own_store().clone(),
             sources,
             dry_run: config.repair_mode == RepairMode::DryRun,
             url_recovery: config.qdrant.url_recovery,
@@ -254,32 +260,39 @@ impl RestoreRequests {
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<AcceptedRequest, RequestError> {
-        let by = owner(&request.owner)?;
+        let requested_by = owner(&request.requested_by)?;
         request.validate()?;
         if self.dry_run && !request.dry_run {
             return conflict("restores are disabled because ENTRYPOINT_REPAIR is dry-run");
         }
         if let Some(pause) = pause::read(&self.qdrant).await? {
-            let (owner, reason) = (pause.owner, pause.reason);
+            let (owner, reason) = (pause.requested_by, pause.reason);
             return conflict(format!(
                 "paused by {owner}: {reason}; run `entrypoint resume` first"
             ));
         }
-        let at = now()
-            .ok_or_else(|| RequestError::Unreadable("system time is out of range".to_owned()))?;
+        let requested_at = now().ok_or_else(|| {
+            RequestError::StateUnreadable("system time is out of range".to_owned())
+        })?;
         if !request.dry_run {
             // A task that has just joined may not know yet that disaster recovery is in progress.
             self.catch_up().await?;
         }
-        let everything = metadata::RESTORE.read(&self.qdrant).await?;
+        let everything = metadata::DISASTER_RECOVERY_PROGRESS
+            .read(&self.qdrant)
+            .await?;
         if let Some(record) = everything.filter(|record| !record.finished) {
-            let decision = self.decide(&request, record, &here, by, at).await?;
+            let decision = self
+                .decide(&request, record, &here, requested_by, requested_at)
+                .await?;
             return self
                 .record_decision(&request, decision, expected_lost)
                 .await;
         }
         if request.accept_loss {
-            let decision = self.accept_earlier_loss(&here, by, at).await?;
+            let decision = self
+                .accept_earlier_loss(&here, requested_by, requested_at)
+                .await?;
             return self
                 .record_decision(&request, decision, expected_lost)
                 .await;
@@ -292,26 +305,26 @@ impl RestoreRequests {
         if let Some(job) = self.job().await?.filter(|job| !job.has_ended()) {
             return conflict(format!(
                 "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --cancel`",
-                job.backup, job.by, job.at
+                job.backup, job.requested_by, job.requested_at
             ));
         }
         let existing = self.existing().await?;
-        let (manifest, source) = match &request.from {
+        let (manifest, source_store) = match &request.source_store_url {
             Some(url) => self.manifest_in_other_store(url, &request, &here).await?,
             None => (self.manifest(&request, &here, &existing).await?, None),
         };
         let job = RestoreJob {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
-            by,
-            at,
+            requested_by,
+            requested_at,
             backup: manifest.backup,
-            source,
-            collections: job_collections(&request, &manifest, &existing)?,
-            attempts: 0,
+            source_store,
+            collections: plan_job_collections(&request, &manifest, &existing)?,
+            times_found_corrupt: 0,
             state: RestoreJobState::Running,
         };
-        loss::ensure_expected(loss::replaced(&job), expected_lost)?;
+        loss::ensure_losses_expected(loss::collections_replaced_by_job(&job), expected_lost)?;
         check_capacity(&job, &manifest, &here.disks)?;
         if !request.dry_run {
             // Reading the store takes time, so check again for a concurrent request.
@@ -319,19 +332,21 @@ impl RestoreRequests {
             if let Some(other) = self.job().await?.filter(|job| !job.has_ended()) {
                 return conflict(format!(
                     "{} requested another restore first, at {}",
-                    other.by, other.at
+                    other.requested_by, other.requested_at
                 ));
             }
-            metadata::RESTORE_JOB.write(&self.qdrant, &job).await?;
+            metadata::MANUAL_RESTORE_JOB
+                .write(&self.qdrant, &job)
+                .await?;
             let now = self.job().await?;
             if let Some(other) = now.filter(|now| now.token != job.token) {
                 return conflict(format!(
                     "{} requested another restore first, at {}",
-                    other.by, other.at
+                    other.requested_by, other.requested_at
                 ));
             }
         }
-        Ok(AcceptedRequest::Job(job))
+        Ok(AcceptedRequest::ManualRestore(job))
     }
 
     async fn existing(&self) -> Result<ExistingCollections, RequestError> {
@@ -358,10 +373,11 @@ impl RestoreRequests {
         request: &RestoreRequest,
         record: RestoreProgress,
         here: &LocalView,
-        by: String,
-        at: Utc,
-    ) -> Result<RestoreDecision, RequestError> {
-        let beside = request.collection.is_some() || request.switch_alias || request.replace;
+        decided_by: String,
+        decided_at: Utc,
+    ) -> Result<OperatorRestoreDecision, RequestError> {
+        let beside =
+            request.collection.is_some() || request.switch_alias || request.replace_existing;
         let choice = match (request.backup, request.accept_loss) {
             (Some(backup), false) if !beside => RestoreChoice::UseBackup(backup),
             (None, true) => RestoreChoice::AcceptLoss,
@@ -371,31 +387,35 @@ impl RestoreRequests {
                 );
             }
         };
-        let mut decision = RestoreDecision {
+        let mut decision = OperatorRestoreDecision {
             format: FORMAT,
             generation: record.generation.clone(),
-            by,
-            at,
+            decided_by,
+            decided_at,
             choice,
-            lost_collections: BTreeSet::new(),
+            collections_accepted_as_lost: BTreeSet::new(),
         };
         let done = record.collections.iter();
-        let done = done.filter(|(_, at)| matches!(at, records::CollectionProgress::Done { .. }));
+        let done = done.filter(|(_, decided_at)| {
+            matches!(decided_at, records::CollectionProgress::Done { .. })
+        });
         let mut kept: BTreeSet<_> = done.map(|(name, _)| name.clone()).collect();
         let catalog = self.backups(here).await;
         if let RestoreChoice::UseBackup(backup) = choice {
-            if !matches!(self.backup_store.deletion(backup).await, Ok(None)) {
+            if !matches!(self.backup_store.deletion_reason(backup).await, Ok(None)) {
                 return conflict(format!(
                     "backup {backup} is being deleted, or its deletion status is unreadable"
                 ));
             }
             let manifest = self.read(backup).await?;
-            if here.store.as_ref() != Some(&manifest.source.cluster) {
+            if here.store_id.as_ref() != Some(&manifest.provenance.store_id) {
                 return conflict(format!("backup {backup} belongs to another cluster"));
             }
-            let oldest = here.oldest_qdrant.known().map(String::as_str);
-            let made_by = &manifest.source.qdrant;
-            if !request.newer_qdrant && is_older(oldest, Some(made_by)) != Some(false) {
+            let oldest = here.oldest_qdrant_version.known().map(String::as_str);
+            let made_by = &manifest.provenance.qdrant_version;
+            if !request.allow_newer_qdrant_backup
+                && is_older_version(oldest, Some(made_by)) != Some(false)
+            {
                 let seen = catalog.as_ref().map_or(&[][..], BackupCatalog::backups);
                 match seen
                     .iter()
@@ -411,24 +431,27 @@ impl RestoreRequests {
                     }
                 }
             }
-            let begun = disaster_recovery::with_backup(&record, &manifest)
+            let begun = disaster_recovery::with_chosen_backup(&record, &manifest)
                 .collections
                 .into_iter();
-            let pending = begun.filter(|(_, at)| *at == records::CollectionProgress::Pending);
+            let pending =
+                begun.filter(|(_, decided_at)| *decided_at == records::CollectionProgress::Pending);
             kept = pending.map(|(name, _)| name).collect();
         }
         // If backups are unreadable, the store may be lost. Record the request: the leader checks it again.
-        if decision::effect_of(&record, &decision) == decision::DecisionEffect::Accept
+        if decision::effect_of_decision(&record, &decision) == decision::DecisionEffect::AcceptLoss
             && let Ok(catalog) = &catalog
             && let Err(why) = decision::may_start_empty(&record, catalog.backups())
-            && foreign_data::find(&self.qdrant, &record).await?.is_none()
+            && foreign_data::find_data_outside_restore(&self.qdrant, &record)
+                .await?
+                .is_none()
         {
             return conflict(why);
         }
-        decision.lost_collections = match catalog {
+        decision.collections_accepted_as_lost = match catalog {
             Ok(catalog) => deleted_collections::lost_if_only_restoring(catalog.backups(), &kept),
             // The store may be permanently lost, so do not wait for it.
-            Err(RequestError::Unreadable(why)) => {
+            Err(RequestError::StateUnreadable(why)) => {
                 tracing::warn!(
                     "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
                 );
@@ -441,8 +464,12 @@ impl RestoreRequests {
             .collections
             .keys()
             .filter(|name| !kept.contains(name));
-        decision.lost_collections.extend(unrestored.cloned());
-        if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &decision) {
+        decision
+            .collections_accepted_as_lost
+            .extend(unrestored.cloned());
+        if let decision::DecisionEffect::CannotApply(why) =
+            decision::effect_of_decision(&record, &decision)
+        {
             return conflict(why);
         }
         Ok(decision)
@@ -452,16 +479,16 @@ impl RestoreRequests {
     async fn record_decision(
         &self,
         request: &RestoreRequest,
-        decision: RestoreDecision,
+        decision: OperatorRestoreDecision,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<AcceptedRequest, RequestError> {
-        loss::ensure_expected(&decision.lost_collections, expected_lost)?;
+        loss::ensure_losses_expected(&decision.collections_accepted_as_lost, expected_lost)?;
         if !request.dry_run {
-            metadata::RESTORE_DECISION
+            metadata::OPERATOR_RESTORE_DECISION
                 .write(&self.qdrant, &decision)
                 .await?;
         }
-        Ok(AcceptedRequest::Decision(decision))
+        Ok(AcceptedRequest::OperatorDecision(decision))
     }
 
     /// Accepts the loss of collections that existed in earlier generations and whose deletion was never recorded. The
@@ -469,26 +496,28 @@ impl RestoreRequests {
     async fn accept_earlier_loss(
         &self,
         here: &LocalView,
-        by: String,
-        at: Utc,
-    ) -> Result<RestoreDecision, RequestError> {
+        decided_by: String,
+        decided_at: Utc,
+    ) -> Result<OperatorRestoreDecision, RequestError> {
         self.catch_up().await?;
         let formed = metadata::CLUSTER_IDENTITY.read(&self.qdrant).await?;
-        let formed = formed
-            .ok_or_else(|| RequestError::Unreadable("the cluster has not formed yet".to_owned()))?;
-        let lost_collections = unexplained_losses(self.backups(here).await?.backups());
-        if lost_collections.is_empty() {
+        let formed = formed.ok_or_else(|| {
+            RequestError::StateUnreadable("the cluster has not formed yet".to_owned())
+        })?;
+        let collections_accepted_as_lost =
+            unexpectedly_missing_collections(self.backups(here).await?.backups());
+        if collections_accepted_as_lost.is_empty() {
             return conflict(
                 "there is no loss to accept: no disaster recovery is in progress, and no collection is missing from the newest backup",
             );
         }
-        Ok(RestoreDecision {
+        Ok(OperatorRestoreDecision {
             format: FORMAT,
             generation: formed.generation,
-            by,
-            at,
+            decided_by,
+            decided_at,
             choice: RestoreChoice::AcceptLoss,
-            lost_collections,
+            collections_accepted_as_lost,
         })
     }
 
@@ -501,8 +530,10 @@ impl RestoreRequests {
         let none = || RequestError::NotFound("no manual restore is running".to_owned());
         self.catch_up().await?;
         let job = self.job().await?.ok_or_else(none)?;
-        let after = job::cancelled(&job, &by).map_err(|_| none())?;
-        metadata::RESTORE_JOB.write(&self.qdrant, &after).await?;
+        let after = job::with_job_cancelled(&job, &by).map_err(|_| none())?;
+        metadata::MANUAL_RESTORE_JOB
+            .write(&self.qdrant, &after)
+            .await?;
         let now = self.job().await?.filter(|now| now.token == after.token);
         match now {
             // The cancellation is either recorded or already carried out.
@@ -516,22 +547,24 @@ impl RestoreRequests {
     /// Waits until the local Qdrant has applied all committed entries, so that the next read is not stale.
     async fn catch_up(&self) -> Result<(), RequestError> {
         let probed = probe_commit(&self.qdrant).await;
-        probed.map_err(|error| RequestError::Unreadable(error_chain(&error)))
+        probed.map_err(|error| RequestError::StateUnreadable(error_chain(&error)))
     }
 
     /// Returns the progress of disaster recovery and of the latest manual restore.
     ///
     /// # Errors
     /// A record is unreadable.
-    pub async fn progress(&self) -> Result<Progress, RequestError> {
-        Ok(Progress {
-            disaster_recovery: metadata::RESTORE.read(&self.qdrant).await?,
-            job: self.job().await?,
+    pub async fn progress(&self) -> Result<RestoreRecords, RequestError> {
+        Ok(RestoreRecords {
+            disaster_recovery: metadata::DISASTER_RECOVERY_PROGRESS
+                .read(&self.qdrant)
+                .await?,
+            latest_manual_restore: self.job().await?,
         })
     }
 
     async fn job(&self) -> Result<Option<RestoreJob>, RequestError> {
-        match metadata::RESTORE_JOB.read(&self.qdrant).await {
+        match metadata::MANUAL_RESTORE_JOB.read(&self.qdrant).await {
             Err(invalid @ MetadataError::Invalid { .. }) => conflict(invalid.to_string()),
             read => Ok(read?),
         }
@@ -545,16 +578,16 @@ impl RestoreRequests {
         existing: &ExistingCollections,
     ) -> Result<BackupManifest, RequestError> {
         let mut catalog = self.backups(here).await?;
-        if request.newer_qdrant {
-            catalog.take_newer();
+        if request.allow_newer_qdrant_backup {
+            catalog.allow_newer_qdrant_versions();
         }
         let request = &RestoreRequest {
             collection: self.name_in_backups(request, &catalog, existing).await?,
             ..request.clone()
         };
         let backup = match request.backup {
-            Some(backup) => named_backup(catalog.backups(), backup, request)?,
-            None => newest_backup(catalog.backups(), request)?,
+            Some(backup) => check_requested_backup(catalog.backups(), backup, request)?,
+            None => newest_usable_backup(catalog.backups(), request)?,
         };
         self.read(backup).await
     }
@@ -589,21 +622,24 @@ impl RestoreRequests {
 
     /// Reads the catalog of all backups from the store.
     async fn backups(&self, here: &LocalView) -> Result<BackupCatalog, RequestError> {
-        let unnamed = || RequestError::Unreadable(STORE_ID_UNKNOWN.to_owned());
-        let ours = here.store.as_ref().ok_or_else(unnamed)?;
-        let running = here.oldest_qdrant.known().map_or(UNKNOWN, String::as_str);
+        let unnamed = || RequestError::StateUnreadable(STORE_ID_UNKNOWN.to_owned());
+        let ours = here.store_id.as_ref().ok_or_else(unnamed)?;
+        let running = here
+            .oldest_qdrant_version
+            .known()
+            .map_or(UNKNOWN_VERSION, String::as_str);
         let catalog = BackupCatalog::read(&self.backup_store, ours, running).await;
-        catalog.map_err(|error| RequestError::Unreadable(format!("{error:#}")))
+        catalog.map_err(|error| RequestError::StateUnreadable(format!("{error:#}")))
     }
 
     async fn read(&self, backup: BackupId) -> Result<BackupManifest, RequestError> {
-        match self.backup_store.manifest(backup).await {
+        match self.backup_store.read_manifest(backup).await {
             RecordRead::Valid(manifest) => Ok(manifest),
             RecordRead::Absent => Err(RequestError::NotFound(format!(
                 "backup {backup} does not exist or has no manifest"
             ))),
             RecordRead::Invalid(why) => conflict(why.to_string()),
-            RecordRead::Unreadable(why) => Err(RequestError::Unreadable(why)),
+            RecordRead::Unreadable(why) => Err(RequestError::StateUnreadable(why)),
         }
     }
 }
@@ -625,7 +661,10 @@ mod tests {
     #[test]
     fn a_restore_needs_an_owner_with_a_name() {
         for name in [" ", &"x".repeat(201)] {
-            assert_eq!(owner(name).unwrap_err().code(), StatusCode::BAD_REQUEST);
+            assert_eq!(
+                owner(name).unwrap_err().http_status(),
+                StatusCode::BAD_REQUEST
+            );
         }
     }
 
@@ -636,11 +675,14 @@ mod tests {
             (Refusal::Invalid(why()), StatusCode::BAD_REQUEST),
             (Refusal::NotFound(why()), StatusCode::NOT_FOUND),
             (Refusal::Conflict(why()), StatusCode::CONFLICT),
-            (Refusal::Unreadable(why()), StatusCode::SERVICE_UNAVAILABLE),
+            (
+                Refusal::StateUnreadable(why()),
+                StatusCode::SERVICE_UNAVAILABLE,
+            ),
         ] {
             let error = RequestError::from(refusal.clone());
             assert_eq!(
-                (error.code(), error.to_string()),
+                (error.http_status(), error.to_string()),
                 (code, why()),
                 "{refusal:?}"
             );

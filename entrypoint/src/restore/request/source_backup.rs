@@ -1,13 +1,15 @@
 //! Chooses the backup for a restore request that names another cluster's store in `from`. That store's catalog is read
 //! for each request and is not cached.
 
-use planner::backup::restore::other_store::{ensure_supported, with_store_url};
+use planner::backup::restore::other_store::{
+    ensure_supported_by_all_tasks, prefix_error_with_store_url,
+};
 use planner::backup::restore::request::ExistingCollections;
 use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
 
 use super::{LocalView, RequestError, RestoreRequest, RestoreRequests};
-use crate::restore::sources::OtherStore;
+use crate::restore::sources::OtherClusterStore;
 
 const CHECK_NAMES: &str =
     "check that --collection and --backup name a collection and a backup of the source cluster";
@@ -20,32 +22,32 @@ impl RestoreRequests {
         request: &RestoreRequest,
         here: &LocalView,
     ) -> Result<(BackupManifest, Option<SourceStore>), RequestError> {
-        let store = self.sources.open(url)?;
-        let at = |why: String| with_store_url(store.backups.describe(), &why);
+        let store = self.sources.open_other_store(url)?;
+        let at = |why: String| prefix_error_with_store_url(store.backups.describe_location(), &why);
         match self.choose(&store, request, here).await {
             Ok((manifest, source)) => Ok((manifest, Some(source))),
             Err(RequestError::Invalid(why)) => Err(RequestError::Invalid(at(why))),
             Err(RequestError::NotFound(why)) => Err(RequestError::NotFound(at(why))),
             Err(RequestError::Conflict(why)) => Err(RequestError::Conflict(at(why))),
-            Err(RequestError::Unreadable(why)) => Err(RequestError::Unreadable(at(why))),
+            Err(RequestError::StateUnreadable(why)) => Err(RequestError::StateUnreadable(at(why))),
             Err(other) => Err(other),
         }
     }
 
     async fn choose(
         &self,
-        store: &OtherStore,
+        store: &OtherClusterStore,
         request: &RestoreRequest,
         here: &LocalView,
     ) -> Result<(BackupManifest, SourceStore), RequestError> {
-        ensure_supported(here.outdated_member.as_ref())?;
+        ensure_supported_by_all_tasks(here.member_too_old_for_other_store.as_ref())?;
         let source = store.read_store_id().await?;
         let reader = Self {
             backup_store: store.backups.clone(),
             ..self.clone()
         };
         let there = LocalView {
-            store: Some(source.cluster.clone()),
+            store_id: Some(source.store_id.clone()),
             ..here.clone()
         };
         // This cluster's aliases do not apply to the collections of another cluster.
@@ -57,7 +59,7 @@ impl RestoreRequests {
         };
         let backup = chosen.backup;
         if let Some(name) = &request.collection
-            && chosen.named(&name.0).is_none()
+            && chosen.collection_by_name_or_alias(&name.0).is_none()
         {
             return Err(not_found(format!(
                 "backup {backup} has no collection {name}"

@@ -9,11 +9,13 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use planner::backup::restore::decision::{DECISION_KEY, RestoreChoice, RestoreDecision};
+use planner::backup::restore::decision::{
+    DECISION_METADATA_KEY, OperatorRestoreDecision, RestoreChoice,
+};
 use planner::backup::restore::disaster_recovery;
 use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
-use planner::records::{FORMAT, RESTORE_KEY, RestoreProgress};
+use planner::records::{FORMAT, RESTORE_PROGRESS_KEY, RestoreProgress};
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
 use qdrant_api::Client;
@@ -34,7 +36,7 @@ use crate::restore::sources::RestoreSources;
 use crate::runtime::leader::{LeaderContext, LeaderJob};
 use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, Gate};
-use crate::store::{Created, Op};
+use crate::store::{CreateOutcome, Op};
 
 /// The point count of each collection; `None` if counting fails.
 type Counts = &'static [(&'static str, Option<u64>)];
@@ -107,15 +109,15 @@ pub(crate) fn leader() -> LeaderContext {
             task: None,
             details: Default::default(),
         },
-        peers: BTreeMap::new(),
+        other_peers: BTreeMap::new(),
         waiting_tasks: BTreeMap::new(),
         desired_revision: None,
-        deployment: None,
+        primary_deployment_id: None,
         desired_tasks: 3,
-        from_ecs: false,
-        at_capacity: false,
-        restoring: true,
-        at: Instant::now(),
+        is_desired_state_from_ecs: false,
+        is_at_ecs_task_limit: false,
+        may_be_restoring: true,
+        observed_at: Instant::now(),
         fresh_for: LONG,
     }
 }
@@ -123,23 +125,23 @@ pub(crate) fn leader() -> LeaderContext {
 fn intact() -> BackupManifest {
     let mut manifest = sample::manifest();
     let entry = &mut manifest.collections[0];
-    (entry.complete, entry.missing) = (true, Vec::new());
-    entry.description.as_mut().unwrap().shards = 1;
+    (entry.has_all_shards, entry.missing_data) = (true, Vec::new());
+    entry.description.as_mut().unwrap().shard_count = 1;
     manifest
 }
 
 fn waiting() -> RestoreProgress {
-    disaster_recovery::initial_progress(intact().source.generation)
+    disaster_recovery::initial_progress(intact().provenance.generation)
 }
 
-fn decision(choice: RestoreChoice) -> RestoreDecision {
-    RestoreDecision {
+fn decision(choice: RestoreChoice) -> OperatorRestoreDecision {
+    OperatorRestoreDecision {
         format: FORMAT,
         generation: waiting().generation,
-        by: "operator".to_owned(),
-        at: sample::now(),
+        decided_by: "operator".to_owned(),
+        decided_at: sample::now(),
         choice,
-        lost_collections: Default::default(),
+        collections_accepted_as_lost: Default::default(),
     }
 }
 
@@ -154,8 +156,8 @@ pub(crate) struct Recovery {
 impl Recovery {
     async fn new(counts: Counts) -> (Self, Restorer) {
         let (bench, keys, config) = (bench(LONG), Keys::default(), config(&[]));
-        let created = bench.backup_store.create(&intact()).await;
-        assert_eq!(created.unwrap(), Created::Ours);
+        let created = bench.backup_store.create_record(&intact()).await;
+        assert_eq!(created.unwrap(), CreateOutcome::OursStored);
         let client = qdrant(counts, keys.clone()).await;
         let sources = RestoreSources::new(&config, bench.backup_store.clone());
         let requests = RestoreRequests::new(&config, client.clone(), sources.clone());
@@ -174,14 +176,14 @@ impl Recovery {
             requests,
             status,
         };
-        recovery.put(RESTORE_KEY, &waiting());
+        recovery.put(RESTORE_PROGRESS_KEY, &waiting());
         (recovery, restorer)
     }
 
     /// A recovery with a stored `--accept-loss` that no task has checked, as an earlier release leaves it.
     async fn requested(counts: Counts) -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(counts).await;
-        recovery.put(DECISION_KEY, &decision(RestoreChoice::AcceptLoss));
+        recovery.put(DECISION_METADATA_KEY, &decision(RestoreChoice::AcceptLoss));
         (recovery, restorer)
     }
 
@@ -189,8 +191,8 @@ impl Recovery {
     pub(crate) async fn begun() -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(UNCOUNTED).await;
         recovery.put(
-            RESTORE_KEY,
-            &disaster_recovery::with_backup(&waiting(), &intact()),
+            RESTORE_PROGRESS_KEY,
+            &disaster_recovery::with_chosen_backup(&waiting(), &intact()),
         );
         (recovery, restorer)
     }
@@ -206,27 +208,32 @@ impl Recovery {
 
     async fn request(&self) -> Result<AcceptedRequest, RequestError> {
         let request = RestoreRequest {
-            owner: "operator".to_owned(),
+            requested_by: "operator".to_owned(),
             accept_loss: true,
             ..RestoreRequest::default()
         };
         let here = LocalView {
-            store: Some("store".into()),
-            oldest_qdrant: Observed::Known("1.19.0".to_owned()),
-            outdated_member: None,
+            store_id: Some("store".into()),
+            oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
+            member_too_old_for_other_store: None,
             disks: Vec::new(),
         };
         self.requests.submit(request, here, None).await
     }
 
     fn stored_request(&self) -> Option<RestoreChoice> {
-        let value = self.keys.lock().unwrap().get(DECISION_KEY).cloned()?;
-        let stored: RestoreDecision = serde_json::from_value(value).unwrap();
+        let value = self
+            .keys
+            .lock()
+            .unwrap()
+            .get(DECISION_METADATA_KEY)
+            .cloned()?;
+        let stored: OperatorRestoreDecision = serde_json::from_value(value).unwrap();
         Some(stored.choice)
     }
 
     fn is_accepted(&self) -> bool {
-        self.keys.lock().unwrap()[RESTORE_KEY]["accepted"] == "operator"
+        self.keys.lock().unwrap()[RESTORE_PROGRESS_KEY]["accepted"] == "operator"
     }
 
     fn activity(&self) -> String {
@@ -248,7 +255,7 @@ async fn a_request_is_not_stored_if_the_cluster_is_empty_or_may_be() {
     ] {
         let (recovery, _) = Recovery::new(counts).await;
         let error = recovery.request().await.unwrap_err();
-        assert_eq!(error.code(), code, "{error}");
+        assert_eq!(error.http_status(), code, "{error}");
         assert!(error_chain(&error).contains(expected), "{error:?}");
         assert_eq!(recovery.stored_request(), None);
     }
@@ -263,17 +270,17 @@ async fn the_status_asks_for_a_decision_only_while_one_would_help() {
             .borrow()
             .status
             .restore
-            .needs_decision
+            .operator_wait_reason
             .clone()
     };
     restorer.step().await;
     assert_eq!(needs_decision(), None, "{}", recovery.activity());
 
     let mut record = waiting();
-    record.abandoned.insert(backup(SET));
-    recovery.put(RESTORE_KEY, &record);
+    record.abandoned_backups.insert(backup(SET));
+    recovery.put(RESTORE_PROGRESS_KEY, &record);
     recovery.put(
-        DECISION_KEY,
+        DECISION_METADATA_KEY,
         &decision(RestoreChoice::UseBackup(backup(SET))),
     );
     restorer.step().await;
@@ -326,7 +333,7 @@ async fn the_status_reports_a_discarded_request_until_the_next_one() {
         assert!(activity.contains(&command), "{activity}");
     }
     let missing = RestoreChoice::UseBackup(backup("20260228T090000Z"));
-    recovery.put(DECISION_KEY, &decision(missing));
+    recovery.put(DECISION_METADATA_KEY, &decision(missing));
     restorer.step().await;
     let activity = recovery.activity();
     assert!(activity.contains("was not found"), "{activity}");
@@ -345,7 +352,7 @@ async fn a_request_that_arrives_during_the_check_is_kept() {
             let arrival = gate.clone();
             let arrived = tokio::task::spawn_blocking(move || arrival.wait_for_arrival());
             arrived.await.unwrap();
-            recovery.put(DECISION_KEY, &decision(chosen));
+            recovery.put(DECISION_METADATA_KEY, &decision(chosen));
             gate.open();
         };
         tokio::join!(restorer.step(), replace);
@@ -380,7 +387,7 @@ async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
     recovery.bench.store.inject(Op::List, Fault::ErrorBefore);
     restorer.step().await;
     assert!(recovery.is_accepted(), "{}", recovery.activity());
-    let listed = recovery.bench.backup_store.backups().await;
+    let listed = recovery.bench.backup_store.list_backup_ids().await;
     assert!(listed.is_err(), "the step has listed the backups");
 }
 
@@ -388,11 +395,11 @@ async fn a_chosen_backup_is_abandoned_without_reading_the_store() {
 async fn the_loss_includes_the_collections_of_an_unreadable_backup() {
     let (recovery, _) = Recovery::begun().await;
     recovery.fail_next_read();
-    let AcceptedRequest::Decision(decision) = recovery.request().await.unwrap() else {
+    let AcceptedRequest::OperatorDecision(decision) = recovery.request().await.unwrap() else {
         panic!("the request is not a decision");
     };
     assert_eq!(
-        decision.lost_collections,
+        decision.collections_accepted_as_lost,
         [intact().collections[0].name.clone()].into()
     );
 }
@@ -401,15 +408,15 @@ async fn the_loss_includes_the_collections_of_an_unreadable_backup() {
 async fn a_request_that_would_lose_more_than_it_lists_is_discarded_and_can_be_repeated() {
     let (recovery, mut restorer) = Recovery::begun().await;
     let (pending, name) = (
-        disaster_recovery::with_backup(&waiting(), &intact()),
+        disaster_recovery::with_chosen_backup(&waiting(), &intact()),
         &intact().collections[0].name,
     );
     recovery.put(
-        RESTORE_KEY,
+        RESTORE_PROGRESS_KEY,
         &disaster_recovery::with_collection_restored(&pending, name, "uuid"),
     );
     recovery.request().await.unwrap();
-    recovery.put(RESTORE_KEY, &pending);
+    recovery.put(RESTORE_PROGRESS_KEY, &pending);
     restorer.step().await;
     assert!(!recovery.is_accepted());
     assert_eq!(recovery.stored_request(), None);

@@ -8,14 +8,14 @@ use std::time::SystemTime;
 
 use planner::names::ShardId;
 use planner::observed::Observed;
-use planner::records::backup::ids::CollectionIndex;
-use planner::records::{JOB_KEY, RestoreJob};
+use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
 use qdrant_api::Client;
 use serde_json::json;
 
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
-use crate::backup::restore_records::{backup_in_use, is_running};
+use crate::backup::restore_records::{backup_in_use, is_manual_restore_running};
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
@@ -36,8 +36,8 @@ async fn store_with(shard: &[u8], password: &str) -> Bench {
     let kept = take(&BackupStore::new(store, LONG, password), shard).await;
     let mut manifest = manifest(&kept.unwrap());
     let entry = &mut manifest.collections[0];
-    (entry.complete, entry.missing) = (true, Vec::new());
-    entry.description.as_mut().unwrap().shards = 1;
+    (entry.has_all_shards, entry.missing_data) = (true, Vec::new());
+    entry.description.as_mut().unwrap().shard_count = 1;
     bench.lay("manifest.json", &serde_json::to_vec(&manifest).unwrap());
     let identity = json!({"format": 1, "store_id": "store", "service": "production"});
     fs::write(bench.dir.path().join("identity.json"), identity.to_string()).unwrap();
@@ -87,15 +87,15 @@ impl Staging {
 
     async fn dry_run(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
         let here = LocalView {
-            store: Some("store".into()),
-            oldest_qdrant: Observed::Known("1.19.0".to_owned()),
-            outdated_member: None,
+            store_id: Some("store".into()),
+            oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
+            member_too_old_for_other_store: None,
             disks: Vec::new(),
         };
         let taken = self.restoring.submit(request, here, None).await;
         taken.map(|taken| match taken {
-            AcceptedRequest::Job(job) => job,
-            AcceptedRequest::Decision(decision) => panic!("{decision:?}"),
+            AcceptedRequest::ManualRestore(job) => job,
+            AcceptedRequest::OperatorDecision(decision) => panic!("{decision:?}"),
         })
     }
 
@@ -103,7 +103,10 @@ impl Staging {
     async fn start(&self, store: &Bench) -> RestoreJob {
         let job = self.dry_run(request(store.dir.path())).await.unwrap();
         let record = serde_json::to_value(&job).unwrap();
-        self.keys.lock().unwrap().insert(JOB_KEY.to_owned(), record);
+        self.keys
+            .lock()
+            .unwrap()
+            .insert(RESTORE_JOB_METADATA_KEY.to_owned(), record);
         job
     }
 
@@ -118,8 +121,8 @@ impl Staging {
 
 fn request(from: &Path) -> RestoreRequest {
     RestoreRequest {
-        owner: "operator".to_owned(),
-        from: Some(from.display().to_string()),
+        requested_by: "operator".to_owned(),
+        source_store_url: Some(from.display().to_string()),
         collection: Some(COLLECTION.into()),
         dry_run: true,
         ..RestoreRequest::default()
@@ -127,8 +130,8 @@ fn request(from: &Path) -> RestoreRequest {
 }
 
 fn shard_path(job: &RestoreJob) -> String {
-    let file = serve_file::path(backup(SET), CollectionIndex(0), ShardId(0), PEER);
-    serve_other_store::path(&job.token, &file)
+    let file = serve_file::url_path(backup(SET), CollectionDirectoryIndex(0), ShardId(0), PEER);
+    serve_other_store::url_path(&job.token, &file)
 }
 
 #[tokio::test]
@@ -144,7 +147,7 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     assert!(staging.get(&path).await == (200, Some(shard.clone())));
     assert_eq!(staging.own.backup_store.bytes_served(), shard.len() as u64);
     assert_eq!(backup_in_use(&staging.qdrant).await.unwrap(), None);
-    assert!(is_running(&staging.qdrant).await.unwrap());
+    assert!(is_manual_restore_running(&staging.qdrant).await.unwrap());
     for other in [
         path.replace(&job.token.0, "another-job"),
         path.replace(SET, "20260228T093000Z"),
@@ -153,7 +156,11 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     ] {
         assert_eq!(staging.get(&other).await.0, 404, "{other}");
     }
-    staging.keys.lock().unwrap().remove(JOB_KEY);
+    staging
+        .keys
+        .lock()
+        .unwrap()
+        .remove(RESTORE_JOB_METADATA_KEY);
     assert_eq!(staging.get(&path).await.0, 404);
     assert!(trees() == before, "a store has changed");
 }
@@ -213,7 +220,7 @@ async fn each_refusal_is_one_line_with_the_store_and_a_remedy() {
         (missing(None), "check that --collection"),
         (missing(Some(backup(SET))), "check that --collection"),
     ] {
-        let store = ask.from.clone().unwrap();
+        let store = ask.source_store_url.clone().unwrap();
         let line = staging.dry_run(ask).await.unwrap_err().to_string();
         assert!(line.contains(&store) && line.contains(remedy), "{line}");
         assert!(!line.contains('\n'), "{line}");

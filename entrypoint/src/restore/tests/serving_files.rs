@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use axum::http::Request;
 use bytes::Bytes;
 use planner::names::ShardId;
-use planner::records::backup::ids::CollectionIndex;
+use planner::records::backup::ids::CollectionDirectoryIndex;
 use qdrant_api::wire::{Answer, Connections, Wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -62,15 +62,15 @@ impl Port {
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let inventory = Inventory::new(&config(&[]), backup_store.clone());
-        let sources = RestoreSources::new(&config(&[]), backup_store);
-        let restoring = RestoreRequests::new(&config(&[]), qdrant.clone(), sources.clone());
-        let backups = control_port::BackupHandles {
+        let restore_sources = RestoreSources::new(&config(&[]), backup_store);
+        let restoring = RestoreRequests::new(&config(&[]), qdrant.clone(), restore_sources.clone());
+        let backups = control_port::SubsystemHandles {
             file_server,
-            loader: ReplicaLoader::new(qdrant.clone(), 0, None),
+            replica_loader: ReplicaLoader::new(qdrant.clone(), 0, None),
             backup_requests: asking,
             inventory,
             restore_requests: restoring,
-            sources,
+            restore_sources,
             monitoring: watching(&qdrant),
         };
         tokio::spawn(control_port::serve(
@@ -184,7 +184,7 @@ async fn until_open(bench: &Bench, desired: usize) {
 
 #[tokio::test]
 async fn a_file_is_served_completely_and_then_closed() {
-    let path = serve_file::path(backup(SET), CollectionIndex(0), ShardId(0), PEER);
+    let path = serve_file::url_path(backup(SET), CollectionDirectoryIndex(0), ShardId(0), PEER);
     assert_eq!(path, target());
     for length in [1, 256 * 1024, (5 << 20) + 77] {
         let bench = bench(LONG);
@@ -449,7 +449,7 @@ async fn a_hanging_read_breaks_the_connection_and_blocks_no_other_request() {
     let others = async {
         arrival(&gate).await;
         // While one read hangs, the async runtime, record access and other downloads still work.
-        assert_eq!(bench.backup_store.backups().await.unwrap().len(), 1);
+        assert_eq!(bench.backup_store.list_backup_ids().await.unwrap().len(), 1);
         let (_, came, clean) = taken(port.get(&target(), None).await).await;
         assert!(clean && came == bytes);
     };
@@ -535,7 +535,7 @@ async fn four_files_are_served_at_a_time_and_the_next_waits() {
     assert!(head.contains("retry-after: 10"), "{head}");
     assert!(text.contains("concurrency limit reached"), "{text}");
     // Record operations are not blocked by the downloads of shard files.
-    assert_eq!(bench.backup_store.backups().await.unwrap().len(), 1);
+    assert_eq!(bench.backup_store.list_backup_ids().await.unwrap().len(), 1);
     let fifth = async { taken(patient.get(&target(), None).await).await };
     tokio::pin!(fifth);
     let early = timeout(Duration::from_millis(200), &mut fifth).await;

@@ -11,7 +11,7 @@ use crate::runtime::leader::LeaderJob;
 
 fn needs_decision(restorer: &Restorer) -> bool {
     let shared = restorer.context.shared_state.borrow();
-    shared.status.restore.needs_decision.is_some()
+    shared.status.restore.operator_wait_reason.is_some()
 }
 
 #[tokio::test]
@@ -29,13 +29,13 @@ async fn a_stall_asks_for_a_decision_until_loading_advances() {
         let mut leader = leader();
         let mut peer = leader.local_peer.clone();
         peer.details.backup_bytes_served = Some(bytes);
-        leader.peers.insert(PeerId(2), peer);
+        leader.other_peers.insert(PeerId(2), peer);
         Some(leader)
     };
     let (observations, leadership) = watch::channel(having_served(100));
     restorer.context.leadership = leadership;
     let progress = Progress::new(&restorer.context, 0, 0);
-    let mut counting = std::pin::pin!(progress.count_bytes());
+    let mut counting = std::pin::pin!(progress.track_loaded_bytes());
     tokio::time::pause();
     timeout(PAUSE * 2, &mut counting).await.unwrap_err();
     assert!(needs_decision(&restorer));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders};
+use planner::records::{AdmissionAndDrain, ClusterIdentity};
 use planner::repair::cluster_view::{Collection, Pause};
 
 pub(crate) type Collections = BTreeMap<CollectionName, Observed<Collection>>;
@@ -14,12 +14,12 @@ pub(crate) type Collections = BTreeMap<CollectionName, Observed<Collection>>;
 pub(crate) struct CommittedState {
     pub collections: Observed<Collections>,
     /// The shards that are recorded as lost.
-    pub losses: BTreeSet<ShardRef>,
+    pub lost_shards: BTreeSet<ShardRef>,
     /// The operator's pause, if one is in effect.
     pub paused: Option<Pause>,
     /// The admissions and drains that the controller has currently granted.
-    pub orders: Observed<ControllerOrders>,
+    pub admission_and_drain: Observed<AdmissionAndDrain>,
     pub cluster_identity: Option<ClusterIdentity>,
     /// The collections whose parameters are cached from an earlier read, because Qdrant did not return them.
-    pub cached_params: BTreeSet<CollectionName>,
+    pub collections_with_cached_params: BTreeSet<CollectionName>,
 }

@@ -8,7 +8,7 @@ use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{ClusterView, Replica};
-use planner::repair::missing_writes::{self, ComparedReplicas, MissingData};
+use planner::repair::missing_writes::{self, MissingData, ReplicaComparisonResult};
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +55,7 @@ impl IncompleteReplicaRecord {
     /// Adds the replicas that a comparison found incomplete, and accounts for transfers and removed replicas.
     pub(crate) fn observe(
         &mut self,
-        found: &BTreeMap<ShardRef, ComparedReplicas>,
+        found: &BTreeMap<ShardRef, ReplicaComparisonResult>,
         view: &ClusterView,
     ) {
         for (shard, found) in found {
@@ -87,7 +87,7 @@ impl IncompleteReplicaRecord {
     /// Call for every action sent to Qdrant, whatever the response. If a transfer's source is incomplete, its target is
     /// marked incomplete at once, because another task may be the leader by the time the transfer finishes.
     pub(crate) fn record_action(&mut self, action: &RepairAction) {
-        if let Some((shard, from, to)) = action.transfer()
+        if let Some((shard, from, to)) = action.transfer_to_start()
             && let Some(replicas) = self.replicas.get_mut(shard)
         {
             inherit(replicas, from, to);
@@ -95,7 +95,7 @@ impl IncompleteReplicaRecord {
     }
 
     /// Marks the incomplete replicas in `view` for the planner.
-    pub(crate) fn mark(&self, view: &mut ClusterView) {
+    pub(crate) fn annotate_view(&self, view: &mut ClusterView) {
         let Observed::Known(all) = &mut view.collections else {
             return;
         };
@@ -123,7 +123,8 @@ impl IncompleteReplicaRecord {
                 missing: *missing,
             })
         });
-        KEY.update(client, &mut self.recorded, all.collect()).await
+        KEY.write_if_changed(client, &mut self.recorded, all.collect())
+            .await
     }
 }
 
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
     use crate::api::control_port::tests::qdrant;
 
-    type Found = BTreeMap<ShardRef, ComparedReplicas>;
+    type Found = BTreeMap<ShardRef, ReplicaComparisonResult>;
 
     fn shard() -> ShardRef {
         ShardRef {
@@ -168,12 +169,16 @@ mod tests {
 
     fn lacks(known: &IncompleteReplicaRecord) -> Option<MissingData> {
         let mut view = seen("Active", "");
-        known.mark(&mut view);
+        known.annotate_view(&mut view);
         copy(&view, &shard(), PeerId(2))?.missing_data
     }
 
     fn found() -> Found {
-        [(shard(), [(PeerId(2), Some(MissingData::Writes))].into())].into()
+        [(
+            shard(),
+            [(PeerId(2), Some(MissingData::MissedWrites))].into(),
+        )]
+        .into()
     }
 
     fn replicate() -> RepairAction {
@@ -184,22 +189,28 @@ mod tests {
     #[test]
     fn a_transfer_from_an_incomplete_replica_marks_the_target_immediately() {
         let mut known = IncompleteReplicaRecord::default();
-        let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
+        let source = [(
+            shard(),
+            [(PeerId(1), Some(MissingData::MissedWrites))].into(),
+        )];
         known.observe(&source.into(), &seen("Dead", ""));
         known.record_action(&replicate());
         known.observe(&Found::new(), &seen("Partial", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
+        assert_eq!(lacks(&known), Some(MissingData::MissedWrites));
     }
 
     #[test]
     fn a_transfer_that_qdrant_starts_also_marks_the_target() {
         let mut known = IncompleteReplicaRecord::default();
-        let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
+        let source = [(
+            shard(),
+            [(PeerId(1), Some(MissingData::MissedWrites))].into(),
+        )];
         known.observe(&source.into(), &seen("Dead", ""));
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         known.observe(&Found::new(), &seen("Recovery", transfer));
         known.observe(&Found::new(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
+        assert_eq!(lacks(&known), Some(MissingData::MissedWrites));
     }
 
     #[test]
@@ -209,7 +220,7 @@ mod tests {
         // Qdrant recovers the replica on its own, but transfers only the writes that it knows are missing.
         for state in ["Active", "Dead", "Active"] {
             known.observe(&Found::new(), &seen(state, ""));
-            assert_eq!(lacks(&known), Some(MissingData::Writes));
+            assert_eq!(lacks(&known), Some(MissingData::MissedWrites));
         }
         let equal = [(shard(), [(PeerId(1), None), (PeerId(2), None)].into())];
         known.observe(&equal.into(), &seen("Active", ""));
@@ -220,11 +231,14 @@ mod tests {
     fn a_mark_that_reaches_the_source_during_a_transfer_stays_on_the_target() {
         let mut known = IncompleteReplicaRecord::default();
         known.record_action(&replicate());
-        let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
+        let source = [(
+            shard(),
+            [(PeerId(1), Some(MissingData::MissedWrites))].into(),
+        )];
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         known.observe(&source.into(), &seen("Recovery", transfer));
         known.observe(&Found::new(), &seen("Active", ""));
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
+        assert_eq!(lacks(&known), Some(MissingData::MissedWrites));
     }
 
     #[test]
@@ -235,7 +249,7 @@ mod tests {
             &Found::new(),
             &view(Observed::Unknown("it hangs".to_owned())),
         );
-        assert_eq!(lacks(&known), Some(MissingData::Writes));
+        assert_eq!(lacks(&known), Some(MissingData::MissedWrites));
         known.observe(&Found::new(), &view(Observed::Known(BTreeMap::new())));
         assert_eq!(lacks(&known), None);
     }
@@ -249,7 +263,7 @@ mod tests {
         known.observe(&found(), &seen("Active", ""));
         known.write(&client).await.unwrap();
         let next = IncompleteReplicaRecord::read(&client).await.unwrap();
-        assert_eq!(lacks(&next), Some(MissingData::Writes));
+        assert_eq!(lacks(&next), Some(MissingData::MissedWrites));
         let record = keys.lock().unwrap().get(KEY.name).cloned().unwrap();
         let entry =
             serde_json::json!({"collection": "c", "shard": 0, "peer": 2, "lacks": "writes"});

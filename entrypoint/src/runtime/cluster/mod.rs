@@ -38,13 +38,12 @@ pub(crate) fn local_peer(
 
 /// The view from which the controller made a repair plan.
 #[derive(Clone, Debug)]
-pub struct PlannedCluster {
+pub struct ClusterAtPlanning {
     /// All collections, shards and replicas.
     pub view: ClusterView,
     /// Summary counts derived from `view`.
     pub report: ClusterReport,
     /// The numbers of active and desired replicas.
-    pub replicas: count_replicas::ReplicaCounts,
-    /// When the view was read.
-    pub at: Timestamp,
+    pub replica_counts: count_replicas::ReplicaCounts,
+    pub read_at: Timestamp,
 }

@@ -14,15 +14,15 @@ use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::cluster_view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
 };
-use planner::repair::liveness::{Liveness, UnsureReason};
+use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri};
 
 use super::committed_state::{Collections, CommittedState};
 use super::settled_collections;
 use super::timers::{TimerUpdate, Timers};
-use super::transfer_progress::{self, Sources};
-use super::unchanged_cluster::Reuse;
-use crate::log::to_observed;
+use super::transfer_progress::{self, QueryablePeers};
+use super::unchanged_cluster::CollectionReusePredicate;
+use crate::log::unknown_on_error;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::runtime::leader::LeaderContext;
 use crate::runtime::pause;
@@ -40,7 +40,7 @@ pub(crate) enum ClusterReadError {
     Metadata(#[from] MetadataError),
     /// The reconcile loop has not updated the leader context recently.
     #[error("peer information is stale ({0:?} old)")]
-    Stale(Duration),
+    StaleLeaderContext(Duration),
     #[error("the local Qdrant is not the Raft leader")]
     NotLeader,
 }
@@ -53,33 +53,33 @@ pub(crate) async fn read_cluster(
     timers: &Timers,
     step: Duration,
 ) -> Result<(ClusterView, Timers), ClusterReadError> {
-    read_cluster_with(client, context, timers, step, &|_, _| false).await
+    read_cluster_reusing(client, context, timers, step, &|_, _| false).await
 }
 
 /// Like [`read_cluster`], but collections for which `reuse` holds are taken from the last read.
-pub(crate) async fn read_cluster_with(
+pub(crate) async fn read_cluster_reusing(
     client: &Client,
     context: &LeaderContext,
     timers: &Timers,
     step: Duration,
-    reuse: &Reuse<'_>,
+    reuse: &CollectionReusePredicate<'_>,
 ) -> Result<(ClusterView, Timers), ClusterReadError> {
-    let age = context.at.elapsed();
-    if age > context.fresh_for {
-        return Err(ClusterReadError::Stale(age));
+    let peer_status_age = context.observed_at.elapsed();
+    if peer_status_age > context.fresh_for {
+        return Err(ClusterReadError::StaleLeaderContext(peer_status_age));
     }
     let info = match client.cluster().await.map_err(Box::new)? {
         Cluster::Enabled(info) if info.leads_itself() => info,
         _ => return Err(ClusterReadError::NotLeader),
     };
-    let mut running = timers.run(step);
-    let committed = match timers.cache.cached_if_unchanged(&info, step) {
+    let mut running = timers.begin_update(step);
+    let committed = match timers.cluster_cache.cached_if_unchanged(&info, step) {
         Some(committed) => {
             running.advance_unchanged();
             committed
         }
         None => {
-            let unasked = timers.cache.collections(reuse);
+            let unasked = timers.cluster_cache.reusable_collections(reuse);
             Arc::new(request(client, &info, context, &mut running, unasked).await?)
         }
     };
@@ -93,39 +93,41 @@ pub(crate) async fn read_cluster_with(
         paused: committed.paused.clone(),
         desired_tasks: Some(context.desired_tasks),
         peers,
-        age,
+        peer_status_age,
         collections: committed.collections.clone(),
         lost_shards: BTreeSet::new(),
         service: ServiceView {
             desired_revision: context.desired_revision.clone(),
-            deployment: context.deployment.clone(),
-            from_ecs: context.from_ecs,
-            at_capacity: context.at_capacity,
+            primary_deployment_id: context.primary_deployment_id.clone(),
+            is_desired_count_from_ecs: context.is_desired_state_from_ecs,
+            ecs_cannot_start_task: context.is_at_ecs_task_limit,
             reached_initial_size: cluster_identity
                 .is_some_and(|cluster_identity| cluster_identity.reached_initial_size),
-            survivors: cluster_identity
-                .map(|cluster_identity| cluster_identity.survivors.clone())
+            quorum_recovery_survivors: cluster_identity
+                .map(|cluster_identity| cluster_identity.quorum_loss_survivors.clone())
                 .unwrap_or_default(),
-            cached_params: committed.cached_params.clone(),
+            collections_with_cached_factor: committed.collections_with_cached_params.clone(),
             ..ServiceView::default()
         },
     };
-    match &committed.orders {
-        Observed::Known(orders) => view.service.orders.clone_from(orders),
-        Observed::Unknown(why) => view.service.orders_unreadable = Some(why.clone()),
+    match &committed.admission_and_drain {
+        Observed::Known(orders) => view.service.admission_and_drain.clone_from(orders),
+        Observed::Unknown(why) => view.service.admission_and_drain_error = Some(why.clone()),
     }
     add_peers(&mut view, context);
     for peer in unlisted_peers(&view) {
         let lasted = running.outside_raft_for(peer);
-        view.service.holders_outside_raft.insert(peer, lasted);
+        view.service
+            .replica_holders_outside_raft
+            .insert(peer, lasted);
     }
     let losses = committed
-        .losses
+        .lost_shards
         .iter()
         .filter(|shard| still_lost(&view, shard));
     view.lost_shards = losses.cloned().collect();
     let mut after = running.finish();
-    after.cache = timers.cache.after_read(&info, step, committed);
+    after.cluster_cache = timers.cluster_cache.after_read(&info, step, committed);
     Ok((view, after))
 }
 
@@ -136,22 +138,24 @@ async fn request(
     timers: &mut TimerUpdate<'_>,
     unasked: Collections,
 ) -> Result<CommittedState, ClusterReadError> {
-    let losses = BTreeSet::from_iter(metadata::LOSSES.read_or_default(client).await?);
+    let lost_shards = BTreeSet::from_iter(metadata::LOST_SHARDS.read_or_default(client).await?);
     let collections = match client.collections().await {
         Ok(names) => {
-            let sources = Some(Sources::of(client, info, context));
-            let all = collections(client, names, unasked, sources, &losses, timers);
+            let sources = Some(QueryablePeers::from_reachable_peers(client, info, context));
+            let all = collections(client, names, unasked, sources, &lost_shards, timers);
             Observed::Known(all.await)
         }
         Err(error) => Observed::Unknown(crate::log::error_chain(&error)),
     };
     Ok(CommittedState {
         collections,
-        losses,
+        lost_shards,
         paused: pause::read(client).await?,
-        orders: to_observed(metadata::ORDERS.read_or_default(client).await),
+        admission_and_drain: unknown_on_error(
+            metadata::ADMISSION_AND_DRAIN.read_or_default(client).await,
+        ),
         cluster_identity: metadata::CLUSTER_IDENTITY.read(client).await?,
-        cached_params: std::mem::take(&mut timers.cached_params),
+        collections_with_cached_params: std::mem::take(&mut timers.collections_with_cached_params),
     })
 }
 
@@ -159,22 +163,22 @@ async fn request(
 /// are left unchanged.
 pub(crate) fn add_peers(view: &mut ClusterView, context: &LeaderContext) {
     for (id, peer) in &mut view.peers {
-        if let Some(seen) = context.peers.get(id) {
+        if let Some(seen) = context.other_peers.get(id) {
             *peer = seen.clone();
         }
     }
     view.peers
         .insert(view.local_peer, context.local_peer.clone());
-    if let Some(leaving) = &view.service.orders.drain
+    if let Some(leaving) = &view.service.admission_and_drain.drain
         && let Some(peer) = view.peers.get_mut(&leaving.peer)
     {
         peer.draining = true;
     }
-    view.mark_unloaded();
+    view.treat_unloaded_as_inactive();
     view.service
-        .waiting_tasks
+        .non_member_tasks
         .clone_from(&context.waiting_tasks);
-    view.age = context.at.elapsed();
+    view.peer_status_age = context.observed_at.elapsed();
 }
 
 /// Reads the replicas of all collections from the local Qdrant, without timers or caching.
@@ -182,7 +186,7 @@ pub(crate) async fn read_replicas(client: &Client) -> Observed<Collections> {
     let timers = Timers::default();
     match client.collections().await {
         Ok(names) => {
-            let mut running = timers.run(Duration::ZERO);
+            let mut running = timers.begin_update(Duration::ZERO);
             let none = BTreeSet::new();
             Observed::Known(
                 collections(client, names, Collections::new(), None, &none, &mut running).await,
@@ -236,8 +240,8 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
 /// A peer that joined after the last iteration of the reconcile loop.
 fn unseen(uri: &str) -> Peer {
     Peer {
-        liveness: Liveness::Unsure {
-            why: UnsureReason::TooSoon,
+        liveness: Liveness::SuspectedDead {
+            why: DeathUnconfirmedReason::DeadTimeoutNotReached,
             lasted: Duration::ZERO,
         },
         zone: None,
@@ -253,7 +257,7 @@ async fn collections(
     client: &Client,
     mut names: Vec<String>,
     mut unasked: Collections,
-    sources: Option<Sources<'_>>,
+    sources: Option<QueryablePeers<'_>>,
     recorded: &BTreeSet<ShardRef>,
     timers: &mut TimerUpdate<'_>,
 ) -> Collections {
@@ -301,7 +305,7 @@ async fn collections(
             Ok(params) => params.get(&name.0).copied().ok_or_else(missing_params),
             Err(error) => Err(crate::log::error_chain(error)),
         };
-        let params = timers.params(&name, fetched);
+        let params = timers.current_or_cached_params(&name, fetched);
         let collection = match (cluster, params) {
             // The collection was deleted after it was listed.
             (Err(error), _) if error.is_not_found() => continue,
@@ -341,8 +345,8 @@ fn collection(
                 qdrant_api::ReplicaState::Active => ReplicaState::Active,
                 other => ReplicaState::Other(format!("{other:?}")),
             },
-            bytes: None,
-            memory: None,
+            disk_bytes: None,
+            estimated_memory_bytes: None,
             inactive_for: timers.inactive_for((name.clone(), shard, peer), untimed),
             missing_data: None,
         };
@@ -375,12 +379,12 @@ fn collection(
             keeps_source: transfer.sync,
             is_snapshot: transfer.method.as_deref() == Some("snapshot"),
             stalled_for: timers
-                .stalled((name.clone(), shard, from, to), transfer.comment.as_deref()),
+                .transfer_stalled_for((name.clone(), shard, from, to), transfer.comment.as_deref()),
         }
     });
     Collection {
         replication_factor: params.replication_factor,
-        busy_with: cluster
+        running_operation: cluster
             .is_resharding()
             .then_some(CollectionOperation::Resharding),
         transfers: transfers.collect(),

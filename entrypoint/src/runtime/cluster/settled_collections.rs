@@ -48,8 +48,8 @@ pub(crate) async fn take_idle(
 fn collection(settled: SettledCollection) -> Collection {
     let active = Replica {
         state: ReplicaState::Active,
-        bytes: None,
-        memory: None,
+        disk_bytes: None,
+        estimated_memory_bytes: None,
         inactive_for: Duration::ZERO,
         missing_data: None,
     };
@@ -68,7 +68,7 @@ fn collection(settled: SettledCollection) -> Collection {
     });
     Collection {
         replication_factor: settled.params.replication_factor,
-        busy_with: None,
+        running_operation: None,
         transfers: Vec::new(),
         shards: shards.collect(),
     }

@@ -8,7 +8,7 @@ use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use qdrant_api::CollectionParams;
 
-use super::unchanged_cluster::UnchangedCluster;
+use super::unchanged_cluster::ClusterStateCache;
 
 type ReplicaKey = (CollectionName, ShardId, PeerId);
 type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
@@ -21,7 +21,7 @@ pub(crate) struct Timers {
     unlisted: BTreeMap<PeerId, Duration>,
     params: BTreeMap<CollectionName, CollectionParams>,
     /// The cluster state that was read together with these timers, cached for the next read.
-    pub cache: UnchangedCluster,
+    pub cluster_cache: ClusterStateCache,
 }
 
 /// The timers that are being updated during a read of the cluster's state; `step` is the time since the previous read.
@@ -32,17 +32,17 @@ pub(crate) struct TimerUpdate<'a> {
     step: Duration,
     now: Timers,
     /// The collections whose parameters are cached from an earlier read of the cluster.
-    pub cached_params: BTreeSet<CollectionName>,
+    pub collections_with_cached_params: BTreeSet<CollectionName>,
 }
 
 impl Timers {
     /// Starts updating the timers for a new read of the cluster. `step` is the time since the previous read.
-    pub(crate) fn run(&self, step: Duration) -> TimerUpdate<'_> {
+    pub(crate) fn begin_update(&self, step: Duration) -> TimerUpdate<'_> {
         TimerUpdate {
             before: self,
             step,
             now: Timers::default(),
-            cached_params: BTreeSet::new(),
+            collections_with_cached_params: BTreeSet::new(),
         }
     }
 }
@@ -74,7 +74,11 @@ impl TimerUpdate<'_> {
 
     /// Returns how long this transfer has made no progress. Qdrant reports progress only on the source;
     /// a transfer with unknown progress never counts as stalled.
-    pub(crate) fn stalled(&mut self, key: TransferKey, comment: Option<&str>) -> Duration {
+    pub(crate) fn transfer_stalled_for(
+        &mut self,
+        key: TransferKey,
+        comment: Option<&str>,
+    ) -> Duration {
         let Some(done) = comment.and_then(progress) else {
             return Duration::ZERO;
         };
@@ -96,7 +100,7 @@ impl TimerUpdate<'_> {
 
     /// Returns a collection's current parameters, or the cached ones if the request failed. Qdrant serves one such
     /// request at a time, and a metrics request can block it for a long time while segments are optimized.
-    pub(crate) fn params<E>(
+    pub(crate) fn current_or_cached_params<E>(
         &mut self,
         name: &CollectionName,
         now: Result<CollectionParams, E>,
@@ -117,7 +121,7 @@ impl TimerUpdate<'_> {
     /// Carries over a collection's cached parameters and marks them as not fresh.
     pub(crate) fn keep_cached_params(&mut self, name: &CollectionName) -> Option<CollectionParams> {
         let before = *self.before.params.get(name)?;
-        self.cached_params.insert(name.clone());
+        self.collections_with_cached_params.insert(name.clone());
         self.now.params.insert(name.clone(), before);
         Some(before)
     }
@@ -173,21 +177,21 @@ mod tests {
     fn timers_advance_and_reset_on_change() {
         let mut timers = Timers::default();
         for expected in 0..3 {
-            let mut running = timers.run(SECOND);
+            let mut running = timers.begin_update(SECOND);
             assert_eq!(running.inactive_for(copy(), false), SECOND * expected);
             let comment = format!("transferring ({expected}.00s) | Transferring records (5/9)");
             assert_eq!(
-                running.stalled(transfer(), Some(&comment)),
+                running.transfer_stalled_for(transfer(), Some(&comment)),
                 SECOND * expected
             );
             timers = running.finish();
         }
-        let mut running = timers.run(SECOND);
+        let mut running = timers.begin_update(SECOND);
         let longest = ["b", "c", "d"].map(|name| running.longest_inactive(&name.into()).as_secs());
         assert_eq!(longest, [0, 2, 0]);
         assert_eq!(running.inactive_for(copy(), true), Duration::ZERO);
         assert_eq!(
-            running.stalled(
+            running.transfer_stalled_for(
                 transfer(),
                 Some("transferring (3.00s) | Transferring records (6/9)")
             ),
@@ -195,7 +199,7 @@ mod tests {
         );
         timers = running.finish();
         assert_eq!(
-            timers.run(SECOND).inactive_for(copy(), false),
+            timers.begin_update(SECOND).inactive_for(copy(), false),
             Duration::ZERO
         );
     }
@@ -209,16 +213,29 @@ mod tests {
             write_consistency_factor: 2,
         };
         let mut timers = Timers::default();
-        assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
+        assert_eq!(
+            timers
+                .begin_update(SECOND)
+                .current_or_cached_params(&name, Err("hangs")),
+            Err("hangs")
+        );
         for response in [Ok(three), Err("hangs"), Err("hangs")] {
-            let mut running = timers.run(SECOND);
-            assert_eq!(running.params(&name, response), Ok(three));
-            assert_eq!(running.cached_params.contains(&name), response.is_err());
+            let mut running = timers.begin_update(SECOND);
+            assert_eq!(running.current_or_cached_params(&name, response), Ok(three));
+            assert_eq!(
+                running.collections_with_cached_params.contains(&name),
+                response.is_err()
+            );
             timers = running.finish();
         }
         // Simulate one read of the cluster during which the collection does not exist.
-        timers = timers.run(SECOND).finish();
-        assert_eq!(timers.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
+        timers = timers.begin_update(SECOND).finish();
+        assert_eq!(
+            timers
+                .begin_update(SECOND)
+                .current_or_cached_params(&name, Err("hangs")),
+            Err("hangs")
+        );
     }
 
     #[test]
@@ -226,8 +243,11 @@ mod tests {
         let mut timers = Timers::default();
         for comment in [None, Some("Recovering"), Some("in (some) words")] {
             for _ in 0..3 {
-                let mut running = timers.run(SECOND);
-                assert_eq!(running.stalled(transfer(), comment), Duration::ZERO);
+                let mut running = timers.begin_update(SECOND);
+                assert_eq!(
+                    running.transfer_stalled_for(transfer(), comment),
+                    Duration::ZERO
+                );
                 timers = running.finish();
             }
         }
@@ -266,12 +286,12 @@ mod tests {
     #[test]
     fn a_failed_survey_keeps_the_timers() {
         let timers = Timers::default();
-        let mut running = timers.run(SECOND);
+        let mut running = timers.begin_update(SECOND);
         running.inactive_for(copy(), false);
         let timers = running.finish();
-        drop(timers.run(SECOND));
+        drop(timers.begin_update(SECOND));
         assert_eq!(
-            timers.run(SECOND * 2).inactive_for(copy(), false),
+            timers.begin_update(SECOND * 2).inactive_for(copy(), false),
             SECOND * 2
         );
     }

@@ -8,23 +8,27 @@ use planner::ids::PeerId;
 use planner::repair::liveness::Liveness;
 use qdrant_api::{Client, ClusterInfo, CollectionCluster};
 
-use crate::qdrant::other_qdrant::qdrant_of;
+use crate::qdrant::other_qdrant::rest_client_for_peer;
 use crate::runtime::leader::LeaderContext;
 
 /// How long a transfer's target must have been inactive before the source is queried. Most transfers end sooner.
 pub(super) const QUERY_SOURCE_AFTER: Duration = Duration::from_secs(2);
 
 /// The peers that can be queried for transfer progress.
-pub(crate) struct Sources<'a> {
+pub(crate) struct QueryablePeers<'a> {
     client: &'a Client,
     info: &'a ClusterInfo,
     alive: BTreeSet<PeerId>,
 }
 
-impl<'a> Sources<'a> {
+impl<'a> QueryablePeers<'a> {
     /// Selects the peers that Raft lists and that responded in the last iteration.
-    pub(crate) fn of(client: &'a Client, info: &'a ClusterInfo, context: &LeaderContext) -> Self {
-        let alive = context.peers.iter();
+    pub(crate) fn from_reachable_peers(
+        client: &'a Client,
+        info: &'a ClusterInfo,
+        context: &LeaderContext,
+    ) -> Self {
+        let alive = context.other_peers.iter();
         let alive = alive.filter(|(_, peer)| peer.liveness == Liveness::Alive);
         Self {
             client,
@@ -44,7 +48,7 @@ impl<'a> Sources<'a> {
         let mut responses = BTreeMap::new();
         for peer in from {
             if self.alive.contains(&PeerId(peer))
-                && let Ok(client) = qdrant_of(self.client, self.info, PeerId(peer))
+                && let Ok(client) = rest_client_for_peer(self.client, self.info, PeerId(peer))
                 && let Ok(answer) = client.collection_cluster(name).await
                 && answer.peer_id == peer
             {

@@ -22,18 +22,19 @@ const BUSY_TTL: Duration = Duration::from_secs(2);
 type Index = (u64, u64, u64);
 
 /// Decides whether a collection's state from the last read may be used instead of reading it again.
-pub(crate) type Reuse<'a> = dyn Fn(&CollectionName, &Collection) -> bool + Sync + 'a;
+pub(crate) type CollectionReusePredicate<'a> =
+    dyn Fn(&CollectionName, &Collection) -> bool + Sync + 'a;
 
 /// The cached state, valid until Raft applies another entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct UnchangedCluster {
+pub(crate) struct ClusterStateCache {
     index: Option<Index>,
     committed: Option<Arc<CommittedState>>,
     age: Duration,
     idle: bool,
 }
 
-impl UnchangedCluster {
+impl ClusterStateCache {
     /// Returns the cached state if it cannot have changed since the last read, which was `step` ago. A zero `step`,
     /// which is used just before changing the cluster, always bypasses the cache.
     pub(crate) fn cached_if_unchanged(
@@ -48,7 +49,7 @@ impl UnchangedCluster {
     }
 
     /// Returns the collections of the last read for which `reuse` holds.
-    pub(crate) fn collections(&self, reuse: &Reuse<'_>) -> Collections {
+    pub(crate) fn reusable_collections(&self, reuse: &CollectionReusePredicate<'_>) -> Collections {
         let all = self
             .committed
             .iter()
@@ -95,8 +96,8 @@ fn index(info: &ClusterInfo) -> Option<Index> {
 fn is_idle(committed: &CommittedState) -> bool {
     let all = committed.collections.known();
     committed.paused.is_none()
-        && committed.orders.known().is_some()
-        && committed.cached_params.is_empty()
+        && committed.admission_and_drain.known().is_some()
+        && committed.collections_with_cached_params.is_empty()
         && all.is_some_and(|all| all.values().all(is_quiet))
 }
 
@@ -144,7 +145,7 @@ mod tests {
 
     /// Returns how many seconds `committed` stays cached after two reads, two seconds apart, have returned it.
     fn lasts(committed: &CommittedState) -> u64 {
-        let mut cache = UnchangedCluster::default();
+        let mut cache = ClusterStateCache::default();
         for _ in 0..2 {
             cache = cache.after_read(&info(7, 0), SECOND * 2, Arc::new(committed.clone()));
             let seconds = (1..).find(|n| {
@@ -179,12 +180,12 @@ mod tests {
         };
         assert_eq!(lasts(&unreadable), 2);
         let garbled = CommittedState {
-            orders: Observed::Unknown("garbled".to_owned()),
+            admission_and_drain: Observed::Unknown("garbled".to_owned()),
             ..CommittedState::default()
         };
         assert_eq!(lasts(&garbled), 2);
         let remembered = CommittedState {
-            cached_params: ["c".into()].into(),
+            collections_with_cached_params: ["c".into()].into(),
             ..CommittedState::default()
         };
         assert_eq!(lasts(&remembered), 2);
@@ -194,8 +195,8 @@ mod tests {
     fn an_unreadable_collection_is_never_reused() {
         let reused = |committed| {
             let cache =
-                UnchangedCluster::default().after_read(&info(7, 0), SECOND, Arc::new(committed));
-            [true, false].map(|reuse| cache.collections(&move |_, _| reuse).len())
+                ClusterStateCache::default().after_read(&info(7, 0), SECOND, Arc::new(committed));
+            [true, false].map(|reuse| cache.reusable_collections(&move |_, _| reuse).len())
         };
         assert_eq!(reused(committed("Active", "")), [1, 0]);
         let unreadable = BTreeMap::from([("c".into(), Observed::Unknown("timed out".to_owned()))]);
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn raft_activity_and_planned_changes_invalidate_the_cache() {
-        let mut cache = UnchangedCluster::default();
+        let mut cache = ClusterStateCache::default();
         for _ in 0..2 {
             cache = cache.after_read(&info(7, 0), SECOND, Arc::new(committed("Active", "")));
         }

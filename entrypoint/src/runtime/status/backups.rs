@@ -2,39 +2,38 @@
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupOrigin, VerificationLevel};
+use planner::records::backup::{BackupTrigger, VerificationLevel};
 use serde::{Deserialize, Serialize};
 
 /// Byte totals over all shards that this process has backed up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupBytes {
-    /// The bytes read from Qdrant.
-    pub read: u64,
-    /// The bytes added to the restic repository.
-    pub added: u64,
+    pub read_from_qdrant: u64,
+    pub added_to_repository: u64,
 }
 
 /// The summary of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     pub id: BackupId,
-    /// The start time as a Unix timestamp in seconds.
-    pub at: u64,
+    #[serde(rename = "at")]
+    pub started_at_unix_secs: u64,
     /// Whether every collection was backed up completely; `None` if that is unknown.
     pub complete: Option<bool>,
-    /// The number of incomplete collections.
     #[serde(default)]
-    pub missing: Option<usize>,
+    #[serde(rename = "missing")]
+    pub incomplete_collections: Option<usize>,
     /// The total size of the backup's files.
     #[serde(default)]
     pub bytes: Option<u64>,
-    /// How long the backup took.
     #[serde(default)]
-    pub seconds: Option<u64>,
+    #[serde(rename = "seconds")]
+    pub duration_seconds: Option<u64>,
     /// What triggered the backup.
-    pub origin: Option<BackupOrigin>,
+    pub origin: Option<BackupTrigger>,
     /// The verification level that all of the backup's files have passed.
-    pub verified: Option<VerificationLevel>,
+    #[serde(rename = "verified")]
+    pub verified_level: Option<VerificationLevel>,
     /// At least one file failed verification.
     #[serde(rename = "bad")]
     pub is_corrupt: bool,
@@ -53,16 +52,16 @@ pub(crate) fn summary(backups: &[CatalogedBackup]) -> Vec<Backup> {
         };
         Backup {
             id: backup.id,
-            at: backup.id.time().unix(),
+            started_at_unix_secs: backup.id.time().unix_seconds(),
             complete: contents.map(|contents| contents.is_complete()),
-            missing: contents.map(|contents| {
+            incomplete_collections: contents.map(|contents| {
                 let all = contents.collections.values();
                 all.filter(|standing| !standing.is_restorable()).count()
             }),
             bytes: contents.map(|contents| contents.bytes),
-            seconds: contents.map(|contents| contents.duration_seconds),
-            origin: contents.map(|contents| contents.origin),
-            verified: contents.and_then(|contents| contents.verified_level()),
+            duration_seconds: contents.map(|contents| contents.duration_seconds),
+            origin: contents.map(|contents| contents.trigger),
+            verified_level: contents.and_then(|contents| contents.verified_level()),
             is_corrupt: contents.is_some_and(|contents| {
                 contents.collections.values().any(|c| c.failed_verification)
             }),

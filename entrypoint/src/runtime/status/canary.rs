@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 /// The result of one canary run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// When the run started.
-    pub at: Timestamp,
+    #[serde(rename = "at")]
+    pub started_at: Timestamp,
     /// How long the run took.
     pub seconds: f64,
-    /// The number of nodes that were checked.
-    pub nodes: usize,
+    #[serde(rename = "nodes")]
+    pub checked_nodes: usize,
     /// The steps in order, without those that the run did not reach.
     pub steps: Vec<Step>,
     /// The number of consecutive failed runs, including this one.
@@ -23,8 +23,8 @@ pub struct Outcome {
 pub struct Step {
     /// The operation that the step performed.
     pub name: StepName,
-    /// The step's duration on the slowest node.
-    pub seconds: f64,
+    #[serde(rename = "seconds")]
+    pub slowest_node_seconds: f64,
     /// The failures, each naming its node; empty if the step succeeded.
     pub problems: Vec<String>,
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::alarms::ActiveAlarm;
-use planner::backup::verify::plan::VerificationAges;
+use planner::backup::verify::plan::VerificationRecency;
 use planner::names::ShardRef;
 use planner::records::backup::ids::BackupId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Backup, Outcome};
-use crate::runtime::cluster::PlannedCluster;
+use crate::runtime::cluster::ClusterAtPlanning;
 
 /// The part of the status that the controller writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct ControllerStatus {
     pub alarms: Vec<ActiveAlarm>,
     /// The latest view of the cluster; `None` while this task is not the leader or cannot observe the cluster.
     #[serde(skip)]
-    pub cluster: Option<Arc<PlannedCluster>>,
+    pub cluster: Option<Arc<ClusterAtPlanning>>,
     #[serde(skip)]
     pub under_replication: UnderReplication,
     /// When this task first saw that the cluster has shards to back up.
@@ -39,14 +39,14 @@ pub struct ControllerStatus {
 
 impl ControllerStatus {
     /// Records the controller's latest view; `None` if it could not observe the cluster.
-    pub fn record_view(&mut self, cluster: Option<Arc<PlannedCluster>>) {
+    pub fn record_view(&mut self, cluster: Option<Arc<ClusterAtPlanning>>) {
         // A view in which some collections could not be read updates neither `repair` nor `filled`.
         if let Some(observed) = cluster.as_deref()
-            && observed.report.collections_read
-            && observed.report.unreadable.is_empty()
+            && observed.report.is_collection_list_known
+            && observed.report.unreadable_collections.is_empty()
         {
             self.under_replication
-                .observe(observed.replicas.under_replicated == 0);
+                .observe(observed.replica_counts.under_replicated == 0);
             self.has_shards_since = match observed.report.shards {
                 0 => None,
                 _ => self.has_shards_since.or_else(|| Some(Instant::now())),
@@ -61,13 +61,14 @@ impl ControllerStatus {
 pub struct ComparisonStatus {
     /// The shards whose replicas differ.
     #[serde(default)]
-    pub divergence: Value,
+    #[serde(rename = "divergence")]
+    pub differing_shards_json: Value,
     /// The shards whose replicas differed in repeated comparisons. These shards raise an alarm.
     #[serde(skip)]
-    pub diverged: Vec<String>,
+    pub confirmed_diverged_shards: Vec<String>,
     /// When each replicated shard was last fully compared or, if it never was, when this leader first saw the shard.
     #[serde(skip)]
-    pub compared: BTreeMap<ShardRef, Instant>,
+    pub last_compared_at: BTreeMap<ShardRef, Instant>,
     /// The number of points that this task has read to compare replicas.
     #[serde(skip)]
     pub compared_points: u64,
@@ -91,7 +92,7 @@ pub struct BackupStatus {
     pub alarm: Option<String>,
     /// The number of scheduled backups that were missed, over all of this task's terms as leader.
     #[serde(skip)]
-    pub missed: u64,
+    pub missed_scheduled_backups: u64,
 }
 
 /// The part of the status that the restore job writes.
@@ -105,13 +106,13 @@ pub struct RestoreStatus {
     pub alarm: Option<String>,
     /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
-    pub progress: Option<(usize, usize)>,
+    pub restored_and_total_collections: Option<(usize, usize)>,
     /// The loaded and the estimated total bytes of the running restore, over all replicas.
     #[serde(skip)]
-    pub bytes: Option<(u64, u64)>,
+    pub loaded_and_total_bytes: Option<(u64, u64)>,
     /// Why disaster recovery is waiting for an operator's decision, if it is.
     #[serde(skip)]
-    pub needs_decision: Option<String>,
+    pub operator_wait_reason: Option<String>,
 }
 
 /// The part of the status that the scheduler of backup verifications writes.
@@ -119,7 +120,7 @@ pub struct RestoreStatus {
 pub struct VerificationStatus {
     /// The time since backups were last verified.
     #[serde(rename = "proofs", default)]
-    pub ages: Option<VerificationAges>,
+    pub time_since_verified: Option<VerificationRecency>,
     /// What the next backup verification is waiting for, or why the last verification had no result.
     #[serde(rename = "proof", default)]
     pub wait_reason: String,
@@ -128,7 +129,7 @@ pub struct VerificationStatus {
     pub alarm: Option<String>,
     /// The messages that backup verification contributes to the `backups_need_attention` alarm.
     #[serde(skip)]
-    pub attention_messages: Vec<String>,
+    pub backup_alarm_messages: Vec<String>,
 }
 
 /// The part of the status that the canary writes.
@@ -147,8 +148,7 @@ pub struct CanaryStatus {
 pub struct UnderReplication {
     /// When the current period of under-replication began, if there is one.
     pub since: Option<Instant>,
-    /// How long the previous period of under-replication lasted.
-    pub last: Option<Duration>,
+    pub previous_duration: Option<Duration>,
 }
 
 impl UnderReplication {
@@ -157,7 +157,7 @@ impl UnderReplication {
         match (complete, self.since) {
             (false, None) => self.since = Some(Instant::now()),
             (true, Some(since)) => {
-                self.last = Some(since.elapsed());
+                self.previous_duration = Some(since.elapsed());
                 self.since = None;
             }
             _ => {}
@@ -169,9 +169,11 @@ impl UnderReplication {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
     /// The newest backup in which every collection is complete.
-    pub newest: Option<BackupId>,
+    #[serde(rename = "newest")]
+    pub newest_complete: Option<BackupId>,
     /// The number of scheduled backups that were missed since this task started.
-    pub missed: u64,
+    #[serde(rename = "missed")]
+    pub missed_scheduled_backups: u64,
     /// Every backup in the store.
     #[serde(default)]
     pub all: Vec<Backup>,

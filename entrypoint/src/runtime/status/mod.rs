@@ -27,7 +27,7 @@ pub(crate) use self::jobs::{
     VerificationStatus,
 };
 use crate::platform::vitals::Vitals;
-use crate::runtime::signals::Signals;
+use crate::runtime::signals::InterJobSignals;
 
 /// The body of `/v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,7 +41,6 @@ pub struct Status {
     /// The cluster's id, once known.
     pub store_id: Option<StoreId>,
     pub task: TaskId,
-    /// The task's IP address.
     pub address: IpAddr,
     /// The URI at which peers reach the local Qdrant.
     pub uri: String,
@@ -52,26 +51,28 @@ pub struct Status {
     pub details: NodeDetails,
     /// The lifecycle phase, such as `joining` or `stopping`.
     pub phase: String,
-    /// Why the task is in this phase.
-    pub reason: String,
-    /// When the task entered this phase.
-    pub since: Timestamp,
+    #[serde(rename = "reason")]
+    pub phase_reason: String,
+    #[serde(rename = "since")]
+    pub phase_since: Timestamp,
     /// The cluster generation that the task belongs to.
     pub generation: Option<GenerationId>,
     /// The state that the task reports to other tasks.
     pub state: NodeState,
     /// Data of an earlier generation was quarantined on this disk.
     #[serde(rename = "aside")]
-    pub quarantined: bool,
+    pub has_quarantined_data: bool,
     /// The local Qdrant's Raft peer id.
     pub peer_id: Option<PeerId>,
     /// The Raft role that the local Qdrant reports. It can be outdated, for example during a partition.
-    pub role: Option<String>,
+    #[serde(rename = "role")]
+    pub raft_role: Option<String>,
     /// Whether the local Qdrant is a Raft voter; `None` while it does not respond.
     pub is_voter: Option<bool>,
     /// The local data is verified to belong to the current cluster.
     #[serde(default)]
-    pub verified: bool,
+    #[serde(rename = "verified")]
+    pub is_membership_verified: bool,
     /// The peers that the local Qdrant lists.
     pub peers: Vec<Peer>,
     /// Whether `/readyz` returns 200.
@@ -79,7 +80,8 @@ pub struct Status {
     /// Why the task is not ready, or `ready`.
     pub ready_reason: String,
     /// The texts of the active alarms.
-    pub alarms: Vec<String>,
+    #[serde(rename = "alarms")]
+    pub alarm_texts: Vec<String>,
     /// The active alarms with their names.
     #[serde(flatten, with = "alarm_fields")]
     pub active_alarms: Vec<ActiveAlarm>,
@@ -97,17 +99,17 @@ pub struct Status {
     pub qdrant_process: serde_json::Value,
     /// The oldest Qdrant version among the members. Backup files must be compatible with that version.
     #[serde(skip, default = "unseen")]
-    pub oldest_qdrant: Observed<String>,
+    pub oldest_qdrant_version: Observed<String>,
     /// A member whose entrypoint is too old to restore from another cluster's store.
     #[serde(skip)]
-    pub outdated_member: Option<TaskId>,
+    pub member_with_old_entrypoint: Option<TaskId>,
     /// The peers that responded to this task's last probe.
     #[serde(default)]
     #[serde(rename = "hears")]
     pub reachable_peers: BTreeSet<PeerId>,
     /// When Qdrant was closed to clients for the final backup.
     #[serde(skip)]
-    pub closed_at: Option<Instant>,
+    pub closed_to_clients_at: Option<Instant>,
     /// The reconcile loop's latest decision and the observations behind it, as JSON.
     pub decision: serde_json::Value,
     #[serde(flatten)]
@@ -147,28 +149,28 @@ impl Status {
             zone: None,
             details: NodeDetails::default(),
             phase: "starting".to_owned(),
-            reason: "the task is still starting".to_owned(),
-            since: Timestamp::now(),
+            phase_reason: "the task is still starting".to_owned(),
+            phase_since: Timestamp::now(),
             generation: None,
             // Assume that the disk holds data until it has been inspected.
             state: NodeState::HoldsData,
-            quarantined: false,
+            has_quarantined_data: false,
             peer_id: None,
-            role: None,
+            raft_role: None,
             is_voter: None,
             peers: Vec::new(),
             ready: false,
             ready_reason: "the task is still starting".to_owned(),
-            verified: false,
-            alarms: Vec::new(),
+            is_membership_verified: false,
+            alarm_texts: Vec::new(),
             active_alarms: Vec::new(),
             vitals: Default::default(),
             observations: Default::default(),
             lost_log_lines: 0,
             reachable_peers: Default::default(),
-            oldest_qdrant: Observed::Unknown("the task is still starting".to_owned()),
-            outdated_member: None,
-            closed_at: None,
+            oldest_qdrant_version: Observed::Unknown("the task is still starting".to_owned()),
+            member_with_old_entrypoint: None,
+            closed_to_clients_at: None,
             qdrant_process: serde_json::Value::Null,
             decision: serde_json::Value::Null,
             controller: ControllerStatus::default(),
@@ -193,23 +195,23 @@ impl Status {
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
     /// The task has been admitted to serve, and is unready only because its Qdrant cannot.
-    pub refuses_traffic: bool,
+    pub is_admitted_but_cannot_serve: bool,
     /// The node reports of the service's other tasks, at confirmed addresses.
-    pub tasks: Arc<BTreeMap<IpAddr, NodeReport>>,
+    pub other_node_reports: Arc<BTreeMap<IpAddr, NodeReport>>,
     /// The highest formed generation in the store, if it is known.
-    pub formed: Option<GenerationId>,
+    pub highest_formed_generation: Option<GenerationId>,
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<ActiveAlarm>,
     /// Clients are competing for the task's CPU.
-    pub busy: bool,
+    pub is_busy_with_clients: bool,
     /// The local Qdrant's Raft status; `None` while it does not respond.
     pub raft: Option<Raft>,
     /// The other peers and their liveness; `None` while the local Qdrant cannot list them.
     pub peers: Option<Arc<BTreeMap<PeerId, PeerSeen>>>,
     /// The latency of the last heartbeat write to the store.
-    pub store_write: Option<Duration>,
+    pub heartbeat_write_latency: Option<Duration>,
     /// The number of addresses in the last DNS answer; `None` if DNS discovery is not configured.
-    pub dns: Option<Observed<usize>>,
+    pub dns_address_count: Option<Observed<usize>>,
     /// The bytes that this task has read and stored for backups.
     pub backup_bytes: Option<BackupBytes>,
 }
@@ -219,14 +221,13 @@ pub struct Observations {
 pub struct Raft {
     pub term: u64,
     pub commit_index: u64,
-    /// When the commit index last changed.
-    pub committed: Instant,
+    pub commit_index_changed_at: Instant,
     /// The number of committed entries that are not applied yet.
-    pub pending: u64,
+    pub unapplied_entries: u64,
     /// The Raft leader according to this node.
     pub leader: Option<PeerId>,
     /// The number of current peers to which the last Raft message could not be sent.
-    pub failing_peers: usize,
+    pub peers_with_send_failures: usize,
 }
 
 /// A peer as Qdrant lists it.
@@ -240,23 +241,23 @@ pub struct Peer {
 #[derive(Clone, Debug)]
 pub(crate) struct SharedState {
     pub status: Status,
-    pub signals: Signals,
+    pub signals: InterJobSignals,
     /// When an iteration of the reconcile loop last started, or finished collecting its observations.
-    pub last_progress: Instant,
+    pub last_loop_progress_at: Instant,
 }
 
 impl SharedState {
     /// Whether the reconcile loop has made progress within `limit`. Its calls to DNS, the store and peers all have
     /// deadlines, so this is false only if the loop itself is stuck.
-    pub(crate) fn is_alive(&self, limit: Duration) -> bool {
-        self.last_progress.elapsed() < limit
+    pub(crate) fn is_reconcile_loop_alive(&self, limit: Duration) -> bool {
+        self.last_loop_progress_at.elapsed() < limit
     }
 }
 
 impl Status {
     /// The body of `/v1/hello`.
-    pub(crate) fn report(&self) -> NodeReport {
-        let peers = match self.state {
+    pub(crate) fn node_report(&self) -> NodeReport {
+        let raft_peers = match self.state {
             NodeState::Member => self.peers.iter().map(|peer| peer.id).collect(),
             _ => Default::default(),
         };
@@ -267,21 +268,23 @@ impl Status {
             task: self.task.clone(),
             state: self.state,
             generation: self.generation.clone(),
-            quarantined: self.quarantined,
-            uri: self.uri.clone(),
-            is_leader: self.state == NodeState::Member && self.role.as_deref() == Some("Leader"),
-            verified: self.verified,
-            peers,
+            has_quarantined_data: self.has_quarantined_data,
+            peer_uri: self.uri.clone(),
+            is_leader: self.state == NodeState::Member
+                && self.raft_role.as_deref() == Some("Leader"),
+            is_membership_verified: self.is_membership_verified,
+            raft_peers,
             peer_id: self.peer_id,
-            is_serving: self.is_voter.is_some() && self.details.health.fault.is_none(),
+            is_serving: self.is_voter.is_some() && self.details.health.not_serving_reason.is_none(),
             zone: self.zone.clone(),
             reachable_peers: self.reachable_peers.clone(),
             is_fully_replicated: self.controller.is_fully_replicated,
             running_backup: self.backups.running,
             details: NodeDetails {
-                ready: self.ready
-                    || (self.observations.refuses_traffic && !self.details.is_stopping),
-                closed_for: self.closed_at.map(|at| {
+                is_admitted_to_serve: self.ready
+                    || (self.observations.is_admitted_but_cannot_serve
+                        && !self.details.is_stopping),
+                closed_to_clients_for_ms: self.closed_to_clients_at.map(|at| {
                     let since = at.elapsed().as_millis();
                     u64::try_from(since).unwrap_or(u64::MAX)
                 }),

@@ -15,11 +15,11 @@ use nix::fcntl::{AtFlags, OFlag, PosixFadviseAdvice, openat, posix_fadvise};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
-use super::temporary::{FILE_MODE, Partial, Temporary};
+use super::temporary::{FILE_MODE, PartialFileNaming, Temporary};
 use super::{DirectoryStore, link_error, sync, walk};
 use crate::store::blob::StreamDigest;
 use crate::store::{
-    BlobReader, BlobWriter, Key, Leftover, Op, Prefix, StoreError, StoredBlob, read_back,
+    BlobReader, BlobWriter, Key, Op, Prefix, StoreError, StoredBlob, UnfinishedBlob, read_back,
 };
 
 /// The number of bytes after which the kernel is asked to flush and evict the file's pages. This keeps the final fsync
@@ -28,20 +28,20 @@ const WINDOW: u64 = 8 * 1024 * 1024;
 
 impl DirectoryStore {
     pub(super) fn writer(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
-        const OP: Op = Op::Write;
+        const OP: Op = Op::WriteBlob;
         let place = self.place(key);
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)?
             && walk::stat_entry(&dir, key.name(), OP, &place)?.is_some()
         {
             return Err(StoreError::AlreadyExists { path: place });
         }
-        let dir = walk::make(&self.root, &key.parent(), OP)?;
-        let name = Partial::name_for(key.name());
+        let dir = walk::open_or_create(&self.root, &key.parent(), OP)?;
+        let name = PartialFileNaming::name_for(key.name());
         let flags =
             OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mode = Mode::from_bits_truncate(FILE_MODE);
         let fd = openat(&dir, name.as_str(), flags, mode)
-            .map_err(|errno| StoreError::of(OP, &place, errno))?;
+            .map_err(|errno| StoreError::from_os_error(OP, &place, errno))?;
         Ok(Box::new(Writer {
             root: self.root.clone(),
             key: key.clone(),
@@ -54,14 +54,14 @@ impl DirectoryStore {
         }))
     }
 
-    pub(super) fn partial_files(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    pub(super) fn partial_files(&self, prefix: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError> {
         let mut found = Vec::new();
         walk::visit(
             &self.root,
             prefix,
-            |name| Partial::target(name).is_some(),
+            |temporary_name| PartialFileNaming::final_name_of(temporary_name).is_some(),
             &mut |entry| {
-                if let Some(target) = Partial::target(&entry.name)
+                if let Some(target) = PartialFileNaming::final_name_of(&entry.name)
                     && let Ok(key) = entry.parent.join(target)
                 {
                     found.push((key, entry.name, entry.stat));
@@ -75,9 +75,9 @@ impl DirectoryStore {
         let now = self.server_time(&key.parent())?;
         Ok(found
             .into_iter()
-            .map(|(key, name, stat)| Leftover {
+            .map(|(key, temporary_name, stat)| UnfinishedBlob {
                 key,
-                name,
+                temporary_name,
                 size: size_of(&stat),
                 age: age(now, &stat),
             })
@@ -86,7 +86,7 @@ impl DirectoryStore {
 
     pub(super) fn remove_partial_file(
         &self,
-        leftover: &Leftover,
+        leftover: &UnfinishedBlob,
         older: Duration,
     ) -> Result<bool, StoreError> {
         const OP: Op = Op::Remove;
@@ -94,18 +94,18 @@ impl DirectoryStore {
         let place = self
             .root
             .join(parent.as_str())
-            .join(&leftover.name)
+            .join(&leftover.temporary_name)
             .display()
             .to_string();
-        if Partial::target(&leftover.name) != Some(leftover.key.name()) {
+        if PartialFileNaming::final_name_of(&leftover.temporary_name) != Some(leftover.key.name()) {
             return Ok(false);
         }
         let Some(dir) = walk::open(&self.root, &parent, OP)? else {
             return Ok(false);
         };
         let now = self.server_time(&parent)?;
-        let fail = |errno| StoreError::of(OP, &place, errno);
-        let name = leftover.name.as_str();
+        let fail = |errno| StoreError::from_os_error(OP, &place, errno);
+        let name = leftover.temporary_name.as_str();
         match walk::stat_entry(&dir, name, OP, &place)? {
             Some(stat) if is_file(&stat) && age(now, &stat) > older => {}
             _ => return Ok(false),
@@ -115,7 +115,7 @@ impl DirectoryStore {
             Err(Errno::ENOENT) => return Ok(false),
             Err(errno) => return Err(fail(errno)),
         }
-        walk::prune(&self.root, &parent);
+        walk::remove_empty_directories(&self.root, &parent);
         Ok(true)
     }
 
@@ -124,7 +124,7 @@ impl DirectoryStore {
     fn server_time(&self, parent: &Prefix) -> Result<i64, StoreError> {
         const OP: Op = Op::List;
         let path = self.root.join(parent.as_str()).display().to_string();
-        let fail = |e: io::Error| StoreError::of(OP, &path, e);
+        let fail = |e: io::Error| StoreError::from_os_error(OP, &path, e);
         let dir = walk::open(&self.root, parent, OP)?;
         let dir = dir.ok_or_else(|| fail(Errno::ENOENT.into()))?;
         let (_probe, now) = Temporary::write(dir, b"", FILE_MODE).map_err(fail)?;
@@ -155,8 +155,8 @@ struct Writer {
 impl Writer {
     /// Syncs and closes the file. Returns its metadata, which identifies the inode.
     fn complete(&mut self) -> Result<FileStat, StoreError> {
-        const OP: Op = Op::Publish;
-        let fail = |e: io::Error| StoreError::of(OP, &self.place, e);
+        const OP: Op = Op::PublishBlob;
+        let fail = |e: io::Error| StoreError::from_os_error(OP, &self.place, e);
         let Some(file) = self.file.take() else {
             return Err(fail(io::Error::other(
                 "an earlier write to this file failed",
@@ -165,7 +165,7 @@ impl Writer {
         file.sync_all().map_err(fail)?;
         let stat = fstat(&file).map_err(|errno| fail(errno.into()))?;
         if size_of(&stat) != self.sum.size() {
-            return Err(StoreError::Incomplete {
+            return Err(StoreError::BlobSizeMismatch {
                 path: self.place.clone(),
                 size: self.sum.size(),
                 found: size_of(&stat),
@@ -180,10 +180,10 @@ impl BlobWriter for Writer {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let Some(mut file) = self.file.take() else {
             let error = io::Error::other("an earlier write to this file failed");
-            return Err(StoreError::of(Op::Write, &self.place, error));
+            return Err(StoreError::from_os_error(Op::WriteBlob, &self.place, error));
         };
         file.write_all(bytes)
-            .map_err(|e| StoreError::of(Op::Write, &self.place, e))?;
+            .map_err(|e| StoreError::from_os_error(Op::WriteBlob, &self.place, e))?;
         self.sum.add(bytes);
         if self.sum.size() - self.advised_to >= WINDOW {
             // Cover the previous window again: the first fadvise only starts writeback, and the kernel does not
@@ -197,7 +197,7 @@ impl BlobWriter for Writer {
     }
 
     fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
-        const OP: Op = Op::Publish;
+        const OP: Op = Op::PublishBlob;
         let ours = self.complete()?;
         let name = self.key.name();
         let linked = linkat(
@@ -217,7 +217,7 @@ impl BlobWriter for Writer {
         publish_outcome(&self.place, &ours, linked, seen)?;
         // Remove the temporary name, so that a link count of 1 shows an operator that the file is finished.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
-        sync(&self.dir, OP, &self.place).map_err(|e| e.unclear(OP, &self.place))?;
+        sync(&self.dir, OP, &self.place).map_err(|e| e.into_outcome_unknown(OP, &self.place))?;
         Ok(std::mem::take(&mut self.sum).finish())
     }
 }
@@ -238,7 +238,7 @@ fn publish_outcome(
     linked: Result<(), StoreError>,
     seen: Result<Option<FileStat>, StoreError>,
 ) -> Result<(), StoreError> {
-    let seen = read_back::decide(Op::Publish, place, linked, seen)?;
+    let seen = read_back::stored_value_after_create(Op::PublishBlob, place, linked, seen)?;
     match (seen.st_dev, seen.st_ino) == (ours.st_dev, ours.st_ino) {
         true => Ok(()),
         false => Err(StoreError::AlreadyExists { path: place.into() }),
@@ -274,13 +274,15 @@ impl BlobReader for Reader {
         let length = loop {
             match self.file.read(buffer) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                read => break read.map_err(|e| StoreError::of(Op::Read, &self.place, e))?,
+                read => {
+                    break read.map_err(|e| StoreError::from_os_error(Op::Read, &self.place, e))?;
+                }
             }
         };
         self.read += length as u64;
         let ended = length == 0 && !buffer.is_empty();
         if self.read > self.size || (ended && self.read < self.size) {
-            return Err(StoreError::Incomplete {
+            return Err(StoreError::BlobSizeMismatch {
                 path: self.place.clone(),
                 size: self.size,
                 found: self.read,

@@ -7,9 +7,9 @@ use std::time::SystemTime;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::read_through;
+use crate::store::read_and_checksum;
 use crate::store::testing::key;
-use crate::store::{MAX_LISTED, Store as _};
+use crate::store::{MAX_LISTED_KEYS, Store as _};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -78,14 +78,17 @@ fn an_active_writer_has_a_hidden_file_next_to_the_key() {
     let seen = names(&store.path().join("sets/1"));
     assert_eq!(seen.len(), 1);
     assert!(seen[0].starts_with(".a.snapshot.") && seen[0].ends_with(".partial"));
-    assert_eq!(Partial::target(&seen[0]), Some("a.snapshot"));
+    assert_eq!(
+        PartialFileNaming::final_name_of(&seen[0]),
+        Some("a.snapshot")
+    );
     let left = store.leftovers(&Prefix::root()).unwrap();
     assert_eq!(left.len(), 1);
     assert_eq!(
         (left[0].key.as_str(), left[0].size),
         ("sets/1/a.snapshot", 5)
     );
-    assert_eq!(left[0].name, seen[0]);
+    assert_eq!(left[0].temporary_name, seen[0]);
     drop(writer);
     assert_eq!(names(&store.path().join("sets/1")), [""; 0]);
 }
@@ -126,7 +129,9 @@ fn only_old_leftovers_that_match_our_naming_are_removed() {
     let mut left = store.leftovers(&Prefix::new("sets").unwrap()).unwrap();
     left.sort_by_key(|leftover| leftover.age);
     assert_eq!(
-        left.iter().map(|l| l.name.clone()).collect::<Vec<_>>(),
+        left.iter()
+            .map(|l| l.temporary_name.clone())
+            .collect::<Vec<_>>(),
         [young.clone(), old.clone()]
     );
     assert!(
@@ -140,8 +145,8 @@ fn only_old_leftovers_that_match_our_naming_are_removed() {
     leave(&old, Duration::ZERO);
     assert!(!store.remove_leftover(&left[1], HOUR).unwrap());
     // A file whose name does not follow the naming scheme for partial files is never removed.
-    let made_up = Leftover {
-        name: "a".into(),
+    let made_up = UnfinishedBlob {
+        temporary_name: "a".into(),
         ..left[0].clone()
     };
     assert!(!store.remove_leftover(&made_up, Duration::ZERO).unwrap());
@@ -198,7 +203,7 @@ fn folders_lists_only_real_directories_with_valid_names() {
     let prefix = Prefix::new("sets").unwrap();
     assert_eq!(store.folders(&prefix).unwrap(), ["1", "2"]);
     // Simulate a replicated store that has retained deleted backups for half a year.
-    let many = 4 * MAX_LISTED + 1;
+    let many = 4 * MAX_LISTED_KEYS + 1;
     for n in 0..many {
         fs::create_dir(sets.join(format!("more-{n}"))).unwrap();
     }
@@ -258,7 +263,10 @@ fn a_file_that_changes_size_is_reported_as_incomplete() {
     let dir = store.path().join("sets/1");
     fs::write(dir.join(&names(&dir)[0]), "longer than it was").unwrap();
     let error = writer.finish().unwrap_err();
-    assert!(matches!(error, StoreError::Incomplete { .. }), "{error:?}");
+    assert!(
+        matches!(error, StoreError::BlobSizeMismatch { .. }),
+        "{error:?}"
+    );
     assert_eq!(names(&dir), [""; 0]);
 
     write(&store, "sets/1/b", &[7; 300_000]).unwrap();
@@ -269,8 +277,11 @@ fn a_file_that_changes_size_is_reported_as_incomplete() {
             .open(dir.join("b"))
             .unwrap();
         file.set_len(length).unwrap();
-        let error = read_through(reader.as_mut(), |_| Ok::<_, StoreError>(())).unwrap_err();
-        assert!(matches!(error, StoreError::Incomplete { .. }), "{error:?}");
+        let error = read_and_checksum(reader.as_mut(), |_| Ok::<_, StoreError>(())).unwrap_err();
+        assert!(
+            matches!(error, StoreError::BlobSizeMismatch { .. }),
+            "{error:?}"
+        );
         file.set_len(300_000).unwrap();
     }
 }
@@ -284,7 +295,7 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
         fstat(fs::File::open(path).unwrap()).unwrap()
     };
     let (ours, theirs) = (file("ours"), file("theirs"));
-    let failed = |errno| Err(link_error(Op::Publish, "/p", errno));
+    let failed = |errno| Err(link_error(Op::PublishBlob, "/p", errno));
     // The inode stored under the key determines which writer won, regardless of what link(2) returned.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {
         publish_outcome("/p", &ours, linked, Ok(Some(ours))).unwrap();
@@ -309,7 +320,11 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
         error.is_read_only() && !error.may_have_succeeded(),
         "{error:?}"
     );
-    let unreadable = Err(StoreError::of(Op::Publish, "/p", Errno::ESTALE));
+    let unreadable = Err(StoreError::from_os_error(
+        Op::PublishBlob,
+        "/p",
+        Errno::ESTALE,
+    ));
     assert!(
         publish_outcome("/p", &ours, Ok(()), unreadable)
             .unwrap_err()

@@ -28,10 +28,10 @@ use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 use self::temporary::Temporary;
 use super::read_back::{self, check_size};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, MAX_FOLDERS, MAX_VALUE, Op, Prefix,
-    Store, StoreError,
+    BlobReader, BlobWriter, CreateOutcome, Key, ListedBlob, MAX_LISTED_FOLDERS, MAX_RECORD_BYTES,
+    Op, Prefix, Store, StoreError, UnfinishedBlob,
 };
-use crate::config::store_key::is_segment;
+use crate::config::store_key::is_valid_segment;
 
 /// A directory with one file per key, created by the first write. Directories have mode 0750 and records 0640, so that
 /// backup tools and operators in the group can read them; secrets have 0600. The umask applies to all of them.
@@ -97,22 +97,22 @@ impl DirectoryStore {
 
     /// Opens the directory of `key`, creating it if needed, and writes `value` to a temporary file in it.
     fn prepare(&self, op: Op, key: &Key, value: &[u8]) -> Result<(File, Temporary), StoreError> {
-        let dir = walk::make(&self.root, &key.parent(), op)?;
+        let dir = walk::open_or_create(&self.root, &key.parent(), op)?;
         let handle = dir
             .try_clone()
-            .map_err(|e| StoreError::of(op, self.place(key), e))?;
+            .map_err(|e| StoreError::from_os_error(op, self.place(key), e))?;
         let mode = match key.is_secret() {
             true => temporary::SECRET_MODE,
             false => temporary::FILE_MODE,
         };
         let (temporary, now) = Temporary::write(handle, value, mode)
-            .map_err(|e| StoreError::of(op, self.place(key), e))?;
+            .map_err(|e| StoreError::from_os_error(op, self.place(key), e))?;
         let first = {
             let mut swept = self.swept.lock().unwrap_or_else(PoisonError::into_inner);
             swept.insert(key.parent())
         };
         if first {
-            temporary::sweep(&dir, now);
+            temporary::remove_stale_files(&dir, now);
         }
         Ok((dir, temporary))
     }
@@ -127,10 +127,10 @@ impl Store for DirectoryStore {
         self.load(Op::Read, key)
     }
 
-    fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
+    fn create(&self, key: &Key, value: &[u8]) -> Result<CreateOutcome, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key);
-        check_size(&place, value.len() as u64, MAX_VALUE)?;
+        check_size(&place, value.len() as u64, MAX_RECORD_BYTES)?;
         // Read before writing, so that an existing record is found even on a full or read-only volume.
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)? {
             let seen = load_from(&dir, key.name(), OP, &place)?;
@@ -138,7 +138,8 @@ impl Store for DirectoryStore {
                 return create_outcome(&place, value, Ok(()), || sync(&dir, OP, &place), Ok(seen));
             }
         }
-        let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
+        let (dir, temporary) =
+            self.write_freeing_reserve_if_full(|| self.prepare(OP, key, value))?;
         let linked = linkat(&dir, temporary.name(), &dir, key.name(), AtFlags::empty())
             .map_err(|errno| link_error(OP, &place, errno));
         drop(temporary);
@@ -154,16 +155,17 @@ impl Store for DirectoryStore {
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key);
-        check_size(&place, value.len() as u64, MAX_VALUE)?;
-        let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
+        check_size(&place, value.len() as u64, MAX_RECORD_BYTES)?;
+        let (dir, temporary) =
+            self.write_freeing_reserve_if_full(|| self.prepare(OP, key, value))?;
         match renameat(&dir, temporary.name(), &dir, key.name()) {
-            Ok(()) => temporary.disarm(),
+            Ok(()) => temporary.keep_on_drop(),
             Err(errno) => {
                 let error = match errno {
                     Errno::EISDIR | Errno::ENOTEMPTY | Errno::EEXIST => StoreError::NotAFile {
                         path: place.clone(),
                     },
-                    _ => StoreError::of(OP, &place, errno).after_sending(OP),
+                    _ => StoreError::from_os_error(OP, &place, errno).classify_after_write_sent(OP),
                 };
                 match self.load(OP, key) {
                     Ok(Some(seen)) if seen == value => {}
@@ -171,7 +173,7 @@ impl Store for DirectoryStore {
                 }
             }
         }
-        sync(&dir, OP, &place).map_err(|e| e.unclear(OP, &place))
+        sync(&dir, OP, &place).map_err(|e| e.into_outcome_unknown(OP, &place))
     }
 
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
@@ -193,12 +195,12 @@ impl Store for DirectoryStore {
         const OP: Op = Op::List;
         let path = self.root.join(prefix.as_str());
         let entries = retry_on_estale(|| match walk::open(&self.root, prefix, OP)? {
-            Some(dir) => walk::entries_where(dir, &path, OP, MAX_FOLDERS, is_segment),
+            Some(dir) => walk::entries_where(dir, &path, OP, MAX_LISTED_FOLDERS, is_valid_segment),
             None => Ok(Vec::new()),
         })?;
         let mut names = Vec::new();
         for (name, kind) in entries {
-            if kind == walk::Kind::Directory {
+            if kind == walk::DirEntryKind::Directory {
                 names.push(name);
             }
         }
@@ -216,14 +218,18 @@ impl Store for DirectoryStore {
             Ok(()) => {}
             Err(Errno::ENOENT) => return Ok(false),
             Err(Errno::EISDIR) => return Err(StoreError::NotAFile { path: place }),
-            Err(errno) => return Err(StoreError::of(OP, &place, errno).after_sending(OP)),
+            Err(errno) => {
+                return Err(
+                    StoreError::from_os_error(OP, &place, errno).classify_after_write_sent(OP)
+                );
+            }
         }
-        sync(&dir, OP, &place).map_err(|e| e.unclear(OP, &place))?;
+        sync(&dir, OP, &place).map_err(|e| e.into_outcome_unknown(OP, &place))?;
         Ok(true)
     }
 
     fn reserve(&self) -> Result<(), StoreError> {
-        self.make_reserve()
+        self.create_space_reserve()
     }
 
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
@@ -250,7 +256,7 @@ impl Store for DirectoryStore {
         match read {
             Ok(()) => Ok(Some(piece)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(StoreError::of(OP, self.place(key), error)),
+            Err(error) => Err(StoreError::from_os_error(OP, self.place(key), error)),
         }
     }
 
@@ -272,7 +278,7 @@ impl Store for DirectoryStore {
     }
 
     fn settle(&self, key: &Key) -> Result<(), StoreError> {
-        const OP: Op = Op::Publish;
+        const OP: Op = Op::PublishBlob;
         // The data was synced before it was linked, so only the directory entry may still need syncing.
         match walk::open(&self.root, &key.parent(), OP)? {
             Some(dir) => sync(&dir, OP, &self.place(key)),
@@ -281,20 +287,24 @@ impl Store for DirectoryStore {
     }
 
     fn prune(&self, prefix: &Prefix) {
-        walk::prune(&self.root, prefix);
+        walk::remove_empty_directories(&self.root, prefix);
     }
 
     fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {
         let removed = self.remove(key)?;
-        walk::prune(&self.root, &key.parent());
+        walk::remove_empty_directories(&self.root, &key.parent());
         Ok(removed)
     }
 
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError> {
         self.partial_files(prefix)
     }
 
-    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError> {
+    fn remove_leftover(
+        &self,
+        leftover: &UnfinishedBlob,
+        older: Duration,
+    ) -> Result<bool, StoreError> {
         self.remove_partial_file(leftover, older)
     }
 }
@@ -308,7 +318,7 @@ fn retry_on_estale<T>(read: impl Fn() -> Result<T, StoreError>) -> Result<T, Sto
     let mut tried = 1;
     loop {
         match read() {
-            Err(error) if error.is_stale() && tried < TRIES => tried += 1,
+            Err(error) if error.is_stale_nfs_handle() && tried < TRIES => tried += 1,
             done => return done,
         }
     }
@@ -319,12 +329,12 @@ fn load_from(dir: &File, name: &str, op: Op, place: &str) -> Result<Option<Vec<u
     let Some((file, metadata)) = open_file(dir, name, op, place)? else {
         return Ok(None);
     };
-    check_size(place, metadata.len(), MAX_VALUE)?;
+    check_size(place, metadata.len(), MAX_RECORD_BYTES)?;
     let mut value = Vec::new();
-    file.take(MAX_VALUE as u64 + 1)
+    file.take(MAX_RECORD_BYTES as u64 + 1)
         .read_to_end(&mut value)
-        .map_err(|e| StoreError::of(op, place, e))?;
-    check_size(place, value.len() as u64, MAX_VALUE)?;
+        .map_err(|e| StoreError::from_os_error(op, place, e))?;
+    check_size(place, value.len() as u64, MAX_RECORD_BYTES)?;
     Ok(Some(value))
 }
 
@@ -343,9 +353,11 @@ fn open_file(
         Err(Errno::ELOOP | Errno::ENXIO) => {
             return Err(StoreError::NotAFile { path: place.into() });
         }
-        Err(errno) => return Err(StoreError::of(op, place, errno)),
+        Err(errno) => return Err(StoreError::from_os_error(op, place, errno)),
     };
-    let metadata = file.metadata().map_err(|e| StoreError::of(op, place, e))?;
+    let metadata = file
+        .metadata()
+        .map_err(|e| StoreError::from_os_error(op, place, e))?;
     if !metadata.is_file() {
         return Err(StoreError::NotAFile { path: place.into() });
     }
@@ -360,29 +372,30 @@ fn create_outcome(
     linked: Result<(), StoreError>,
     sync: impl FnOnce() -> Result<(), StoreError>,
     seen: Result<Option<Vec<u8>>, StoreError>,
-) -> Result<Created, StoreError> {
-    let seen = read_back::decide(Op::Create, place, linked, seen)?;
+) -> Result<CreateOutcome, StoreError> {
+    let seen = read_back::stored_value_after_create(Op::Create, place, linked, seen)?;
     if seen != value {
-        return Ok(Created::Exists(seen));
+        return Ok(CreateOutcome::OtherExists(seen));
     }
     // Sync before reporting success, even if the record comes from one of our earlier attempts.
-    sync().map_err(|e| e.unclear(Op::Create, place))?;
-    Ok(Created::Ours)
+    sync().map_err(|e| e.into_outcome_unknown(Op::Create, place))?;
+    Ok(CreateOutcome::OursStored)
 }
 
 fn link_error(op: Op, place: &str, errno: Errno) -> StoreError {
     match errno {
         // link(2) returns EPERM on a file system without hard links. fs.protected_hardlinks also causes EPERM, but
         // only for files that the caller cannot read and write, which cannot apply to a file we just created.
-        Errno::EPERM | Errno::EOPNOTSUPP | Errno::ENOSYS => StoreError::Unsupported {
+        Errno::EPERM | Errno::EOPNOTSUPP | Errno::ENOSYS => StoreError::UnsupportedFileSystem {
             what: "hard links",
             path: place.into(),
             source: errno.into(),
         },
-        _ => StoreError::of(op, place, errno),
+        _ => StoreError::from_os_error(op, place, errno),
     }
 }
 
 fn sync(dir: &File, op: Op, place: &str) -> Result<(), StoreError> {
-    dir.sync_all().map_err(|e| StoreError::of(op, place, e))
+    dir.sync_all()
+        .map_err(|e| StoreError::from_os_error(op, place, e))
 }

@@ -12,24 +12,24 @@ const NAME: &str = ".reserve";
 const BYTES: usize = 4 << 20;
 
 impl DirectoryStore {
-    pub(super) fn make_reserve(&self) -> Result<(), StoreError> {
-        const OP: Op = Op::Write;
+    pub(super) fn create_space_reserve(&self) -> Result<(), StoreError> {
+        const OP: Op = Op::WriteBlob;
         let place = self.root.join(NAME).display().to_string();
-        let dir = walk::make(&self.root, &Prefix::root(), OP)?;
+        let dir = walk::open_or_create(&self.root, &Prefix::root(), OP)?;
         if walk::stat_entry(&dir, NAME, OP, &place)?.is_some() {
             return Ok(());
         }
         let made = dir.try_clone().and_then(|handle| {
             let (file, _) = Temporary::write(handle, &vec![0; BYTES], FILE_MODE)?;
             renameat(&dir, file.name(), &dir, NAME)?;
-            file.disarm();
+            file.keep_on_drop();
             Ok(())
         });
-        made.map_err(|error| StoreError::of(OP, place, error))
+        made.map_err(|error| StoreError::from_os_error(OP, place, error))
     }
 
     /// Runs `write`. If the store is full, deletes the reserve and retries once.
-    pub(super) fn using_reserve<T>(
+    pub(super) fn write_freeing_reserve_if_full<T>(
         &self,
         write: impl Fn() -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {

@@ -11,7 +11,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use uuid::Uuid;
 
-use crate::config::store_key::is_segment;
+use crate::config::store_key::is_valid_segment;
 
 /// The leading dot ensures that a temporary name is never a valid key.
 const PREFIX: &str = ".entrypoint-";
@@ -26,9 +26,9 @@ const SWEEP_ENTRIES: usize = 1024;
 const SWEEP_REMOVALS: usize = 32;
 
 /// The naming scheme for unfinished blobs: `.NAME.ID.partial` next to `NAME`.
-pub(super) struct Partial;
+pub(super) struct PartialFileNaming;
 
-impl Partial {
+impl PartialFileNaming {
     const SUFFIX: &str = ".partial";
 
     /// Returns a unique temporary name for `target`. The leading dot ensures that it is not a valid key.
@@ -37,12 +37,13 @@ impl Partial {
     }
 
     /// Returns the final name for a partial file, or `None` if `name` does not follow the scheme.
-    pub(super) fn target(name: &str) -> Option<&str> {
+    pub(super) fn final_name_of(name: &str) -> Option<&str> {
         let (target, id) = name
             .strip_prefix('.')?
             .strip_suffix(Self::SUFFIX)?
             .rsplit_once('.')?;
-        (is_segment(target) && id.len() == 32 && Uuid::try_parse(id).is_ok()).then_some(target)
+        (is_valid_segment(target) && id.len() == 32 && Uuid::try_parse(id).is_ok())
+            .then_some(target)
     }
 }
 
@@ -85,7 +86,7 @@ impl Temporary {
     }
 
     /// Keeps the file from being removed on drop. Call it after renaming the file.
-    pub(super) fn disarm(mut self) {
+    pub(super) fn keep_on_drop(mut self) {
         self.remove_on_drop = false;
     }
 }
@@ -101,7 +102,7 @@ impl Drop for Temporary {
 
 /// Removes this store's temporary files in `dir` that are stale at `now`. Both `now` and the mtimes come from the file
 /// server, so clock skew does not matter. Errors are ignored, because the next process sweeps again.
-pub(super) fn sweep(dir: &File, now: Option<SystemTime>) {
+pub(super) fn remove_stale_files(dir: &File, now: Option<SystemTime>) {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let Some(now) = now else { return };
     let Ok(mut entries) = Dir::openat(dir, ".", flags, Mode::empty()) else {

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::MAX_LISTED;
+use crate::store::MAX_LISTED_KEYS;
 use crate::store::testing::{conformance, key};
 
 fn temp_store() -> (TempDir, DirectoryStore) {
@@ -53,7 +53,7 @@ fn creates_group_readable_files_and_leaves_no_temporaries() {
         store
             .create(&key("generations/000001/claim.json"), b"1")
             .unwrap(),
-        Created::Ours
+        CreateOutcome::OursStored
     );
     store.put(&key("members/a.json"), b"1").unwrap();
     let mode = |path: &str| {
@@ -83,7 +83,10 @@ fn a_file_in_place_of_a_directory_is_reported() {
         "{error:?}"
     );
     let (_dir, store) = temp_store();
-    assert_eq!(store.create(&key("members"), b"1").unwrap(), Created::Ours);
+    assert_eq!(
+        store.create(&key("members"), b"1").unwrap(),
+        CreateOutcome::OursStored
+    );
     for error in [
         store.read(&key("members/a")).map(drop).unwrap_err(),
         store.create(&key("members/a"), b"1").map(drop).unwrap_err(),
@@ -109,7 +112,7 @@ fn links_are_refused_everywhere_below_and_at_the_root() {
     fs::write(elsewhere.join("a.json"), "theirs").unwrap();
     assert_eq!(
         store.create(&key("identity.json"), b"1").unwrap(),
-        Created::Ours
+        CreateOutcome::OursStored
     );
     symlink(&elsewhere, store.path().join("members")).unwrap();
     symlink(elsewhere.join("a.json"), store.path().join("link.json")).unwrap();
@@ -187,7 +190,7 @@ fn special_files_are_rejected_without_hanging() {
 fn oversized_files_are_rejected_and_truncated_ones_returned_unchanged() {
     let (_dir, store) = temp_store();
     store.put(&key("a"), b"1").unwrap();
-    fs::write(store.path().join("big"), vec![0; MAX_VALUE + 1]).unwrap();
+    fs::write(store.path().join("big"), vec![0; MAX_RECORD_BYTES + 1]).unwrap();
     fs::write(store.path().join("cut"), "{\"tok").unwrap();
     let error = store.read(&key("big")).unwrap_err();
     assert!(
@@ -204,11 +207,11 @@ fn oversized_files_are_rejected_and_truncated_ones_returned_unchanged() {
     );
     assert_eq!(
         store.create(&key("cut"), b"1").unwrap(),
-        Created::Exists(b"{\"tok".to_vec())
+        CreateOutcome::OtherExists(b"{\"tok".to_vec())
     );
     assert_eq!(
         fs::metadata(store.path().join("big")).unwrap().len(),
-        MAX_VALUE as u64 + 1
+        MAX_RECORD_BYTES as u64 + 1
     );
 }
 
@@ -222,13 +225,16 @@ fn foreign_names_are_ignored_and_too_many_keys_are_an_error() {
     fs::create_dir_all(store.path().join("1/2/3/4/5/6/7/8/9")).unwrap();
     fs::write(store.path().join("1/2/3/4/5/6/7/8/9/x"), "").unwrap();
     assert_eq!(store.list(&Prefix::root()).unwrap(), [key("members/a")]);
-    for n in 0..MAX_LISTED {
+    for n in 0..MAX_LISTED_KEYS {
         fs::write(store.path().join(format!("members/{n}")), "").unwrap();
     }
     let error = store.list(&Prefix::root()).unwrap_err();
-    assert!(matches!(error, StoreError::TooMany { .. }), "{error:?}");
+    assert!(
+        matches!(error, StoreError::ListingTooLong { .. }),
+        "{error:?}"
+    );
     fs::remove_file(store.path().join("members/0")).unwrap();
-    assert_eq!(store.list(&Prefix::root()).unwrap().len(), MAX_LISTED);
+    assert_eq!(store.list(&Prefix::root()).unwrap().len(), MAX_LISTED_KEYS);
 }
 
 #[test]
@@ -275,13 +281,13 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
     // The stored bytes determine which writer won, regardless of what link(2) returned.
     assert_eq!(
         judge(Err(failed(Errno::EIO)), Ok(Some(b"ours"))).unwrap(),
-        Created::Ours
+        CreateOutcome::OursStored
     );
     assert_eq!(
         judge(Err(failed(Errno::EEXIST)), Ok(Some(b"ours"))).unwrap(),
-        Created::Ours
+        CreateOutcome::OursStored
     );
-    let theirs = Created::Exists(b"theirs".to_vec());
+    let theirs = CreateOutcome::OtherExists(b"theirs".to_vec());
     assert_eq!(judge(Ok(()), Ok(Some(b"theirs"))).unwrap(), theirs);
     assert_eq!(
         judge(Err(failed(Errno::EEXIST)), Ok(Some(b"theirs"))).unwrap(),
@@ -306,20 +312,23 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
     );
     for errno in [Errno::EPERM, Errno::EOPNOTSUPP, Errno::ENOSYS] {
         let error = judge(Err(failed(errno)), Ok(None)).unwrap_err();
-        assert!(matches!(error, StoreError::Unsupported { .. }), "{error:?}");
+        assert!(
+            matches!(error, StoreError::UnsupportedFileSystem { .. }),
+            "{error:?}"
+        );
         assert!(
             error.to_string().contains("does not support hard links"),
             "{error}"
         );
     }
     // The outcome is also indeterminate if the read-back or the sync fails.
-    let unreadable = StoreError::of(Op::Create, "/p", Errno::ESTALE);
+    let unreadable = StoreError::from_os_error(Op::Create, "/p", Errno::ESTALE);
     assert!(
         judge(Ok(()), Err(unreadable))
             .unwrap_err()
             .may_have_succeeded()
     );
-    let unsynced = || Err(StoreError::of(Op::Create, "/p", Errno::ENOSPC));
+    let unsynced = || Err(StoreError::from_os_error(Op::Create, "/p", Errno::ENOSPC));
     let error =
         create_outcome("/p", b"ours", Ok(()), unsynced, Ok(Some(b"ours".to_vec()))).unwrap_err();
     assert!(error.may_have_succeeded() && error.is_full(), "{error:?}");
@@ -327,7 +336,7 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
 
 #[test]
 fn a_read_is_retried_on_estale() {
-    let stale = || Err(StoreError::of(Op::Read, "/p", Errno::ESTALE));
+    let stale = || Err(StoreError::from_os_error(Op::Read, "/p", Errno::ESTALE));
     let reads = std::cell::Cell::new(0);
     let read = |good_at: u32| {
         retry_on_estale(|| {
@@ -340,8 +349,9 @@ fn a_read_is_retried_on_estale() {
     };
     assert_eq!(read(3).unwrap(), 3);
     reads.set(0);
-    assert!(read(TRIES + 1).unwrap_err().is_stale());
+    assert!(read(TRIES + 1).unwrap_err().is_stale_nfs_handle());
     assert_eq!(reads.get(), TRIES);
-    let other: Result<(), _> = retry_on_estale(|| Err(StoreError::of(Op::Read, "/p", Errno::EIO)));
-    assert!(!other.unwrap_err().is_stale());
+    let other: Result<(), _> =
+        retry_on_estale(|| Err(StoreError::from_os_error(Op::Read, "/p", Errno::EIO)));
+    assert!(!other.unwrap_err().is_stale_nfs_handle());
 }

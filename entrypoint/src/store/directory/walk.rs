@@ -18,17 +18,17 @@ use nix::fcntl::{AtFlags, OFlag, open as open_path, openat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use crate::config::store_key::{MAX_DEPTH, is_segment};
-use crate::store::{Key, MAX_LISTED, Op, Prefix, StoreError};
+use crate::config::store_key::{MAX_DEPTH, is_valid_segment};
+use crate::store::{Key, MAX_LISTED_KEYS, Op, Prefix, StoreError};
 
 const DIRECTORY_MODE: u32 = 0o750;
 
 /// The maximum number of entries scanned per directory, including unrelated and temporary files.
-const MAX_ENTRIES: usize = 4 * MAX_LISTED;
+const MAX_ENTRIES: usize = 4 * MAX_LISTED_KEYS;
 
 /// The entry limit for [`visit`]. It is higher because, between prunes, every changed shard of every backup adds an
 /// index file to a single directory, and backup, restore and prune all need to list it.
-const MAX_VISITED: usize = 64 * MAX_LISTED;
+const MAX_VISITED: usize = 64 * MAX_LISTED_KEYS;
 
 fn flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC
@@ -70,8 +70,9 @@ fn open_root(root: &Path) -> nix::Result<OwnedFd> {
 }
 
 /// Opens the directory of `prefix`, creating and syncing any missing directories on the way.
-pub(super) fn make(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreError> {
-    let fail = |path: &Path, e: io::Error| StoreError::of(op, path.display().to_string(), e);
+pub(super) fn open_or_create(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreError> {
+    let fail =
+        |path: &Path, e: io::Error| StoreError::from_os_error(op, path.display().to_string(), e);
     let gone = |path: &Path| fail(path, Errno::ENOENT.into());
     let mut dir = match opened(open_path(root, flags(), Mode::empty()), root, op)? {
         Some(dir) => dir,
@@ -129,7 +130,7 @@ fn make_root(path: &Path) -> io::Result<()> {
 /// Removes the directory of `prefix` if it is empty, then its empty parents, but never the root. Failures are ignored:
 /// the contents may not be ours, and an empty directory is harmless. A concurrent writer that was about to create a
 /// file there gets ENOENT and has written nothing.
-pub(super) fn prune(root: &Path, prefix: &Prefix) {
+pub(super) fn remove_empty_directories(root: &Path, prefix: &Prefix) {
     // The loop ends at the root, which is not a valid key.
     let mut folder = Key::new(prefix.as_str());
     while let Ok(key) = folder {
@@ -162,21 +163,21 @@ pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError>
                 continue;
             };
             match kind {
-                Kind::File => keys.push(key),
-                Kind::Directory if prefix.segments().count() + 1 >= MAX_DEPTH => {}
-                Kind::Directory => {
+                DirEntryKind::File => keys.push(key),
+                DirEntryKind::Directory if prefix.segments().count() + 1 >= MAX_DEPTH => {}
+                DirEntryKind::Directory => {
                     directories += 1;
                     pending.push(Prefix::new(key.as_str())?);
                 }
                 // Fail rather than skip: a symlink or special file could hide a record.
-                Kind::Other => {
+                DirEntryKind::Other => {
                     return Err(StoreError::NotAFile {
                         path: display(&path.join(name)),
                     });
                 }
             }
-            if keys.len() > MAX_LISTED || directories > MAX_LISTED {
-                return Err(StoreError::TooMany {
+            if keys.len() > MAX_LISTED_KEYS || directories > MAX_LISTED_KEYS {
+                return Err(StoreError::ListingTooLong {
                     path: display(root),
                 });
             }
@@ -187,13 +188,13 @@ pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError>
 }
 
 /// A file found by [`visit`].
-pub(super) struct Found {
+pub(super) struct VisitedFile {
     pub(super) parent: Prefix,
     pub(super) name: String,
     pub(super) stat: FileStat,
 }
 
-impl Found {
+impl VisitedFile {
     /// The path relative to the store root.
     pub(super) fn path(&self) -> String {
         match self.parent.as_str() {
@@ -209,7 +210,7 @@ pub(super) fn visit(
     root: &Path,
     prefix: &Prefix,
     hidden: fn(&str) -> bool,
-    each: &mut dyn FnMut(Found) -> ControlFlow<()>,
+    each: &mut dyn FnMut(VisitedFile) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     let mut pending = vec![prefix.clone()];
     while let Some(parent) = pending.pop() {
@@ -219,36 +220,36 @@ pub(super) fn visit(
         let path = root.join(parent.as_str());
         let dir_handle = dir
             .try_clone()
-            .map_err(|e| StoreError::of(Op::List, display(&path), e))?;
-        let desired = |name: &str| is_segment(name) || hidden(name);
+            .map_err(|e| StoreError::from_os_error(Op::List, display(&path), e))?;
+        let desired = |name: &str| is_valid_segment(name) || hidden(name);
         for (name, kind) in entries_where(dir, &path, Op::List, MAX_VISITED, desired)? {
             match kind {
-                Kind::Directory => match parent.join(&name) {
+                DirEntryKind::Directory => match parent.join(&name) {
                     Ok(key) if parent.segments().count() + 1 < MAX_DEPTH => {
                         pending.push(Prefix::new(key.as_str())?);
                     }
                     _ => {}
                 },
                 // Fail rather than skip: a symlink or special file could hide one of our files.
-                Kind::Other => {
+                DirEntryKind::Other => {
                     return Err(StoreError::NotAFile {
                         path: display(&path.join(name)),
                     });
                 }
-                Kind::File => {
+                DirEntryKind::File => {
                     let place = display(&path.join(&name));
                     // Skip a file that was removed after the directory was listed.
                     if let Some(stat) = stat_entry(&dir_handle, &name, Op::List, &place)? {
                         let parent = parent.clone();
-                        if each(Found { parent, name, stat }).is_break() {
+                        if each(VisitedFile { parent, name, stat }).is_break() {
                             return Ok(());
                         }
                     }
                 }
             }
         }
-        if pending.len() > MAX_LISTED {
-            return Err(StoreError::TooMany {
+        if pending.len() > MAX_LISTED_KEYS {
+            return Err(StoreError::ListingTooLong {
                 path: display(&path),
             });
         }
@@ -266,21 +267,24 @@ pub(super) fn stat_entry(
     match fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
         Err(Errno::ENOENT) => Ok(None),
-        Err(errno) => Err(StoreError::of(op, place, errno)),
+        Err(errno) => Err(StoreError::from_os_error(op, place, errno)),
     }
 }
 
-/// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DirEntryKind {
     File,
     Directory,
     Other,
 }
 
 /// Lists the directory entries whose names are valid key segments. Other entries are not part of the store's data.
-pub(super) fn entries(dir: File, path: &Path, op: Op) -> Result<Vec<(String, Kind)>, StoreError> {
-    entries_where(dir, path, op, MAX_ENTRIES, is_segment)
+pub(super) fn entries(
+    dir: File,
+    path: &Path,
+    op: Op,
+) -> Result<Vec<(String, DirEntryKind)>, StoreError> {
+    entries_where(dir, path, op, MAX_ENTRIES, is_valid_segment)
 }
 
 pub(super) fn entries_where(
@@ -289,17 +293,17 @@ pub(super) fn entries_where(
     op: Op,
     limit: usize,
     wanted: impl Fn(&str) -> bool,
-) -> Result<Vec<(String, Kind)>, StoreError> {
-    let fail = |errno: Errno| StoreError::of(op, display(path), errno);
+) -> Result<Vec<(String, DirEntryKind)>, StoreError> {
+    let fail = |errno: Errno| StoreError::from_os_error(op, display(path), errno);
     let dir_handle = dir
         .try_clone()
-        .map_err(|e| StoreError::of(op, display(path), e))?;
+        .map_err(|e| StoreError::from_os_error(op, display(path), e))?;
     let mut dir = Dir::from_fd(dir.into()).map_err(fail)?;
     let mut found = Vec::new();
     for (seen, entry) in dir.iter().enumerate() {
         let entry = entry.map_err(fail)?;
         if seen > limit {
-            return Err(StoreError::TooMany {
+            return Err(StoreError::ListingTooLong {
                 path: display(path),
             });
         }
@@ -310,9 +314,9 @@ pub(super) fn entries_where(
             continue;
         }
         let kind = match entry.file_type() {
-            Some(Type::File) => Kind::File,
-            Some(Type::Directory) => Kind::Directory,
-            Some(_) => Kind::Other,
+            Some(Type::File) => DirEntryKind::File,
+            Some(Type::Directory) => DirEntryKind::Directory,
+            Some(_) => DirEntryKind::Other,
             // NFS may omit the file type from directory entries.
             None => match fstatat(&dir_handle, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
                 Ok(stat) => kind_of(SFlag::from_bits_truncate(stat.st_mode)),
@@ -325,11 +329,11 @@ pub(super) fn entries_where(
     Ok(found)
 }
 
-fn kind_of(mode: SFlag) -> Kind {
+fn kind_of(mode: SFlag) -> DirEntryKind {
     match mode & SFlag::S_IFMT {
-        SFlag::S_IFREG => Kind::File,
-        SFlag::S_IFDIR => Kind::Directory,
-        _ => Kind::Other,
+        SFlag::S_IFREG => DirEntryKind::File,
+        SFlag::S_IFDIR => DirEntryKind::Directory,
+        _ => DirEntryKind::Other,
     }
 }
 
@@ -344,7 +348,7 @@ fn opened(
         Err(Errno::ENOTDIR | Errno::ELOOP) => Err(StoreError::NotADirectory {
             path: display(path),
         }),
-        Err(errno) => Err(StoreError::of(op, display(path), errno)),
+        Err(errno) => Err(StoreError::from_os_error(op, display(path), errno)),
     }
 }
 

@@ -29,16 +29,16 @@ fn fixture(deadline: Duration) -> Fixture {
     }
 }
 
-fn written<T: std::fmt::Debug>(result: Result<Write<T>, StoreError>) -> T {
+fn written<T: std::fmt::Debug>(result: Result<WriteState<T>, StoreError>) -> T {
     match result {
-        Ok(Write::Written(value)) => value,
+        Ok(WriteState::Written(value)) => value,
         other => panic!("not written: {other:?}"),
     }
 }
 
-fn pending<T: std::fmt::Debug>(result: Result<Write<T>, StoreError>) -> PendingWrite<T> {
+fn pending<T: std::fmt::Debug>(result: Result<WriteState<T>, StoreError>) -> PendingWrite<T> {
     match result {
-        Ok(Write::Pending(pending)) => pending,
+        Ok(WriteState::Pending(pending)) => pending,
         other => panic!("not pending: {other:?}"),
     }
 }
@@ -58,7 +58,7 @@ async fn read_with_retry(handle: &StoreHandle, key: &Key) -> Option<Vec<u8>> {
     loop {
         match handle.read(key).await {
             Ok(value) => return value,
-            Err(error) if error.is_no_answer() && Instant::now() < end => {
+            Err(error) if error.is_unresponsive() && Instant::now() < end => {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
             Err(error) => panic!("{error:?}"),
@@ -73,9 +73,9 @@ async fn forwards_every_call() {
     assert_eq!(handle.read(&heartbeat).await.unwrap(), None);
     assert_eq!(
         written(handle.create(&heartbeat, b"1".to_vec()).await),
-        Created::Ours
+        CreateOutcome::OursStored
     );
-    let theirs = Created::Exists(b"1".to_vec());
+    let theirs = CreateOutcome::OtherExists(b"1".to_vec());
     assert_eq!(
         written(handle.create(&heartbeat, b"2".to_vec()).await),
         theirs
@@ -87,7 +87,7 @@ async fn forwards_every_call() {
         std::slice::from_ref(&heartbeat)
     );
     assert!(written(handle.remove(&heartbeat).await));
-    assert!(handle.describe().starts_with("faulty file:///"));
+    assert!(handle.url().starts_with("faulty file:///"));
     assert_eq!(handle.stuck(), []);
 }
 
@@ -132,12 +132,12 @@ async fn a_hung_read_times_out_and_later_reads_recover() {
     else {
         panic!("{error:?}");
     };
-    assert!(path == "a" && after >= SHORT && error.is_no_answer());
+    assert!(path == "a" && after >= SHORT && error.is_unresponsive());
     gate.wait_for_arrival();
     // Further reads fail immediately, without reaching the store.
     for _ in 0..100 {
         let error = handle.list(&Prefix::root()).await.unwrap_err();
-        let StoreError::Busy {
+        let StoreError::EarlierCallHung {
             op: Op::List,
             hung: Op::Read,
             since,
@@ -153,7 +153,7 @@ async fn a_hung_read_times_out_and_later_reads_recover() {
     // Writes have their own thread, so the hung read does not block them.
     let put = handle.put(&key("a"), b"1".to_vec()).await;
     written(match put {
-        Ok(Write::Pending(slow)) => slow.wait(LONG).await,
+        Ok(WriteState::Pending(slow)) => slow.wait(LONG).await,
         other => other,
     });
     gate.open();
@@ -186,7 +186,7 @@ async fn a_hung_write_is_pending_until_it_returns() {
             .put(&key("lease.json"), b"1".to_vec())
             .await
             .unwrap_err();
-        let StoreError::StillPending {
+        let StoreError::EarlierWritePending {
             op: Op::Put,
             hung: Op::Create,
             ..
@@ -199,7 +199,7 @@ async fn a_hung_write_is_pending_until_it_returns() {
     let claimed = pending(claimed.wait(Duration::ZERO).await);
     let claimed = pending(claimed.wait(Duration::from_millis(1)).await);
     gate.open();
-    assert_eq!(written(claimed.wait(LONG).await), Created::Ours);
+    assert_eq!(written(claimed.wait(LONG).await), CreateOutcome::OursStored);
     // The writer thread is free as soon as the caller has the result.
     assert!(
         !handle.stuck().iter().any(|stuck| stuck.op == Op::Create),
@@ -234,7 +234,7 @@ async fn a_pending_write_reports_its_error_and_can_be_dropped() {
     store.inject(Op::Put, Fault::Hang(gate.clone()));
     let big = pending(
         handle
-            .put(&key("a"), vec![0; crate::store::MAX_VALUE + 1])
+            .put(&key("a"), vec![0; crate::store::MAX_RECORD_BYTES + 1])
             .await,
     );
     gate.open();
@@ -258,11 +258,11 @@ async fn a_write_that_times_out_in_the_queue_is_never_started() {
     );
     let claimed = pending(claimed);
     assert!(
-        matches!(leased, Err(StoreError::StillPending { .. })),
+        matches!(leased, Err(StoreError::EarlierWritePending { .. })),
         "{leased:?}"
     );
     gate.open();
-    assert_eq!(written(claimed.wait(LONG).await), Created::Ours);
+    assert_eq!(written(claimed.wait(LONG).await), CreateOutcome::OursStored);
     assert_eq!(read_with_retry(&handle, &lease).await, None);
 }
 
@@ -297,7 +297,7 @@ async fn a_panic_in_the_store_is_an_unclear_error_and_later_calls_work() {
     store.inject(Op::Read, Fault::Panic);
     let error = handle.put(&key("a"), b"1".to_vec()).await.unwrap_err();
     assert!(
-        matches!(error, StoreError::Crashed { .. }) && error.may_have_succeeded(),
+        matches!(error, StoreError::Panicked { .. }) && error.may_have_succeeded(),
         "{error:?}"
     );
     handle.read(&key("a")).await.unwrap_err();

@@ -18,8 +18,8 @@ use object_store::{
 use uuid::Uuid;
 
 use super::S3Store;
-use super::error::{is_absent, translate};
-use super::http::Network;
+use super::error::{is_absent, to_store_error};
+use super::http::NetworkThread;
 use crate::store::blob::StreamDigest;
 use crate::store::{BlobReader, BlobWriter, Key, Op, StoreError, StoredBlob, read_back};
 
@@ -37,9 +37,9 @@ impl S3Store {
     pub(super) fn upload(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         let path = self.path(key.as_str());
         let place = self.place(key.as_str());
-        if let Some(other) = self
-            .network
-            .wait(head_writer(self, &path, Op::Write, &place))?
+        if let Some(other) =
+            self.network
+                .block_on(head_writer(self, &path, Op::WriteBlob, &place))?
         {
             tracing::debug!("{place} already exists (writer and size: {other:?})");
             return Err(StoreError::AlreadyExists { path: place });
@@ -59,10 +59,10 @@ impl S3Store {
 
     pub(super) fn download(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
         let place = self.place(key.as_str());
-        let found = match self.network.wait(self.s3.get(&self.path(key.as_str()))) {
+        let found = match self.network.block_on(self.s3.get(&self.path(key.as_str()))) {
             Ok(found) => found,
             Err(error) if is_absent(&error) => return Ok(None),
-            Err(error) => return Err(translate(Op::Read, place, error)),
+            Err(error) => return Err(to_store_error(Op::Read, place, error)),
         };
         Ok(Some(Box::new(Download {
             place,
@@ -93,7 +93,7 @@ async fn head_writer(
             Ok(Some((writer.unwrap_or_default(), found.meta.size)))
         }
         Err(error) if is_absent(&error) => Ok(None),
-        Err(error) => Err(translate(op, place.to_owned(), error)),
+        Err(error) => Err(to_store_error(op, place.to_owned(), error)),
     }
 }
 
@@ -131,7 +131,7 @@ impl Upload {
         }
         let payload = PutPayload::from(std::mem::take(&mut self.buffer));
         let (s3, path) = (&self.store.s3, &self.path);
-        let fail = |e| translate(op, self.place.clone(), e);
+        let fail = |e| to_store_error(op, self.place.clone(), e);
         let id = match &self.id {
             Some(id) => id,
             None => {
@@ -139,7 +139,7 @@ impl Upload {
                 let id = self
                     .store
                     .network
-                    .wait(s3.create_multipart_opts(path, options))
+                    .block_on(s3.create_multipart_opts(path, options))
                     .map_err(fail)?;
                 self.id.insert(id)
             }
@@ -147,7 +147,7 @@ impl Upload {
         let part = self
             .store
             .network
-            .wait(s3.put_part(path, id, self.parts.len(), payload))
+            .block_on(s3.put_part(path, id, self.parts.len(), payload))
             .map_err(fail)?;
         self.parts.push(part);
         Ok(())
@@ -156,7 +156,7 @@ impl Upload {
     fn fill(&mut self, mut bytes: &[u8]) -> Result<(), StoreError> {
         while !bytes.is_empty() {
             if self.buffer.len() >= self.part() {
-                self.send(Op::Write)?;
+                self.send(Op::WriteBlob)?;
             }
             let size = self.part();
             let capacity = size.saturating_sub(self.buffer.len()).min(bytes.len());
@@ -170,7 +170,7 @@ impl Upload {
 
     /// Tries to publish the object. The caller determines the outcome by reading it back.
     fn publish(&mut self) -> Result<(), StoreError> {
-        const OP: Op = Op::Publish;
+        const OP: Op = Op::PublishBlob;
         if self.id.is_some() && !self.buffer.is_empty() {
             self.send(OP)?;
         }
@@ -182,16 +182,19 @@ impl Upload {
                 ..PutOptions::default()
             };
             let payload = PutPayload::from(std::mem::take(&mut self.buffer));
-            let sent = self.store.network.wait(s3.put_opts(path, payload, options));
+            let sent = self
+                .store
+                .network
+                .block_on(s3.put_opts(path, payload, options));
             return sent
                 .map(drop)
-                .map_err(|e| translate(OP, self.place.clone(), e));
+                .map_err(|e| to_store_error(OP, self.place.clone(), e));
         };
         // Check that the key is unused, because some S3-compatible servers ignore our If-None-Match header.
         if self
             .store
             .network
-            .wait(head_writer(&self.store, path, OP, &self.place))?
+            .block_on(head_writer(&self.store, path, OP, &self.place))?
             .is_some()
         {
             return Ok(());
@@ -200,15 +203,15 @@ impl Upload {
         let sent = self
             .store
             .network
-            .wait(s3.complete_multipart(path, id, parts));
+            .block_on(s3.complete_multipart(path, id, parts));
         sent.map(drop)
-            .map_err(|e| translate(OP, self.place.clone(), e))
+            .map_err(|e| to_store_error(OP, self.place.clone(), e))
     }
 }
 
 impl BlobWriter for Upload {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.usable(Op::Write)?;
+        self.usable(Op::WriteBlob)?;
         // `broken` stays set if `fill` fails, so that the writer cannot be used again.
         self.broken = true;
         self.fill(bytes)?;
@@ -218,15 +221,15 @@ impl BlobWriter for Upload {
     }
 
     fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
-        const OP: Op = Op::Publish;
+        const OP: Op = Op::PublishBlob;
         self.usable(OP)?;
         let published = self.publish();
         let place = self.place.clone();
         let seen = self
             .store
             .network
-            .wait(head_writer(&self.store, &self.path, OP, &place));
-        let (writer, found) = read_back::decide(OP, &place, published, seen)?;
+            .block_on(head_writer(&self.store, &self.path, OP, &place));
+        let (writer, found) = read_back::stored_value_after_create(OP, &place, published, seen)?;
         if writer != self.token {
             return Err(StoreError::AlreadyExists { path: place });
         }
@@ -234,7 +237,7 @@ impl BlobWriter for Upload {
         self.id = None;
         let stored = std::mem::take(&mut self.sum).finish();
         if found != stored.size {
-            return Err(StoreError::Incomplete {
+            return Err(StoreError::BlobSizeMismatch {
                 path: place,
                 size: stored.size,
                 found,
@@ -248,7 +251,7 @@ impl Upload {
     fn usable(&self, op: Op) -> Result<(), StoreError> {
         if self.broken {
             let error = std::io::Error::other("an earlier write to this file failed");
-            return Err(StoreError::of(op, &self.place, error));
+            return Err(StoreError::from_os_error(op, &self.place, error));
         }
         Ok(())
     }
@@ -259,7 +262,7 @@ impl Drop for Upload {
         let Some(id) = self.id.take() else { return };
         let (s3, path) = (self.store.s3.clone(), self.path.clone());
         // If the abort fails, the bucket's lifecycle rule removes the upload.
-        self.store.network.run(async move {
+        self.store.network.block_on_from_any_thread(async move {
             if let Err(error) = s3.abort_multipart(&path, &id).await {
                 tracing::debug!("Cannot abort the multipart upload of {path}: {error}");
             }
@@ -273,7 +276,7 @@ struct Download {
     read: u64,
     rest: Bytes,
     pieces: BoxStream<'static, object_store::Result<Bytes>>,
-    network: Network,
+    network: NetworkThread,
 }
 
 impl BlobReader for Download {
@@ -282,9 +285,9 @@ impl BlobReader for Download {
     }
 
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, StoreError> {
-        let fail = |e| translate(Op::Read, self.place.clone(), e);
+        let fail = |e| to_store_error(Op::Read, self.place.clone(), e);
         while self.rest.is_empty() {
-            match self.network.wait(self.pieces.next()) {
+            match self.network.block_on(self.pieces.next()) {
                 Some(piece) => self.rest = piece.map_err(fail)?,
                 None if self.read == self.size => return Ok(0),
                 None => return Err(self.incomplete()),
@@ -305,7 +308,7 @@ impl BlobReader for Download {
 
 impl Download {
     fn incomplete(&self) -> StoreError {
-        StoreError::Incomplete {
+        StoreError::BlobSizeMismatch {
             path: self.place.clone(),
             size: self.size,
             found: self.read,

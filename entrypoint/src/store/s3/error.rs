@@ -39,15 +39,17 @@ fn is_missing_bucket(error: &Error) -> bool {
 }
 
 /// Maps a client error from `op` on `path` to the matching store error.
-pub(super) fn translate(op: Op, path: String, error: Error) -> StoreError {
+pub(super) fn to_store_error(op: Op, path: String, error: Error) -> StoreError {
     let text = chain(&error);
     let reason = Reason::of(&text, &error);
     match error {
         error if is_missing_bucket(&error) => StoreError::NoBucket { path },
-        _ if WRONG_REGION.iter().any(|word| text.contains(word)) => StoreError::OtherRegion {
-            path,
-            source: Box::new(reason),
-        },
+        _ if WRONG_REGION.iter().any(|word| text.contains(word)) => {
+            StoreError::BucketInOtherRegion {
+                path,
+                source: Box::new(reason),
+            }
+        }
         _ if text.contains(CREDENTIALS_HOST) => StoreError::NoCredentials {
             path,
             source: Box::new(reason),
@@ -57,7 +59,7 @@ pub(super) fn translate(op: Op, path: String, error: Error) -> StoreError {
             path,
             source: io::Error::other(reason),
         },
-        _ => StoreError::Remote {
+        _ => StoreError::S3RequestFailed {
             op,
             path,
             source: Box::new(reason),
@@ -127,7 +129,7 @@ mod tests {
             store: "S3",
             source,
         };
-        translate(Op::Read, "s3://bucket/a".to_owned(), error)
+        to_store_error(Op::Read, "s3://bucket/a".to_owned(), error)
     }
 
     #[test]
@@ -149,7 +151,10 @@ mod tests {
             "normally indicates an incorrectly configured region",
         ] {
             let error = translated(text);
-            assert!(matches!(error, StoreError::OtherRegion { .. }), "{error:?}");
+            assert!(
+                matches!(error, StoreError::BucketInOtherRegion { .. }),
+                "{error:?}"
+            );
         }
         let error = translated("Error performing GET http://169.254.170.2/v2/x: timeout");
         assert!(
@@ -157,6 +162,9 @@ mod tests {
             "{error:?}"
         );
         let error = translated("timeout");
-        assert!(matches!(error, StoreError::Remote { .. }), "{error:?}");
+        assert!(
+            matches!(error, StoreError::S3RequestFailed { .. }),
+            "{error:?}"
+        );
     }
 }

@@ -37,12 +37,12 @@ const BYTES_PER_SECOND: u64 = 512 * 1024;
 /// A dedicated thread that drives one store's connections, so that large transfers never delay the main runtime. It
 /// exits when the last clone is dropped.
 #[derive(Debug, Clone)]
-pub(super) struct Network {
+pub(super) struct NetworkThread {
     runtime: Handle,
     _alive: Arc<oneshot::Sender<()>>,
 }
 
-impl Network {
+impl NetworkThread {
     pub(super) fn start() -> io::Result<Self> {
         let (alive, dropped) = oneshot::channel();
         let (sender, started) = mpsc::channel();
@@ -69,12 +69,12 @@ impl Network {
     }
 
     /// Blocks until `call` completes. Must not be called from an async runtime thread.
-    pub(super) fn wait<T>(&self, call: impl Future<Output = T>) -> T {
+    pub(super) fn block_on<T>(&self, call: impl Future<Output = T>) -> T {
         self.runtime.block_on(call)
     }
 
     /// Like `wait`, but can be called from any thread. Intended for destructors.
-    pub(super) fn run(&self, call: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn block_on_from_any_thread(&self, call: impl Future<Output = ()> + Send + 'static) {
         let (running, ended) = mpsc::channel::<()>();
         self.runtime.spawn(async move {
             call.await;

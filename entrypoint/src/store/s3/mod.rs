@@ -28,21 +28,21 @@ use object_store::{
 };
 use uuid::Uuid;
 
-use self::error::{is_absent, is_range_past_end, translate};
-use self::http::Network;
+use self::error::{is_absent, is_range_past_end, to_store_error};
+use self::http::NetworkThread;
 use super::read_back::{self, check_size};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, MAX_FOLDERS, MAX_LISTED, MAX_VALUE,
-    Op, Prefix, Store, StoreError,
+    BlobReader, BlobWriter, CreateOutcome, Key, ListedBlob, MAX_LISTED_FOLDERS, MAX_LISTED_KEYS,
+    MAX_RECORD_BYTES, Op, Prefix, Store, StoreError, UnfinishedBlob,
 };
-use crate::config::store_key::is_segment;
+use crate::config::store_key::is_valid_segment;
 
 /// The maximum number of attempts when S3 rejects a create although the key does not exist. S3 returns 409 if another
 /// request for the key is in flight, and expects a retry (Amazon S3 User Guide, "Conditional writes").
 const TRIES: u32 = 4;
 
 /// The maximum number of objects scanned by one listing of records, including unrelated objects.
-const MAX_OBJECTS: usize = 4 * MAX_LISTED;
+const MAX_OBJECTS: usize = 4 * MAX_LISTED_KEYS;
 
 /// How long a blob transfer may stall. It is long, because S3 can take minutes to complete a multipart upload.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(120);
@@ -54,7 +54,7 @@ const PROBES: &str = ".probe";
 #[derive(Debug, Clone)]
 pub struct S3Store {
     s3: AmazonS3,
-    network: Network,
+    network: NetworkThread,
     bucket: String,
     root: Prefix,
     /// Set once the server has been verified to reject a second create of the same key.
@@ -67,7 +67,7 @@ impl S3Store {
     /// role.
     ///
     /// # Errors
-    /// [`StoreError::Settings`] if the variables are invalid or inconsistent.
+    /// [`StoreError::InvalidS3Settings`] if the variables are invalid or inconsistent.
     pub fn new(
         bucket: &str,
         root: Prefix,
@@ -97,17 +97,16 @@ impl S3Store {
                 builder.with_config(name, value)
             });
         let place = format!("s3://{bucket}/{}", root.as_str());
-        let s3 =
-            builder
-                .with_bucket_name(bucket)
-                .build()
-                .map_err(|source| StoreError::Settings {
-                    place,
-                    source: Box::new(source),
-                })?;
+        let s3 = builder.with_bucket_name(bucket).build().map_err(|source| {
+            StoreError::InvalidS3Settings {
+                place,
+                source: Box::new(source),
+            }
+        })?;
         Ok(Self {
             s3,
-            network: Network::start().map_err(|source| StoreError::Thread { source })?,
+            network: NetworkThread::start()
+                .map_err(|source| StoreError::ThreadSpawnFailed { source })?,
             bucket: bucket.to_owned(),
             root,
             exclusive: Arc::default(),
@@ -124,7 +123,7 @@ impl S3Store {
         // The leading dot makes this an invalid key, so it never appears in listings.
         let below = format!("{PROBES}/{}", Uuid::new_v4().simple());
         let (path, place) = (self.path(&below), self.place(&below));
-        let fail = |e| translate(OP, place.clone(), e);
+        let fail = |e| to_store_error(OP, place.clone(), e);
         let create = || {
             let options = PutOptions::from(PutMode::Create);
             self.s3
@@ -135,11 +134,11 @@ impl S3Store {
         let removed = self.s3.delete(&path).await;
         match again {
             Err(object_store::Error::AlreadyExists { .. }) => {}
-            Ok(_) => return Err(StoreError::Unconditional { path: place }),
+            Ok(_) => return Err(StoreError::ConditionalWriteIgnored { path: place }),
             Err(error) => return Err(fail(error)),
         }
         // Report a missing delete permission now, before much data has accumulated.
-        removed.map_err(|e| translate(Op::Remove, place.clone(), e))?;
+        removed.map_err(|e| to_store_error(Op::Remove, place.clone(), e))?;
         // A concurrent check may have set `exclusive` already, which is fine.
         let _ = self.exclusive.set(());
         Ok(())
@@ -169,11 +168,14 @@ impl S3Store {
         let found = match self.s3.get(&self.path(key.as_str())).await {
             Ok(found) => found,
             Err(error) if is_absent(&error) => return Ok(None),
-            Err(error) => return Err(translate(op, place(), error)),
+            Err(error) => return Err(to_store_error(op, place(), error)),
         };
-        check_size(&place(), found.meta.size, MAX_VALUE)?;
-        let value = found.bytes().await.map_err(|e| translate(op, place(), e))?;
-        check_size(&place(), value.len() as u64, MAX_VALUE)?;
+        check_size(&place(), found.meta.size, MAX_RECORD_BYTES)?;
+        let value = found
+            .bytes()
+            .await
+            .map_err(|e| to_store_error(op, place(), e))?;
+        check_size(&place(), value.len() as u64, MAX_RECORD_BYTES)?;
         Ok(Some(value.into()))
     }
 
@@ -184,7 +186,7 @@ impl S3Store {
     ) -> Result<(), StoreError> {
         let path = self.path(prefix.as_str());
         let mut objects = self.s3.list(Some(&path));
-        let fail = |e| translate(Op::List, self.place(prefix.as_str()), e);
+        let fail = |e| to_store_error(Op::List, self.place(prefix.as_str()), e);
         while let Some(object) = objects.try_next().await.map_err(fail)? {
             if each(object)?.is_break() {
                 break;
@@ -200,14 +202,14 @@ impl Store for S3Store {
     }
 
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        self.network.wait(self.load(Op::Read, key))
+        self.network.block_on(self.load(Op::Read, key))
     }
 
-    fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
+    fn create(&self, key: &Key, value: &[u8]) -> Result<CreateOutcome, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key.as_str());
-        check_size(&place, value.len() as u64, MAX_VALUE)?;
-        self.network.wait(async {
+        check_size(&place, value.len() as u64, MAX_RECORD_BYTES)?;
+        self.network.block_on(async {
             if let Some(seen) = self.load(OP, key).await? {
                 return create_outcome(&place, value, Ok(()), Ok(Some(seen)));
             }
@@ -226,7 +228,9 @@ impl Store for S3Store {
                     tried += 1;
                     continue;
                 }
-                let sent = sent.map(drop).map_err(|e| translate(OP, place.clone(), e));
+                let sent = sent
+                    .map(drop)
+                    .map_err(|e| to_store_error(OP, place.clone(), e));
                 return create_outcome(&place, value, sent, seen);
             }
         })
@@ -235,14 +239,14 @@ impl Store for S3Store {
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key.as_str());
-        check_size(&place, value.len() as u64, MAX_VALUE)?;
-        self.network.wait(async {
+        check_size(&place, value.len() as u64, MAX_RECORD_BYTES)?;
+        self.network.block_on(async {
             let path = self.path(key.as_str());
             match self.s3.put(&path, value.to_vec().into()).await {
                 Ok(_) => Ok(()),
                 Err(error) => match self.load(OP, key).await {
                     Ok(Some(seen)) if seen == value => Ok(()),
-                    _ => Err(translate(OP, place, error).after_sending(OP)),
+                    _ => Err(to_store_error(OP, place, error).classify_after_write_sent(OP)),
                 },
             }
         })
@@ -251,11 +255,11 @@ impl Store for S3Store {
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
         let mut keys = Vec::new();
         let mut seen = 0;
-        self.network.wait(self.objects(prefix, &mut |object| {
+        self.network.block_on(self.objects(prefix, &mut |object| {
             seen += 1;
             keys.extend(self.key_of(&object));
-            if keys.len() > MAX_LISTED || seen > MAX_OBJECTS {
-                return Err(StoreError::TooMany {
+            if keys.len() > MAX_LISTED_KEYS || seen > MAX_OBJECTS {
+                return Err(StoreError::ListingTooLong {
                     path: self.place(prefix.as_str()),
                 });
             }
@@ -274,14 +278,14 @@ impl Store for S3Store {
         };
         let page = self
             .network
-            .wait(self.s3.list_paginated(Some(path.as_ref()), options));
-        let page = page.map_err(|e| translate(Op::List, self.place(key.as_str()), e))?;
+            .block_on(self.s3.list_paginated(Some(path.as_ref()), options));
+        let page = page.map_err(|e| to_store_error(Op::List, self.place(key.as_str()), e))?;
         let mut objects = page.result.objects.iter();
         Ok(objects.any(|object| object.location == path))
     }
 
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
-        self.network.wait(folders(self, prefix))
+        self.network.block_on(folders(self, prefix))
     }
 
     /// Takes two requests, because S3 does not report whether a deleted object existed. Two concurrent removals of the
@@ -289,8 +293,8 @@ impl Store for S3Store {
     fn remove(&self, key: &Key) -> Result<bool, StoreError> {
         const OP: Op = Op::Remove;
         let path = self.path(key.as_str());
-        let fail = |e| translate(OP, self.place(key.as_str()), e);
-        self.network.wait(async {
+        let fail = |e| to_store_error(OP, self.place(key.as_str()), e);
+        self.network.block_on(async {
             match self.s3.head(&path).await {
                 Ok(_) => {}
                 Err(error) if is_absent(&error) => return Ok(false),
@@ -299,7 +303,7 @@ impl Store for S3Store {
             match self.s3.delete(&path).await {
                 Ok(()) => Ok(true),
                 Err(error) if is_absent(&error) => Ok(false),
-                Err(error) => Err(fail(error).after_sending(OP)),
+                Err(error) => Err(fail(error).classify_after_write_sent(OP)),
             }
         })
     }
@@ -321,12 +325,12 @@ impl Store for S3Store {
         let range = offset..offset.saturating_add(length as u64);
         match self
             .network
-            .wait(self.s3.get_range(&self.path(key.as_str()), range))
+            .block_on(self.s3.get_range(&self.path(key.as_str()), range))
         {
             Ok(piece) if piece.len() == length => Ok(Some(piece.into())),
             Ok(_) => Ok(None),
             Err(error) if is_absent(&error) || is_range_past_end(&error) => Ok(None),
-            Err(error) => Err(translate(Op::Read, place, error)),
+            Err(error) => Err(to_store_error(Op::Read, place, error)),
         }
     }
 
@@ -335,7 +339,7 @@ impl Store for S3Store {
         prefix: &Prefix,
         each: &mut dyn FnMut(ListedBlob) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.network.wait(self.objects(prefix, &mut |object| {
+        self.network.block_on(self.objects(prefix, &mut |object| {
             let size = object.size;
             Ok(match self.key_of(&object) {
                 Some(key) => each(ListedBlob { key, size }),
@@ -357,11 +361,11 @@ impl Store for S3Store {
         self.remove(key)
     }
 
-    fn leftovers(&self, _: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    fn leftovers(&self, _: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError> {
         Ok(Vec::new())
     }
 
-    fn remove_leftover(&self, _: &Leftover, _: Duration) -> Result<bool, StoreError> {
+    fn remove_leftover(&self, _: &UnfinishedBlob, _: Duration) -> Result<bool, StoreError> {
         Ok(false)
     }
 }
@@ -372,11 +376,11 @@ fn create_outcome(
     value: &[u8],
     sent: Result<(), StoreError>,
     seen: Result<Option<Vec<u8>>, StoreError>,
-) -> Result<Created, StoreError> {
-    let seen = read_back::decide(Op::Create, place, sent, seen)?;
+) -> Result<CreateOutcome, StoreError> {
+    let seen = read_back::stored_value_after_create(Op::Create, place, sent, seen)?;
     Ok(match seen == value {
-        true => Created::Ours,
-        false => Created::Exists(seen),
+        true => CreateOutcome::OursStored,
+        false => CreateOutcome::OtherExists(seen),
     })
 }
 
@@ -397,13 +401,16 @@ async fn folders(store: &S3Store, prefix: &Prefix) -> Result<Vec<String>, StoreE
             ..PaginatedListOptions::default()
         };
         let page = store.s3.list_paginated(below.as_deref(), options).await;
-        let page = page.map_err(|e| translate(Op::List, place(), e))?;
+        let page = page.map_err(|e| to_store_error(Op::List, place(), e))?;
         let (folders, files) = (page.result.common_prefixes, page.result.objects);
         seen += folders.len() + files.len();
         let ours = folders.iter().filter_map(Path::filename);
-        names.extend(ours.filter(|name| is_segment(name)).map(str::to_owned));
-        if seen > MAX_FOLDERS {
-            return Err(StoreError::TooMany { path: place() });
+        names.extend(
+            ours.filter(|name| is_valid_segment(name))
+                .map(str::to_owned),
+        );
+        if seen > MAX_LISTED_FOLDERS {
+            return Err(StoreError::ListingTooLong { path: place() });
         }
         next = page.page_token;
         if next.is_none() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 use crate::store::testing::moto::Moto;
 use crate::store::testing::{conformance, key};
-use crate::store::{Store, read_through};
+use crate::store::{Store, read_and_checksum};
 
 /// Starts a server, or prints why the test is skipped.
 fn moto() -> Option<Moto> {
@@ -61,7 +61,7 @@ fn unrelated_objects_in_the_bucket_are_ignored() {
     let foreign = Path::from("cluster/.hidden");
     whole
         .network
-        .wait(whole.s3.put(&foreign, "foreign".into()))
+        .block_on(whole.s3.put(&foreign, "foreign".into()))
         .unwrap();
     let ours = store(&moto, &bucket, "cluster");
     ours.put(&key("b"), b"ours").unwrap();
@@ -84,7 +84,7 @@ fn completing_an_upload_is_conditional() {
     let Some(moto) = moto() else { return };
     let store = store(&moto, &moto.bucket().unwrap(), "a");
     let path = store.path("x");
-    let ended = store.network.wait(async {
+    let ended = store.network.block_on(async {
         let id = store.s3.create_multipart(&path).await.unwrap();
         let part = store
             .s3
@@ -112,7 +112,7 @@ fn a_server_that_ignores_conditions_gets_no_records() {
     for _ in 0..2 {
         let error = careless.create(&key("x"), b"1").map(drop).unwrap_err();
         assert!(
-            matches!(error, StoreError::Unconditional { .. }),
+            matches!(error, StoreError::ConditionalWriteIgnored { .. }),
             "{error:?}"
         );
         assert!(!error.may_have_succeeded());
@@ -122,7 +122,10 @@ fn a_server_that_ignores_conditions_gets_no_records() {
     assert!(careless.list(&whole).unwrap().is_empty());
     // The probe objects are removed whether the check fails or passes.
     let good = store(&moto, &moto.bucket().unwrap(), "a");
-    assert_eq!(good.create(&key("x"), b"1").unwrap(), Created::Ours);
+    assert_eq!(
+        good.create(&key("x"), b"1").unwrap(),
+        CreateOutcome::OursStored
+    );
     for store in [careless, good] {
         let mut objects = 0;
         let mut count = |_: ObjectMeta| {
@@ -131,7 +134,7 @@ fn a_server_that_ignores_conditions_gets_no_records() {
         };
         store
             .network
-            .wait(store.objects(&whole, &mut count))
+            .block_on(store.objects(&whole, &mut count))
             .unwrap();
         assert!(objects <= 1, "{objects}");
     }
@@ -150,7 +153,10 @@ fn writes_to_an_unreachable_server_are_indeterminate() {
     let error = writer.finish().unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
     let error = store.read(&key("a")).unwrap_err();
-    assert!(matches!(error, StoreError::Remote { .. }), "{error:?}");
+    assert!(
+        matches!(error, StoreError::S3RequestFailed { .. }),
+        "{error:?}"
+    );
 }
 
 #[test]
@@ -209,7 +215,7 @@ fn a_large_blob_round_trips() {
     }
     let stored = writer.finish().unwrap();
     let mut reader = store.blob(&key("big")).unwrap().unwrap();
-    let read = read_through(reader.as_mut(), |_| Ok::<_, StoreError>(())).unwrap();
+    let read = read_and_checksum(reader.as_mut(), |_| Ok::<_, StoreError>(())).unwrap();
     assert_eq!(read, stored);
     assert_eq!(read.size, 40_000_000);
 }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crate::store::{
-    BlobReader, BlobWriter, Created, Key, Leftover, ListedBlob, Op, Prefix, Store, StoreError,
-    StoredBlob,
+    BlobReader, BlobWriter, CreateOutcome, Key, ListedBlob, Op, Prefix, Store, StoreError,
+    StoredBlob, UnfinishedBlob,
 };
 
 /// How long a test waits at a gate before it fails and prints the gate's state.
@@ -179,10 +179,10 @@ impl FaultyStore {
         let _leave = Leave(&self.state.inside);
         let writes = matches!(
             op,
-            Op::Create | Op::Put | Op::Remove | Op::Write | Op::Publish
+            Op::Create | Op::Put | Op::Remove | Op::WriteBlob | Op::PublishBlob
         );
         if writes && self.state.read_only.load(Ordering::SeqCst) {
-            return Err(StoreError::ReadOnly {
+            return Err(StoreError::MountedReadOnly {
                 op,
                 path: path.to_owned(),
             });
@@ -192,7 +192,7 @@ impl FaultyStore {
             path: path.to_owned(),
             source: io::Error::other("injected"),
         };
-        let unclear = || broken().after_sending(op);
+        let unclear = || broken().classify_after_write_sent(op);
         match fault() {
             None | Some(Fault::Pass) => call(self.real.as_ref()),
             Some(Fault::Full) => Err(StoreError::Full {
@@ -249,7 +249,7 @@ impl Store for FaultyStore {
         self.run(Op::Read, key.as_str(), move |real| real.read(&owned))
     }
 
-    fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
+    fn create(&self, key: &Key, value: &[u8]) -> Result<CreateOutcome, StoreError> {
         let (owned, value) = (key.clone(), value.to_vec());
         self.run(Op::Create, key.as_str(), move |real| {
             real.create(&owned, &value)
@@ -283,7 +283,7 @@ impl Store for FaultyStore {
 
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         let owned = key.clone();
-        let real = self.run(Op::Write, key.as_str(), move |real| real.begin(&owned))?;
+        let real = self.run(Op::WriteBlob, key.as_str(), move |real| real.begin(&owned))?;
         Ok(Box::new(FaultyWriter {
             real: Some(real),
             key: key.clone(),
@@ -332,7 +332,9 @@ impl Store for FaultyStore {
 
     fn settle(&self, key: &Key) -> Result<(), StoreError> {
         let owned = key.clone();
-        self.run(Op::Publish, key.as_str(), move |real| real.settle(&owned))
+        self.run(Op::PublishBlob, key.as_str(), move |real| {
+            real.settle(&owned)
+        })
     }
 
     fn prune(&self, prefix: &Prefix) {
@@ -346,14 +348,18 @@ impl Store for FaultyStore {
         })
     }
 
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<UnfinishedBlob>, StoreError> {
         let owned = prefix.clone();
         self.run(Op::List, prefix.as_str(), move |real| {
             real.leftovers(&owned)
         })
     }
 
-    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError> {
+    fn remove_leftover(
+        &self,
+        leftover: &UnfinishedBlob,
+        older: Duration,
+    ) -> Result<bool, StoreError> {
         let owned = leftover.clone();
         self.run(Op::Remove, leftover.key.as_str(), move |real| {
             real.remove_leftover(&owned, older)
@@ -412,7 +418,7 @@ impl FaultyWriter {
 impl BlobWriter for FaultyWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let (mut real, bytes) = (self.take(), bytes.to_vec());
-        let written = self.store.run(Op::Write, self.key.as_str(), move |_| {
+        let written = self.store.run(Op::WriteBlob, self.key.as_str(), move |_| {
             real.write(&bytes)?;
             Ok(real)
         });
@@ -423,6 +429,6 @@ impl BlobWriter for FaultyWriter {
     fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
         let real = self.take();
         self.store
-            .run(Op::Publish, self.key.as_str(), move |_| real.finish())
+            .run(Op::PublishBlob, self.key.as_str(), move |_| real.finish())
     }
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use nix::sys::signal::Signal;
 use planner::backup::schedule::Interval;
-use planner::destruction::{self, SoleVoter};
+use planner::destruction::{self, IsolatedRaftStatus};
 use planner::ids::PeerId;
 use planner::observation::Observation;
 use planner::records::DataLabel;
 use planner::records::backup::BackupManifest;
-use planner::shutdown::final_backup::of_several::ClosedNode;
+use planner::shutdown::final_backup::of_several::NodeClosedToClients;
 use planner::shutdown::final_backup::{self, FinalBackupInput, FinalBackupMode, NoFinalBackup};
 use planner::shutdown::hand_over::{Collections, HandOverFailure};
 use qdrant_api::{Client, Cluster, ClusterInfo};
@@ -26,9 +26,9 @@ use crate::backup::final_backup::{FinalBackup, ParticipatingNodes};
 use crate::backup::retention_settings;
 use crate::events;
 use crate::log::error_chain;
-use crate::qdrant::process::Stopped;
+use crate::qdrant::process::StopOutcome;
 use crate::qdrant::{Qdrant, probe_commit};
-use crate::store::records::Depth;
+use crate::store::records::ReadScope;
 use crate::task::Task;
 
 /// How often a starting Qdrant is polled.
@@ -44,16 +44,15 @@ pub(crate) struct FailedHandOver {
     pub(crate) observation: Observation,
     pub(crate) collections: Collections,
     /// Whether an operator has paused the controller.
-    pub(crate) paused: bool,
+    pub(crate) is_controller_paused: bool,
 }
 
 /// The result of stopping Qdrant for a final backup, whether or not the backup succeeded.
 pub(crate) struct FinalBackupResult {
-    pub(crate) stopped: Stopped,
-    /// Whether the clean-shutdown record was written.
-    pub(crate) recorded: bool,
+    pub(crate) stop_outcome: StopOutcome,
+    pub(crate) is_clean_shutdown_recorded: bool,
     /// Whether the other tasks took over this task's replicas during the final backup.
-    pub(crate) handed_over: bool,
+    pub(crate) replicas_handed_over: bool,
 }
 
 impl Task {
@@ -67,17 +66,17 @@ impl Task {
         let budget = self.stop_budget;
         let retention = retention_settings(&self.config);
         let desired = final_backup::decide_final_backup(FinalBackupInput {
-            backups: retention.is_some(),
-            paused: given.paused,
+            backups_enabled: retention.is_some(),
+            is_controller_paused: given.is_controller_paused,
             hand_over_failure: &given.hand_over_failure,
             observation: &given.observation,
             collections: &given.collections,
-            time_left: budget.hand_over_left(began.elapsed()),
+            time_left: budget.hand_over_time_left(began.elapsed()),
         });
         let (way, retention, label) = match (desired, retention, given.observation.disk.label) {
             (Ok(way), Some(retention), Some(label)) => (way, retention, label),
             (Err(NoFinalBackup::ClusterContinues), ..) | (Ok(_), ..) => return None,
-            (Err(why), ..) if why.is_a_loss() => {
+            (Err(why), ..) if why.may_lose_data() => {
                 tracing::error!(event = events::FINAL_BACKUP_FAILED, "{why}");
                 return None;
             }
@@ -86,7 +85,7 @@ impl Task {
                 return None;
             }
         };
-        let interval = retention.interval;
+        let interval = retention.backup_interval;
         // Stop the controller and the scheduled backups: the Qdrant process that they use is about to exit.
         self.controller.abort();
         self.backups = None;
@@ -95,7 +94,7 @@ impl Task {
                 self.make_final_backup_alone(began, &label, interval, way)
                     .await
             }
-            FinalBackupMode::Together => {
+            FinalBackupMode::WithAllStoppingTasks => {
                 self.make_final_backup_together(began, &label, interval)
                     .await
             }
@@ -120,14 +119,14 @@ impl Task {
             false => budget.grace_period(began.elapsed()),
         };
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
-        let left = budget.hand_over_left(began.elapsed());
+        let left = budget.hand_over_time_left(began.elapsed());
         let made = match timeout(left, self.back_up_isolated(label, interval, way, left)).await {
             Ok(made) => made,
             Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
         };
         let grace = budget.grace_period(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
-        let recorded = match made {
+        let is_clean_shutdown_recorded = match made {
             Ok((manifest, alone)) => {
                 let left = budget.grace_period(began.elapsed());
                 self.write_clean_shutdown_record(&manifest, alone, left)
@@ -142,9 +141,9 @@ impl Task {
             }
         };
         Some(FinalBackupResult {
-            stopped: exit_to_report(first, second),
-            recorded,
-            handed_over: false,
+            stop_outcome: exit_to_report(first, second),
+            is_clean_shutdown_recorded,
+            replicas_handed_over: false,
         })
     }
 
@@ -155,7 +154,7 @@ impl Task {
         interval: Interval,
         way: FinalBackupMode,
         left: Duration,
-    ) -> Result<(BackupManifest, Result<SoleVoter>)> {
+    ) -> Result<(BackupManifest, Result<IsolatedRaftStatus>)> {
         // Use a long timeout: Qdrant has no other clients, and one timed-out request fails the backup.
         let request_timeout = self.config.probe_timeout * 10;
         let started = self.qdrant.start_isolated(request_timeout).await;
@@ -164,15 +163,16 @@ impl Task {
         let work = async {
             let info = wait_for_qdrant(&client).await?;
             let peer = PeerId(info.peer_id);
-            let ourselves = ClosedNode {
+            let ourselves = NodeClosedToClients {
                 task: self.settings.task.clone(),
                 uri: self.qdrant.uri().to_owned(),
-                since: Duration::ZERO,
-                repository: true,
-                write_fence: self.qdrant.has_write_fence(),
+                closed_for: Duration::ZERO,
+                supports_restic_repository: true,
+                acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
             };
             let party = ParticipatingNodes::from([(peer, ourselves)]);
-            let last = self.final_backup(way, &client, (peer, party), label, interval, left);
+            let last =
+                self.prepare_final_backup(way, &client, (peer, party), label, interval, left);
             let manifest = last.make(&mut BTreeSet::new()).await?;
             Ok((manifest, confirm_sole_voter(&client).await))
         };
@@ -183,27 +183,27 @@ impl Task {
     }
 
     /// Prepares the final backup that the local `peer` coordinates for the nodes in `participants`.
-    pub(super) fn final_backup(
+    pub(super) fn prepare_final_backup(
         &self,
         mode: FinalBackupMode,
         client: &Client,
         (peer, participants): (PeerId, ParticipatingNodes),
         label: &DataLabel,
-        interval: Interval,
+        scheduled_backup_interval: Interval,
         time_left: Duration,
     ) -> FinalBackup {
         FinalBackup {
             client: client.clone(),
-            backup_store: self.backup_store.at_normal_priority(),
+            backup_store: self.backup_store.at_normal_cpu_priority(),
             task: self.settings.task.clone(),
             peer,
             participants,
             shared_state: self.shared_state.clone(),
             mode,
-            label: label.clone(),
-            repository: self.config.uses_repository(),
-            storage: self.config.qdrant.storage_path.clone(),
-            interval,
+            data_label: label.clone(),
+            use_restic_repository: self.config.uses_restic(),
+            storage_dir: self.config.qdrant.storage_path.clone(),
+            scheduled_backup_interval,
             time_left,
         }
     }
@@ -212,7 +212,7 @@ impl Task {
     async fn write_clean_shutdown_record(
         &mut self,
         manifest: &BackupManifest,
-        alone: Result<SoleVoter>,
+        alone: Result<IsolatedRaftStatus>,
         left: Duration,
     ) -> bool {
         let recorded = match alone {
@@ -239,8 +239,15 @@ impl Task {
 
     /// Records on the local disk that the generation has ended, and only then writes the clean-shutdown record to the
     /// store, because a task that finds that record starts a restore immediately.
-    async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
-        let store = self.store_records.observe(Depth::Generations).await;
+    async fn end_generation(
+        &mut self,
+        manifest: &BackupManifest,
+        alone: &IsolatedRaftStatus,
+    ) -> Result<()> {
+        let store = self
+            .store_records
+            .observe(ReadScope::IdentityAndGenerations)
+            .await;
         let disk = self.disk.observe()?;
         let runs = self.qdrant.running_process().is_some();
         let task = &self.settings.task;
@@ -249,7 +256,7 @@ impl Task {
                 .map_err(|refused| anyhow!("{refused}"))?;
         let label = disk.label.context("the data label is missing")?;
         let ended = DataLabel {
-            final_backup: Some(end.backup),
+            final_backup: Some(end.final_backup),
             ..label
         };
         self.disk.write_label(&ended)?;
@@ -266,8 +273,10 @@ impl Task {
 
 /// Qdrant exits twice, before and after a final backup; this chooses which exit to report. A clean first exit has
 /// already flushed the data, so it takes precedence over a second exit that was forced, possibly during startup.
-pub(crate) fn exit_to_report(first: Stopped, second: Option<Stopped>) -> Stopped {
-    let clean = |stopped: &Stopped| !stopped.forced && stopped.exit.exit_code() == 0;
+pub(crate) fn exit_to_report(first: StopOutcome, second: Option<StopOutcome>) -> StopOutcome {
+    let clean = |stopped: &StopOutcome| {
+        !stopped.killed_after_grace_period && stopped.exit.code_to_propagate() == 0
+    };
     match second {
         Some(second) if clean(&second) || !clean(&first) => second,
         _ => first,
@@ -287,7 +296,7 @@ async fn wait_for_qdrant(client: &Client) -> Result<ClusterInfo> {
 }
 
 /// Waits until the isolated Qdrant has elected itself, and checks that it is the only peer and can commit.
-async fn confirm_sole_voter(client: &Client) -> Result<SoleVoter> {
+async fn confirm_sole_voter(client: &Client) -> Result<IsolatedRaftStatus> {
     let info = loop {
         let info = wait_for_qdrant(client).await?;
         if info.peers.len() != 1 {
@@ -299,10 +308,10 @@ async fn confirm_sole_voter(client: &Client) -> Result<SoleVoter> {
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     probe_commit(client).await?;
-    let peers: BTreeSet<_> = info.peers.keys().copied().map(PeerId).collect();
-    Ok(SoleVoter {
-        peer: PeerId(info.peer_id),
-        peers,
+    let raft_peers: BTreeSet<_> = info.peers.keys().copied().map(PeerId).collect();
+    Ok(IsolatedRaftStatus {
+        local_peer: PeerId(info.peer_id),
+        raft_peers,
         is_leader: true,
         can_commit: true,
     })

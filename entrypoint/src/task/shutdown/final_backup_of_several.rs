@@ -14,10 +14,11 @@ use planner::ids::PeerId;
 use planner::observation::Probe;
 use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, BackupOrigin};
+use planner::records::backup::{BackupManifest, BackupTrigger};
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::{
-    ClosedNode, Participants, SharedBackupDecision, SharedBackupWaits, SharedShutdown,
+    NodeClosedToClients, Participants, SharedBackupDecision, SharedBackupWaitReason,
+    SharedShutdownTracker,
 };
 use planner::shutdown::final_backup::{self, NoFinalBackup};
 use tokio::time::timeout;
@@ -78,11 +79,11 @@ impl Task {
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
         self.shared_state.send_modify(|shared_state| {
             let status = &mut shared_state.status;
-            status.closed_at = Some(at);
+            status.closed_to_clients_at = Some(at);
             // The Raft role and voter status belonged to the Qdrant process that has just exited.
-            (status.is_voter, status.role) = (None, None);
+            (status.is_voter, status.raft_role) = (None, None);
         });
-        let left = budget.hand_over_left(began.elapsed());
+        let left = budget.hand_over_time_left(began.elapsed());
         let made = match timeout(left, self.back_up_with_peers(began, label, interval)).await {
             Ok(made) => made,
             Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
@@ -96,7 +97,7 @@ impl Task {
             }
             made => made,
         };
-        let mut handed_over = false;
+        let mut replicas_handed_over = false;
         match made {
             Ok(Outcome::Left) => {
                 tracing::info!(
@@ -107,7 +108,7 @@ impl Task {
                     .make_final_backup_alone(began, label, interval, FinalBackupMode::Alone)
                     .await;
                 return alone.map(|alone| FinalBackupResult {
-                    stopped: exit_to_report(first, Some(alone.stopped)),
+                    stop_outcome: exit_to_report(first, Some(alone.stop_outcome)),
                     ..alone
                 });
             }
@@ -118,7 +119,7 @@ impl Task {
                 );
             }
             Ok(Outcome::Out) => {
-                handed_over = true;
+                replicas_handed_over = true;
                 tracing::info!(
                     event = events::HANDED_OVER,
                     "Handover complete; this peer has left Raft"
@@ -136,11 +137,11 @@ impl Task {
         let grace = budget.grace_period(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
         Some(FinalBackupResult {
-            stopped: exit_to_report(first, second),
+            stop_outcome: exit_to_report(first, second),
             // This task cannot know whether all other tasks have stopped, so it writes no clean-shutdown record, and
             // the next task must wait for the loss timeout.
-            recorded: false,
-            handed_over,
+            is_clean_shutdown_recorded: false,
+            replicas_handed_over,
         })
     }
 
@@ -164,13 +165,13 @@ impl Task {
         self.current_backup = calls;
         let task = self.settings.task.clone();
         let worker = BackupWorker::new(
-            self.backup_store.at_normal_priority(),
+            self.backup_store.at_normal_cpu_priority(),
             client.clone(),
             task,
             self.config.qdrant.storage_path.clone(),
         );
         let _worker = AbortOnDropHandle::new(tokio::spawn(worker.run(called.clone())));
-        let mut together = SharedShutdown::default();
+        let mut together = SharedShutdownTracker::default();
         let mut running: Option<RunningBackup> = None;
         let mut waits = LastLogged::default();
         let mut failed = FailedReplicas::new();
@@ -182,8 +183,12 @@ impl Task {
             let observed = self.observe_while_stopping().await;
             let own = self.ourselves();
             let (observed, collections) = observed.context("cannot read this task's disk")?;
-            let verdict =
-                together.decide(&self.settings, &observed.observation, own, observed.elapsed);
+            let verdict = together.decide(
+                &self.settings,
+                &observed.observation,
+                own,
+                observed.since_last_observation,
+            );
             if verdict != SharedBackupDecision::RemovedFromCluster
                 && observed.decision.action == Action::KillQdrant
             {
@@ -192,7 +197,7 @@ impl Task {
             // Cancel the backup if any peer still accepts writes, because the backup would miss them.
             let open = matches!(
                 verdict,
-                SharedBackupDecision::Wait(SharedBackupWaits::PeerOpenToClients(_))
+                SharedBackupDecision::Wait(SharedBackupWaitReason::PeerOpenToClients(_))
             );
             if open {
                 running = None;
@@ -209,10 +214,10 @@ impl Task {
                         .peers
                         .iter()
                         .find(|(_, shut)| shut.task == self.settings.task);
-                    let left = self.stop_budget.hand_over_left(began.elapsed());
+                    let left = self.stop_budget.hand_over_time_left(began.elapsed());
                     let last = ours.map(|(peer, _)| {
-                        self.final_backup(
-                            FinalBackupMode::Together,
+                        self.prepare_final_backup(
+                            FinalBackupMode::WithAllStoppingTasks,
                             &client,
                             (*peer, party.peers.clone()),
                             label,
@@ -230,7 +235,7 @@ impl Task {
                 SharedBackupDecision::OnlyOtherPeerDead(us) => {
                     match final_backup::ensure_all_replicas_local(&collections, us) {
                         Ok(()) => return Ok(Outcome::Left),
-                        Err(NoFinalBackup::Unreadable(why)) => waits.log(why),
+                        Err(NoFinalBackup::CollectionsUnreadable(why)) => waits.log(why),
                         Err(why) => bail!("the cluster has no leader, and {why:#}"),
                     }
                 }
@@ -258,18 +263,18 @@ impl Task {
         }
     }
 
-    fn ourselves(&self) -> ClosedNode {
-        let shut = self.shared_state.borrow().status.closed_at;
-        ClosedNode {
+    fn ourselves(&self) -> NodeClosedToClients {
+        let shut = self.shared_state.borrow().status.closed_to_clients_at;
+        NodeClosedToClients {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
             // Measure the time until the last probe, so that it is comparable to the durations that the other tasks
             // reported.
-            since: shut.map_or(Duration::ZERO, |at| {
+            closed_for: shut.map_or(Duration::ZERO, |at| {
                 self.observer.last_probed_at().saturating_duration_since(at)
             }),
-            repository: true,
-            write_fence: self.qdrant.has_write_fence(),
+            supports_restic_repository: true,
+            acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
         }
     }
 
@@ -282,10 +287,10 @@ impl Task {
                 return;
             };
             let takes_part = |probe: &Probe| match probe {
-                Probe::Task { report, .. } => report.details.closed_for.is_some(),
+                Probe::Reported { report, .. } => report.details.closed_to_clients_for_ms.is_some(),
                 _ => false,
             };
-            if !observed.observation.peers.values().any(takes_part) {
+            if !observed.observation.probes.values().any(takes_part) {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
@@ -294,16 +299,22 @@ impl Task {
 
     /// Returns the newest backup if it is the final backup of this generation.
     async fn newest_final(&self, label: &DataLabel) -> Option<BackupId> {
-        let newest = self.backup_store.backups().await.ok()?.last().copied()?;
+        let newest = self
+            .backup_store
+            .list_backup_ids()
+            .await
+            .ok()?
+            .last()
+            .copied()?;
         self.is_final(newest, label).await.then_some(newest)
     }
 
     /// Whether `backup` has finished and is a final backup of this generation.
     async fn is_final(&self, backup: BackupId, label: &DataLabel) -> bool {
-        match self.backup_store.manifest(backup).await {
+        match self.backup_store.read_manifest(backup).await {
             RecordRead::Valid(manifest) => {
-                let ours = manifest.source.generation == label.generation;
-                ours && manifest.origin == BackupOrigin::Final
+                let ours = manifest.provenance.generation == label.generation;
+                ours && manifest.trigger == BackupTrigger::Final
             }
             RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => false,
         }
@@ -327,7 +338,11 @@ impl LastLogged {
 }
 
 fn log_absent(party: &Participants) {
-    let absent: Vec<_> = party.absent.iter().map(ToString::to_string).collect();
+    let absent: Vec<_> = party
+        .excluded_peers
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     if !absent.is_empty() {
         tracing::warn!(
             event = events::FINAL_BACKUP_ABSENT,

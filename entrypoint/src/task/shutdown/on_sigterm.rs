@@ -10,7 +10,7 @@ use planner::decision::Action;
 use planner::observation::Observation;
 use planner::observed::Observed;
 use planner::shutdown::hand_over::{
-    self, Collections, HandOver, HandOverDecision, HandOverFailure, HandOverInput,
+    self, Collections, HandOverDecision, HandOverFailure, HandOverInput, HandOverTracker,
     UnderReplicatedShard,
 };
 use tokio::time::timeout;
@@ -48,8 +48,8 @@ impl Task {
         self.current_verification.cancel();
         self.shared_state.send_modify(|shared_state| {
             shared_state.status.phase = "stopping".to_owned();
-            shared_state.status.reason = why.to_owned();
-            shared_state.status.since = Timestamp::now();
+            shared_state.status.phase_reason = why.to_owned();
+            shared_state.status.phase_since = Timestamp::now();
             shared_state.status.ready = false;
             shared_state.status.ready_reason = "stopping".to_owned();
             shared_state.status.details.is_stopping = true;
@@ -63,8 +63,9 @@ impl Task {
             ..
         } = ended;
         // Tell the controller that clients no longer need this peer to stay in Raft.
-        self.shared_state
-            .send_modify(|shared_state| shared_state.status.details.is_lingering = Some(false));
+        self.shared_state.send_modify(|shared_state| {
+            shared_state.status.details.is_serving_while_stopping = Some(false)
+        });
         self.leadership.send_replace(None);
         // Stop a running restore, or its partial changes would end up in the final backup.
         self.restorer.abort();
@@ -72,12 +73,16 @@ impl Task {
             Some(given) => self.make_final_backup(began, given).await,
             None => None,
         };
-        let handed_over = handed_over || last.as_ref().is_some_and(|last| last.handed_over);
-        let missed =
-            ended.missed && !handed_over && !last.as_ref().is_some_and(|last| last.recorded);
+        let handed_over =
+            handed_over || last.as_ref().is_some_and(|last| last.replicas_handed_over);
+        let missed = ended.missed
+            && !handed_over
+            && !last
+                .as_ref()
+                .is_some_and(|last| last.is_clean_shutdown_recorded);
         let child = self.qdrant.running_process();
         if child.is_some() && !stop_now {
-            let linger = budget.linger_left(began.elapsed());
+            let linger = budget.serving_time_left(began.elapsed());
             let _ = timeout(linger, Qdrant::wait_for_exit(child)).await;
         }
         // Abort the controller first, so that a request cut off by Qdrant's exit is not logged as a failure.
@@ -85,9 +90,12 @@ impl Task {
         let elapsed = began.elapsed();
         let stopped = self
             .qdrant
-            .stop(budget.signal(elapsed), budget.grace_period(elapsed))
+            .stop(
+                budget.choose_stop_signal(elapsed),
+                budget.grace_period(elapsed),
+            )
             .await
-            .or(last.map(|last| last.stopped));
+            .or(last.map(|last| last.stop_outcome));
         if !missed {
             // Remove the member record so that the other tasks need not wait for a timeout. If the store hangs, they
             // just wait longer.
@@ -104,14 +112,14 @@ impl Task {
         match stopped {
             None => 0,
             Some(stopped) => {
-                let code = match handed_over && stopped.forced {
+                let code = match handed_over && stopped.killed_after_grace_period {
                     true => 0,
-                    false => stopped.exit.exit_code(),
+                    false => stopped.exit.code_to_propagate(),
                 };
                 tracing::info!(
                     event = events::QDRANT_STOPPED,
                     exit = stopped.exit.to_string(),
-                    killed = stopped.forced,
+                    killed = stopped.killed_after_grace_period,
                     code
                 );
                 code
@@ -121,21 +129,25 @@ impl Task {
 
     /// Publishes in the node report whether this peer should stay in Raft for clients that still have its address.
     fn linger(&self, began: Instant) {
-        let lingers = !self.stop_budget.in_raft_left(began.elapsed()).is_zero();
+        let lingers = !self
+            .stop_budget
+            .time_until_leaving_raft(began.elapsed())
+            .is_zero();
         self.shared_state.send_if_modified(|shared_state| {
-            let recorded = &mut shared_state.status.details.is_lingering;
+            let recorded = &mut shared_state.status.details.is_serving_while_stopping;
             recorded.replace(lingers) != Some(lingers)
         });
     }
 
     /// Waits until this peer has left the cluster, the handover cannot succeed, or its deadline passes.
     async fn hand_over(&mut self, began: Instant) -> HandOverResult {
-        let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
+        let left =
+            |began: Instant, task: &Self| task.stop_budget.hand_over_time_left(began.elapsed());
         let paused = self.paused().await;
         let is_controller_paused = paused || self.config.repair_mode == RepairMode::DryRun;
         let backups = retention_settings(&self.config).is_some();
-        let half = self.stop_budget.hand_over_left(Duration::ZERO) / 2;
-        let mut handover = HandOver::default();
+        let half = self.stop_budget.hand_over_time_left(Duration::ZERO) / 2;
+        let mut handover = HandOverTracker::default();
         let mut last = None;
         while !left(began, self).is_zero() {
             self.linger(began);
@@ -147,9 +159,12 @@ impl Task {
                 observation: &observed.observation,
                 collections: &collections,
                 is_controller_paused,
-                is_lingering: !self.stop_budget.in_raft_left(began.elapsed()).is_zero(),
-                backup_is_due: backups && left(began, self) <= half,
-                elapsed: observed.elapsed,
+                is_still_serving_clients: !self
+                    .stop_budget
+                    .time_until_leaving_raft(began.elapsed())
+                    .is_zero(),
+                final_backup_is_due: backups && left(began, self) <= half,
+                since_last_iteration: observed.since_last_observation,
             };
             let verdict = handover.decide(&self.settings, look);
             let missed = hand_over::may_still_be_in_raft(Some(&verdict), &observed.observation);
@@ -179,7 +194,7 @@ impl Task {
                             hand_over_failure: why,
                             observation: observed.observation,
                             collections,
-                            paused,
+                            is_controller_paused: paused,
                         }),
                     };
                 }
@@ -205,7 +220,7 @@ impl Task {
                 .max(self.config.heartbeat / 4);
             let pause = pause.min(left(began, self));
             // Wake up as soon as this peer no longer needs to stay in Raft, to tell the controller without delay.
-            let lingers = self.stop_budget.in_raft_left(began.elapsed());
+            let lingers = self.stop_budget.time_until_leaving_raft(began.elapsed());
             let pause = match lingers.is_zero() {
                 true => pause,
                 false => pause.min(lingers),
@@ -233,9 +248,9 @@ impl Task {
     ) -> Option<(ObservedIteration, Collections)> {
         let disk = self.disk.observe().ok()?;
         let observed = self.observe_and_decide(disk).await;
-        let record = decision_log::decision(&observed.observation, &observed.decision);
+        let record = decision_log::decision_as_json(&observed.observation, &observed.decision);
         let alarms = self.alarms(&observed.observation, &observed.decision);
-        self.publish(&observed.observation, &observed.decision, &record, alarms);
+        self.publish_status(&observed.observation, &observed.decision, &record, alarms);
         // This read needs a timeout: Qdrant queries other peers about remote shards, and they may have stopped already.
         let replicas = observe_cluster::read_replicas(self.qdrant.client());
         let collections = match timeout(self.config.probe_timeout, replicas).await {
@@ -258,7 +273,7 @@ impl Task {
         observation: &Observation,
         collections: &Collections,
     ) {
-        if why == Some(&HandOverFailure::NoPeer) {
+        if why == Some(&HandOverFailure::NotARunningMember) {
             return;
         }
         let (timed_out, expected) = (
@@ -273,7 +288,9 @@ impl Task {
         let short = hand_over::under_replicated_shards(&self.settings, observation, collections);
         let shards: Vec<_> = short.iter().map(UnderReplicatedShard::to_string).collect();
         let shards = shards.join(", ");
-        let last = short.iter().find(|short| short.elsewhere == 0);
+        let last = short
+            .iter()
+            .find(|short| short.active_replicas_elsewhere == 0);
         if let Some(UnderReplicatedShard { shard, .. }) = last.filter(|_| timed_out) {
             tracing::error!(
                 event = events::FINAL_BACKUP_FAILED,

@@ -10,12 +10,15 @@ use core::fmt;
 use crate::backup::create::plan::{CollectionDescriptions, is_source_lost};
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::observed::Observed;
-use crate::records::backup::ids::CollectionIndex;
+use crate::records::backup::ids::CollectionDirectoryIndex;
 use crate::records::backup::layout;
-use crate::records::backup::missing::{CheckedWhen, Missing, MissingReason};
+use crate::records::backup::missing::{
+    MissingReason, MissingShardOrCollection, ReplicaStateCheckTime,
+};
 use crate::records::backup::{
-    BackupManifest, BackupPlan, BackupSource, CollectionDescription, CollectionEntry, FileEntry,
-    PartOutcome, PartRecord, PlannedCollection, SourceNode, StoredFile,
+    BackupManifest, BackupPlan, BackupProvenance, CollectionDescription, ManifestCollection,
+    ManifestSnapshotEntry, PlannedCollection, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
+    UploadResultRecord,
 };
 use crate::repair::cluster_view::{ClusterView, ReplicaState};
 use crate::time::Utc;
@@ -24,37 +27,38 @@ const ACTIVE: &str = "Active";
 
 /// The cluster state that the controller observes when it finishes a backup.
 #[derive(Clone, Copy, Debug)]
-pub struct ClusterAtEnd<'a> {
+pub struct ClusterAtBackupEnd<'a> {
     /// The current peers and replicas.
     pub view: &'a ClusterView,
     /// The current configuration of each collection.
     pub descriptions: &'a CollectionDescriptions,
     /// The task that finishes the backup, and its generation.
-    pub source: &'a BackupSource,
-    /// The current wall-clock time.
+    pub provenance: &'a BackupProvenance,
     pub now: Utc,
 }
 
-/// Why no manifest can be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoManifest {
+pub enum NoManifestReason {
     /// The plan is from another generation, and a backup must not mix data from two generations.
-    OtherGeneration,
+    PlannedInOtherGeneration,
     /// The collections could not be listed. Holds the error message.
-    Unreadable(String),
-    /// Every collection in the plan has been deleted.
-    Empty,
+    CollectionsUnreadable(String),
+    AllCollectionsDeleted,
     /// No collection is complete, so nothing could be restored from the backup.
-    NothingComplete(Vec<(CollectionName, Missing)>),
+    NoCompleteCollection(Vec<(CollectionName, MissingShardOrCollection)>),
 }
 
-impl fmt::Display for NoManifest {
+impl fmt::Display for NoManifestReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherGeneration => f.write_str("the backup was planned in another generation"),
-            Self::Unreadable(why) => write!(f, "cannot list the collections: {why}"),
-            Self::Empty => f.write_str("all collections in the backup have been deleted"),
-            Self::NothingComplete(all) => {
+            Self::PlannedInOtherGeneration => {
+                f.write_str("the backup was planned in another generation")
+            }
+            Self::CollectionsUnreadable(why) => write!(f, "cannot list the collections: {why}"),
+            Self::AllCollectionsDeleted => {
+                f.write_str("all collections in the backup have been deleted")
+            }
+            Self::NoCompleteCollection(all) => {
                 f.write_str("no collection is complete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
@@ -64,13 +68,13 @@ impl fmt::Display for NoManifest {
 }
 
 /// The planned shards that have no part record (the record of an upload's result) yet.
-pub fn shards_without_result<'a>(
+pub fn shards_without_upload_result<'a>(
     plan: &'a BackupPlan,
-    parts: &[PartRecord],
-) -> Vec<(CollectionIndex, ShardId, &'a SourceNode)> {
+    parts: &[UploadResultRecord],
+) -> Vec<(CollectionDirectoryIndex, ShardId, &'a SourceNode)> {
     let planned = plan.collections.iter().flat_map(|collection| {
-        let shards = collection.shards.iter();
-        shards.map(|(shard, holder)| (collection.index, *shard, holder))
+        let shards = collection.shard_sources.iter();
+        shards.map(|(shard, holder)| (collection.directory_index, *shard, holder))
     });
     planned
         .filter(|(index, shard, holder)| upload_result(parts, *index, *shard, holder).is_none())
@@ -79,17 +83,17 @@ pub fn shards_without_result<'a>(
 
 /// The shards without an upload result that the backup still waits for. Shards whose source replica is certainly lost
 /// are excluded, so that they do not delay the rest of the backup.
-pub fn awaited_shards<'a>(
+pub fn shards_awaiting_upload<'a>(
     plan: &'a BackupPlan,
-    parts: &[PartRecord],
+    parts: &[UploadResultRecord],
     view: &ClusterView,
-) -> Vec<(CollectionIndex, ShardId, &'a SourceNode)> {
+) -> Vec<(CollectionDirectoryIndex, ShardId, &'a SourceNode)> {
     let name = |index| {
         plan.collections
             .iter()
-            .find(|collection| collection.index == index)
+            .find(|collection| collection.directory_index == index)
     };
-    let may_come = |(index, shard, holder): &(CollectionIndex, ShardId, &SourceNode)| {
+    let may_come = |(index, shard, holder): &(CollectionDirectoryIndex, ShardId, &SourceNode)| {
         name(*index).is_some_and(|collection| {
             let of = ShardRef {
                 collection: collection.name.clone(),
@@ -98,7 +102,7 @@ pub fn awaited_shards<'a>(
             !is_source_lost(view, &of, holder)
         })
     };
-    shards_without_result(plan, parts)
+    shards_without_upload_result(plan, parts)
         .into_iter()
         .filter(may_come)
         .collect()
@@ -110,15 +114,15 @@ pub fn awaited_shards<'a>(
 /// Fails if nothing could be restored from the backup, or if the collections cannot be listed.
 pub fn create_manifest(
     plan: &BackupPlan,
-    parts: &[PartRecord],
-    end: ClusterAtEnd<'_>,
-) -> Result<BackupManifest, NoManifest> {
-    if plan.source.generation != end.source.generation {
-        return Err(NoManifest::OtherGeneration);
+    parts: &[UploadResultRecord],
+    end: ClusterAtBackupEnd<'_>,
+) -> Result<BackupManifest, NoManifestReason> {
+    if plan.provenance.generation != end.provenance.generation {
+        return Err(NoManifestReason::PlannedInOtherGeneration);
     }
     let now = match &end.view.collections {
         Observed::Known(now) => now,
-        Observed::Unknown(why) => return Err(NoManifest::Unreadable(why.clone())),
+        Observed::Unknown(why) => return Err(NoManifestReason::CollectionsUnreadable(why.clone())),
     };
     let mut deleted_collections = plan.deleted_collections.clone();
     let (present, gone): (Vec<_>, Vec<_>) = plan
@@ -135,37 +139,38 @@ pub fn create_manifest(
             deleted_collections.insert(planned.name.clone(), plan.backup);
         } else {
             // List the collection as incomplete, so that a restore takes it and its aliases from an earlier backup.
-            collections.push(CollectionEntry {
-                index: planned.index,
+            collections.push(ManifestCollection {
+                directory_index: planned.directory_index,
                 name: planned.name.clone(),
-                complete: false,
-                missing: vec![Missing {
+                has_all_shards: false,
+                missing_data: vec![MissingShardOrCollection {
                     shard: None,
-                    why: MissingReason::Changed,
+                    why: MissingReason::ConfigChangedDuringBackup,
                 }],
                 description: planned.description.clone(),
                 files: Vec::new(),
             });
         }
     }
-    collections.sort_by_key(|entry| entry.index);
+    collections.sort_by_key(|entry| entry.directory_index);
     if collections.is_empty() {
-        return Err(NoManifest::Empty);
+        return Err(NoManifestReason::AllCollectionsDeleted);
     }
-    if collections.iter().all(|entry| !entry.complete) {
-        let first = |entry: CollectionEntry| Some((entry.name, entry.missing.into_iter().next()?));
-        return Err(NoManifest::NothingComplete(
+    if collections.iter().all(|entry| !entry.has_all_shards) {
+        let first =
+            |entry: ManifestCollection| Some((entry.name, entry.missing_data.into_iter().next()?));
+        return Err(NoManifestReason::NoCompleteCollection(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
     Ok(BackupManifest {
         format: plan.format,
         backup: plan.backup,
-        origin: plan.origin,
+        trigger: plan.trigger,
         requester: plan.requester.clone(),
         scope: plan.scope.clone(),
-        source: end.source.clone(),
-        started: plan.planned,
+        provenance: end.provenance.clone(),
+        started: plan.planned_at,
         ended: end.now,
         collections,
         deleted_collections,
@@ -176,7 +181,7 @@ pub fn create_manifest(
 /// Returns `false` and changes nothing if a target is incomplete in this backup, because its alias would be lost.
 fn move_aliases(
     gone: &PlannedCollection,
-    entries: &mut [CollectionEntry],
+    entries: &mut [ManifestCollection],
     now: &CollectionDescriptions,
 ) -> bool {
     let mut moves = Vec::new();
@@ -191,7 +196,7 @@ fn move_aliases(
             Some((name, _))
                 if entries
                     .iter()
-                    .any(|entry| entry.name == *name && entry.complete) =>
+                    .any(|entry| entry.name == *name && entry.has_all_shards) =>
             {
                 moves.push((alias, name))
             }
@@ -212,32 +217,32 @@ fn move_aliases(
 fn entry(
     plan: &BackupPlan,
     planned: &PlannedCollection,
-    parts: &[PartRecord],
-    end: ClusterAtEnd<'_>,
-) -> CollectionEntry {
-    let mut missing = planned.missing.clone();
+    parts: &[UploadResultRecord],
+    end: ClusterAtBackupEnd<'_>,
+) -> ManifestCollection {
+    let mut missing_data = planned.missing_data.clone();
     let mut files = Vec::new();
     if let Err(why) = unchanged(planned, end) {
-        missing.push(Missing { shard: None, why });
+        missing_data.push(MissingShardOrCollection { shard: None, why });
     }
     // If the collection as a whole no longer matches the plan, none of its files is usable.
-    if missing.iter().all(|entry| entry.shard.is_some()) {
-        for (shard, holder) in &planned.shards {
+    if missing_data.iter().all(|entry| entry.shard.is_some()) {
+        for (shard, holder) in &planned.shard_sources {
             match file(plan, planned, *shard, holder, parts, end.view) {
                 Ok(file) => files.push(file),
-                Err(why) => missing.push(Missing {
+                Err(why) => missing_data.push(MissingShardOrCollection {
                     shard: Some(*shard),
                     why,
                 }),
             }
         }
     }
-    missing.sort();
-    CollectionEntry {
-        index: planned.index,
+    missing_data.sort();
+    ManifestCollection {
+        directory_index: planned.directory_index,
         name: planned.name.clone(),
-        complete: missing.is_empty(),
-        missing,
+        has_all_shards: missing_data.is_empty(),
+        missing_data,
         description: planned.description.clone(),
         files,
     }
@@ -245,27 +250,33 @@ fn entry(
 
 /// Checks that the collection's sharding and parameters have not changed since the backup was planned. Aliases, indexes
 /// and optimizer settings may change; the manifest keeps the values from the plan.
-fn unchanged(planned: &PlannedCollection, end: ClusterAtEnd<'_>) -> Result<(), MissingReason> {
+fn unchanged(
+    planned: &PlannedCollection,
+    end: ClusterAtBackupEnd<'_>,
+) -> Result<(), MissingReason> {
     let Some(before) = &planned.description else {
         return Ok(()); // The plan already records why there is no description.
     };
     let after = match end.descriptions.get(&planned.name) {
         Some(Observed::Known(after)) => after,
-        Some(Observed::Unknown(why)) => return Err(MissingReason::Unreadable(why.clone())),
+        Some(Observed::Unknown(why)) => {
+            return Err(MissingReason::CollectionUnreadable(why.clone()));
+        }
         None => {
-            return Err(MissingReason::Unreadable(
+            return Err(MissingReason::CollectionUnreadable(
                 "its configuration was not requested".to_owned(),
             ));
         }
     };
     if let Some(collection) = end.view.collection(&planned.name)
-        && collection.busy_with.is_some()
+        && collection.running_operation.is_some()
     {
         return Err(MissingReason::Resharding);
     }
-    let sharding_of = |d: &CollectionDescription| (d.sharding, d.shards, d.shard_keys.clone());
+    let sharding_of = |d: &CollectionDescription| (d.sharding, d.shard_count, d.shard_keys.clone());
     let same = sharding_of(before) == sharding_of(after) && params(before) == params(after);
-    same.then_some(()).ok_or(MissingReason::Changed)
+    same.then_some(())
+        .ok_or(MissingReason::ConfigChangedDuringBackup)
 }
 
 /// The collection's creation parameters, including its vector configuration.
@@ -278,12 +289,12 @@ fn file(
     planned: &PlannedCollection,
     shard: ShardId,
     holder: &SourceNode,
-    parts: &[PartRecord],
+    parts: &[UploadResultRecord],
     view: &ClusterView,
-) -> Result<FileEntry, MissingReason> {
+) -> Result<ManifestSnapshotEntry, MissingReason> {
     let peer = holder.peer;
-    let part = upload_result(parts, planned.index, shard, holder)
-        .ok_or(MissingReason::NotDelivered { peer })?;
+    let part = upload_result(parts, planned.directory_index, shard, holder)
+        .ok_or(MissingReason::NoUploadResult { peer })?;
     let stray = |why: &str| MissingReason::ResultContradictsPlan {
         peer,
         why: why.to_owned(),
@@ -294,17 +305,17 @@ fn file(
     if part.backup != plan.backup {
         return Err(stray("it belongs to another backup"));
     }
-    if part.generation != plan.source.generation {
+    if part.generation != plan.provenance.generation {
         return Err(stray("it was written by another generation of the cluster"));
     }
     if part.collection != planned.name {
         return Err(stray("it belongs to another collection"));
     }
     let taken = match &part.outcome {
-        PartOutcome::Stored(taken) => taken,
-        PartOutcome::Failed(why) => {
+        ShardUploadOutcome::Stored(taken) => taken,
+        ShardUploadOutcome::Failed(why) => {
             let why = why.clone();
-            return Err(MissingReason::Failed { peer, why });
+            return Err(MissingReason::SnapshotFailed { peer, why });
         }
     };
     let of = ShardRef {
@@ -312,33 +323,39 @@ fn file(
         shard,
     };
     active_throughout(taken, view, &of, holder)?;
-    Ok(FileEntry {
-        path: layout::shard_file_path(planned.index, shard, peer),
+    Ok(ManifestSnapshotEntry {
+        path: layout::shard_file_path(planned.directory_index, shard, peer),
         bytes: taken.bytes,
         sha256: taken.sha256,
-        tree: taken.tree,
+        restic_tree_id: taken.restic_tree_id,
         shard,
-        peer,
-        task: holder.task.clone(),
+        source_peer: peer,
+        source_task: holder.task.clone(),
         started: taken.started,
         ended: taken.ended,
-        points_before: taken.points_before,
-        points_after: taken.points_after,
+        points_before_snapshot: taken.points_before_snapshot,
+        points_after_snapshot: taken.points_after_snapshot,
     })
 }
 
 fn active_throughout(
-    taken: &StoredFile,
+    taken: &StoredShardSnapshot,
     view: &ClusterView,
     of: &ShardRef,
     holder: &SourceNode,
 ) -> Result<(), MissingReason> {
     let peer = holder.peer;
     let own = [
-        (CheckedWhen::Before, &taken.state_before),
-        (CheckedWhen::After, &taken.state_after),
+        (
+            ReplicaStateCheckTime::BeforeSnapshot,
+            &taken.replica_state_before,
+        ),
+        (
+            ReplicaStateCheckTime::AfterSnapshot,
+            &taken.replica_state_after,
+        ),
     ];
-    let not_active = |when, state| MissingReason::NotActive { peer, when, state };
+    let not_active = |when, state| MissingReason::SourceReplicaNotActive { peer, when, state };
     for (when, state) in own {
         if state != ACTIVE {
             return Err(not_active(when, Some(state.clone())));
@@ -347,20 +364,23 @@ fn active_throughout(
     let replica = view.shard(of).and_then(|shard| shard.replicas.get(&peer));
     match replica.map(|replica| &replica.state) {
         Some(ReplicaState::Active) => Ok(()),
-        Some(ReplicaState::Other(state)) => {
-            Err(not_active(CheckedWhen::AtTheEnd, Some(state.clone())))
-        }
-        None => Err(not_active(CheckedWhen::AtTheEnd, None)),
+        Some(ReplicaState::Other(state)) => Err(not_active(
+            ReplicaStateCheckTime::AtBackupEnd,
+            Some(state.clone()),
+        )),
+        None => Err(not_active(ReplicaStateCheckTime::AtBackupEnd, None)),
     }
 }
 
 /// Finds the record of the upload result for one planned shard.
 pub(super) fn upload_result<'a>(
-    parts: &'a [PartRecord],
-    index: CollectionIndex,
+    parts: &'a [UploadResultRecord],
+    index: CollectionDirectoryIndex,
     shard: ShardId,
     holder: &SourceNode,
-) -> Option<&'a PartRecord> {
+) -> Option<&'a UploadResultRecord> {
     let mut parts = parts.iter();
-    parts.find(|part| part.index == index && part.shard == shard && part.holder == *holder)
+    parts.find(|part| {
+        part.collection_index == index && part.shard == shard && part.source_node == *holder
+    })
 }

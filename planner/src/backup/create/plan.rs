@@ -25,12 +25,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
-use crate::records::backup::check_manifest::check_shards;
-use crate::records::backup::ids::{BackupId, CollectionIndex};
-use crate::records::backup::missing::{Missing, MissingReason};
+use crate::records::backup::check_manifest::validated_shard_ids;
+use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{
-    BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription, CollectionEntry,
-    FORMAT, PlannedCollection, REPOSITORY_FORMAT, Requester, SourceNode,
+    BackupPlan, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription, FORMAT,
+    ManifestCollection, PlannedCollection, RESTIC_BACKUP_RECORD_FORMAT, Requester, SourceNode,
 };
 use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard, Transfer};
 use crate::repair::liveness::Liveness;
@@ -40,20 +40,20 @@ use crate::time::Utc;
 pub type CollectionDescriptions = BTreeMap<CollectionName, Observed<CollectionDescription>>;
 
 /// For each shard, the peer that uploaded it for an earlier backup, and the size of that snapshot in bytes.
-pub type PreviousSources = BTreeMap<ShardRef, (PeerId, u64)>;
+pub type PreviousShardUploaders = BTreeMap<ShardRef, (PeerId, u64)>;
 
 /// The peer that uploaded each shard of a backed-up collection. A peer whose upload timed out is included with size 0,
 /// because the next backup can reuse what it has already uploaded.
-pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
+pub fn shard_uploaders(entry: &ManifestCollection) -> PreviousShardUploaders {
     let stored = entry
         .files
         .iter()
-        .map(|file| (file.shard, (file.peer, file.bytes)));
+        .map(|file| (file.shard, (file.source_peer, file.bytes)));
     let cut_off = entry
-        .missing
+        .missing_data
         .iter()
         .filter_map(|missing| match missing.why {
-            MissingReason::NotDelivered { peer } => Some((missing.shard?, (peer, 0))),
+            MissingReason::NoUploadResult { peer } => Some((missing.shard?, (peer, 0))),
             _ => None,
         });
     let of = |shard| ShardRef {
@@ -68,7 +68,7 @@ pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
 
 /// Copies the replica sizes from `measured`, an earlier view. Without them, the size of a shard is unknown until it has
 /// been backed up.
-pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
+pub fn copy_replica_sizes(view: &mut ClusterView, measured: &ClusterView) {
     let Observed::Known(all) = &mut view.collections else {
         return;
     };
@@ -78,8 +78,8 @@ pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
         };
         for (id, shard) in &mut collection.shards {
             for (peer, replica) in &mut shard.replicas {
-                let earlier = || earlier.shards.get(id)?.replicas.get(peer)?.bytes;
-                replica.bytes = replica.bytes.or_else(earlier);
+                let earlier = || earlier.shards.get(id)?.replicas.get(peer)?.disk_bytes;
+                replica.disk_bytes = replica.disk_bytes.or_else(earlier);
             }
         }
     }
@@ -90,52 +90,47 @@ pub fn add_sizes(view: &mut ClusterView, measured: &ClusterView) {
 pub struct BackupPlanInput {
     /// The ID of the new backup.
     pub backup: BackupId,
-    /// What triggered the backup.
-    pub origin: BackupOrigin,
+    pub trigger: BackupTrigger,
     /// The requester, for a manual backup.
     pub requester: Option<Requester>,
     /// Which collections to back up.
     pub scope: BackupScope,
     /// The cluster, generation and Qdrant version to record in the backup.
-    pub source: BackupSource,
+    pub provenance: BackupProvenance,
     /// Whether to store shards in the restic repository. Applies only if every live task supports it.
-    pub uses_repository: bool,
-    /// The current wall-clock time.
+    pub prefers_restic_repository: bool,
     pub now: Utc,
     /// Collections that a manual restore is still filling. They are not backed up.
-    pub partly_restored: BTreeSet<CollectionName>,
+    pub collections_being_restored: BTreeSet<CollectionName>,
     /// Replicas that could not be read for the previous backup.
-    pub failed_replicas: BTreeSet<(ShardRef, PeerId)>,
+    pub previously_failed_replicas: BTreeSet<(ShardRef, PeerId)>,
     /// How long ago each peer stopped serving clients. Among the Active replicas, the planner prefers the one that
     /// accepted client writes last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
     /// clients, or if every Active replica is known to have every acknowledged write.
-    pub closed_for: BTreeMap<PeerId, Duration>,
+    pub closed_to_clients_for: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
-    pub previous_sources: PreviousSources,
+    pub previous_uploaders: PreviousShardUploaders,
     /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deleted`].
-    pub deleted: BTreeMap<CollectionName, BackupId>,
+    pub deleted_collections: BTreeMap<CollectionName, BackupId>,
 }
 
-/// Why a backup cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoPlan {
+pub enum NoPlanReason {
     /// The collections could not be listed. Holds the error message.
-    Unreadable(String),
-    /// The cluster has no collections.
-    Empty,
-    /// The requested collection does not exist.
+    CollectionsUnreadable(String),
+    NoCollections,
     NoSuchCollection(CollectionName),
     /// Every collection would be incomplete.
-    NothingComplete(Vec<(CollectionName, Missing)>),
+    NoCompleteCollection(Vec<(CollectionName, MissingShardOrCollection)>),
 }
 
-impl fmt::Display for NoPlan {
+impl fmt::Display for NoPlanReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreadable(why) => write!(f, "cannot list the collections: {why}"),
-            Self::Empty => f.write_str("there are no collections to back up"),
+            Self::CollectionsUnreadable(why) => write!(f, "cannot list the collections: {why}"),
+            Self::NoCollections => f.write_str("there are no collections to back up"),
             Self::NoSuchCollection(name) => write!(f, "collection {name} does not exist"),
-            Self::NothingComplete(all) => {
+            Self::NoCompleteCollection(all) => {
                 f.write_str("every collection would be incomplete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
@@ -152,29 +147,29 @@ pub fn plan_backup(
     order: &BackupPlanInput,
     view: &ClusterView,
     described: &CollectionDescriptions,
-) -> Result<BackupPlan, NoPlan> {
+) -> Result<BackupPlan, NoPlanReason> {
     let all = match &view.collections {
         Observed::Known(all) => all,
-        Observed::Unknown(why) => return Err(NoPlan::Unreadable(why.clone())),
+        Observed::Unknown(why) => return Err(NoPlanReason::CollectionsUnreadable(why.clone())),
     };
     let mut finished = all
         .iter()
-        .filter(|(name, _)| !order.partly_restored.contains(*name));
+        .filter(|(name, _)| !order.collections_being_restored.contains(*name));
     let desired: Vec<_> = match &order.scope {
-        BackupScope::All => finished.collect(),
-        BackupScope::One(name) => {
+        BackupScope::AllCollections => finished.collect(),
+        BackupScope::OneCollection(name) => {
             let found = finished.find(|(candidate, _)| *candidate == name);
-            vec![found.ok_or_else(|| NoPlan::NoSuchCollection(name.clone()))?]
+            vec![found.ok_or_else(|| NoPlanReason::NoSuchCollection(name.clone()))?]
         }
     };
     if desired.is_empty() {
-        return Err(NoPlan::Empty);
+        return Err(NoPlanReason::NoCollections);
     }
     let mut collections = Vec::new();
     let mut unassigned = Vec::new();
     for (index, (name, seen)) in (0_u32..).zip(&desired) {
         let (description, ready) = readable(described.get(*name), seen);
-        let missing = match ready {
+        let missing_data = match ready {
             Ok(collection) => {
                 unassigned.extend(collection.shards.iter().map(|(id, shard)| {
                     let of = ShardRef {
@@ -185,14 +180,14 @@ pub fn plan_backup(
                 }));
                 Vec::new()
             }
-            Err(why) => vec![Missing { shard: None, why }],
+            Err(why) => vec![MissingShardOrCollection { shard: None, why }],
         };
         collections.push(PlannedCollection {
-            index: CollectionIndex(index),
+            directory_index: CollectionDirectoryIndex(index),
             name: (*name).clone(),
             description,
-            shards: BTreeMap::new(),
-            missing,
+            shard_sources: BTreeMap::new(),
+            missing_data,
         });
     }
     let mut by_name: BTreeMap<_, _> = collections
@@ -201,22 +196,24 @@ pub fn plan_backup(
         .collect();
     for (of, holder) in assign_sources(order, view, unassigned) {
         match (by_name.get_mut(&of.collection), holder) {
-            (Some(collection), Some(holder)) => drop(collection.shards.insert(of.shard, holder)),
-            (Some(collection), None) => collection.missing.push(Missing {
+            (Some(collection), Some(holder)) => {
+                drop(collection.shard_sources.insert(of.shard, holder))
+            }
+            (Some(collection), None) => collection.missing_data.push(MissingShardOrCollection {
                 shard: Some(of.shard),
-                why: MissingReason::NoSource,
+                why: MissingReason::NoEligibleSourceReplica,
             }),
             (None, _) => {}
         }
     }
     if collections
         .iter()
-        .all(|collection| !collection.missing.is_empty())
+        .all(|collection| !collection.missing_data.is_empty())
     {
         let first = |collection: PlannedCollection| {
-            Some((collection.name, collection.missing.into_iter().next()?))
+            Some((collection.name, collection.missing_data.into_iter().next()?))
         };
-        return Err(NoPlan::NothingComplete(
+        return Err(NoPlanReason::NoCompleteCollection(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
@@ -226,20 +223,22 @@ pub fn plan_backup(
         .peers
         .values()
         .filter(|peer| peer.liveness == Liveness::Alive);
-    let format = match order.uses_repository && alive.all(|peer| peer.details.supports_repository) {
-        true => REPOSITORY_FORMAT,
+    let format = match order.prefers_restic_repository
+        && alive.all(|peer| peer.details.supports_restic_repository)
+    {
+        true => RESTIC_BACKUP_RECORD_FORMAT,
         false => FORMAT,
     };
     Ok(BackupPlan {
         format,
         backup: order.backup,
-        origin: order.origin,
+        trigger: order.trigger,
         requester: order.requester.clone(),
         scope: order.scope.clone(),
-        source: order.source.clone(),
-        planned: order.now,
+        provenance: order.provenance.clone(),
+        planned_at: order.now,
         collections,
-        deleted_collections: order.deleted.clone(),
+        deleted_collections: order.deleted_collections.clone(),
     })
 }
 
@@ -253,32 +252,34 @@ fn readable<'a>(
 ) {
     let description = match described {
         Some(Observed::Known(description)) => description,
-        Some(Observed::Unknown(why)) => return (None, Err(MissingReason::Unreadable(why.clone()))),
+        Some(Observed::Unknown(why)) => {
+            return (None, Err(MissingReason::CollectionUnreadable(why.clone())));
+        }
         None => {
             return (
                 None,
-                Err(MissingReason::Unreadable(
+                Err(MissingReason::CollectionUnreadable(
                     "its configuration was not requested".to_owned(),
                 )),
             );
         }
     };
     let collection = match seen {
-        Observed::Known(collection) if collection.busy_with.is_some() => {
+        Observed::Known(collection) if collection.running_operation.is_some() => {
             Err(MissingReason::Resharding)
         }
         Observed::Known(collection) => {
             let listed = collection.shards.keys().copied().collect();
-            match check_shards(description) == Some(listed) {
+            match validated_shard_ids(description) == Some(listed) {
                 true => Ok(collection),
                 false => Err(MissingReason::UnexpectedShards),
             }
         }
-        Observed::Unknown(why) => Err(MissingReason::Unreadable(why.clone())),
+        Observed::Unknown(why) => Err(MissingReason::CollectionUnreadable(why.clone())),
     };
     // Omit a collection description with inconsistent shard keys, because it would make the whole backup record
     // invalid.
-    let consistent = check_shards(description).is_some();
+    let consistent = validated_shard_ids(description).is_some();
     (consistent.then(|| description.clone()), collection)
 }
 
@@ -291,24 +292,31 @@ fn assign_sources(
     let moved = shard_to_rebalance(order, view, &unassigned);
     let previous = |of: &ShardRef| match &moved {
         Some((shard, to)) if shard == of => Some(*to),
-        _ => order.previous_sources.get(of).map(|(peer, _)| *peer),
+        _ => order.previous_uploaders.get(of).map(|(peer, _)| *peer),
     };
     // Assign shards that keep their previous source first, so that the others are balanced around them.
     unassigned.sort_by_cached_key(|(of, shard)| {
-        let stays = sources(view, shard).any(|(peer, ..)| previous(of) == Some(peer));
+        let stays =
+            eligible_source_replicas(view, shard).any(|(peer, ..)| previous(of) == Some(peer));
         (!stays, Reverse(size(order, of, shard)), of.clone())
     });
     let mut load: BTreeMap<TaskId, (u64, u32)> = BTreeMap::new();
     let mut chosen = BTreeMap::new();
     for (of, shard) in unassigned {
-        let best = sources(view, shard).min_by_key(|(peer, node, task)| {
+        let best = eligible_source_replicas(view, shard).min_by_key(|(peer, node, task)| {
             (
-                order.failed_replicas.contains(&(of.clone(), *peer)),
+                order
+                    .previously_failed_replicas
+                    .contains(&(of.clone(), *peer)),
                 shard
                     .replicas
                     .get(peer)
                     .and_then(|replica| replica.missing_data),
-                order.closed_for.get(peer).copied().unwrap_or_default(),
+                order
+                    .closed_to_clients_for
+                    .get(peer)
+                    .copied()
+                    .unwrap_or_default(),
                 is_leaving(view, *peer, node)
                     || transfers_from(view, &of, *peer).any(|t| !t.keeps_source),
                 previous(&of) != Some(*peer),
@@ -343,13 +351,13 @@ fn shard_to_rebalance(
     view: &ClusterView,
     unassigned: &[(ShardRef, &Shard)],
 ) -> Option<(ShardRef, PeerId)> {
-    if order.origin != BackupOrigin::Scheduled {
+    if order.trigger != BackupTrigger::Scheduled {
         return None;
     }
     let staying = || {
         unassigned.iter().filter_map(|(of, shard)| {
-            let (from, stored) = *order.previous_sources.get(of)?;
-            let stays = sources(view, shard).any(|(peer, ..)| peer == from);
+            let (from, stored) = *order.previous_uploaders.get(of)?;
+            let stays = eligible_source_replicas(view, shard).any(|(peer, ..)| peer == from);
             stays.then_some((of, *shard, from, stored))
         })
     };
@@ -362,14 +370,16 @@ fn shard_to_rebalance(
     // An upload that timed out is resumed from the same source.
     let uploaded = staying().filter(|(.., stored)| *stored > 0);
     let changes = uploaded.filter_map(|(of, shard, from, _)| {
-        let fit = sources(view, shard).filter(|(peer, node, _)| {
+        let fit = eligible_source_replicas(view, shard).filter(|(peer, node, _)| {
             let incomplete = shard
                 .replicas
                 .get(peer)
                 .is_some_and(|replica| replica.missing_data.is_some());
             !incomplete
                 && !is_leaving(view, *peer, node)
-                && !order.failed_replicas.contains(&(of.clone(), *peer))
+                && !order
+                    .previously_failed_replicas
+                    .contains(&(of.clone(), *peer))
         });
         let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| load(*peer))?;
         let (gap, size) = (load(from).checked_sub(load(to))?, size(order, of, shard));
@@ -379,8 +389,7 @@ fn shard_to_rebalance(
     changes.min().map(|(.., of, to)| (of.clone(), to))
 }
 
-/// The replicas of a shard that are eligible as a backup source.
-pub(super) fn sources<'a>(
+pub(super) fn eligible_source_replicas<'a>(
     view: &'a ClusterView,
     shard: &'a Shard,
 ) -> impl Iterator<Item = (PeerId, &'a Peer, &'a TaskId)> {
@@ -417,7 +426,7 @@ pub(super) fn is_source_lost(view: &ClusterView, shard: &ShardRef, holder: &Sour
 }
 
 fn is_leaving(view: &ClusterView, peer: PeerId, node: &Peer) -> bool {
-    let ordered = view.service.orders.drain.as_ref();
+    let ordered = view.service.admission_and_drain.drain.as_ref();
     node.draining || ordered.is_some_and(|leaving| leaving.peer == peer)
 }
 
@@ -436,7 +445,10 @@ fn transfers_from<'a>(
 
 /// The size of a shard: that of its largest replica or of its previous snapshot, whichever is larger.
 fn size(order: &BackupPlanInput, of: &ShardRef, shard: &Shard) -> u64 {
-    let measured = shard.replicas.values().filter_map(|replica| replica.bytes);
-    let previous = order.previous_sources.get(of).map(|(_, bytes)| *bytes);
+    let measured = shard
+        .replicas
+        .values()
+        .filter_map(|replica| replica.disk_bytes);
+    let previous = order.previous_uploaders.get(of).map(|(_, bytes)| *bytes);
     measured.chain(previous).max().unwrap_or(0)
 }

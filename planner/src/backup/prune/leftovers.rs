@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use crate::backup::catalog::{BackupState, CatalogedBackup};
-use crate::backup::create::resume::FINISH_WITHIN;
+use crate::backup::create::resume::MAX_BACKUP_DURATION;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
@@ -15,7 +15,7 @@ const SLOTS: u32 = 4;
 /// writer times out much earlier, and every task has learned by then that the backup has ended.
 pub fn late_write_window(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
-    scheduled_times.min(FINISH_WITHIN)
+    scheduled_times.min(MAX_BACKUP_DURATION)
 }
 
 /// Whether the leftovers in this backup's directory may be removed. `since` is how long its state has been unchanged.
@@ -31,8 +31,8 @@ pub fn may_remove_leftovers(
             true
         }
         // Never clean up a directory that is not known to belong to this cluster.
-        BackupState::Foreign(_) | BackupState::Unreadable(_) => false,
+        BackupState::ForeignOrInvalid(_) | BackupState::Unreadable(_) => false,
     };
     let superseded = newest.is_some_and(|newest| backup.id < newest);
-    ours && superseded && !backup.restoring && since >= late_write_window(interval)
+    ours && superseded && !backup.is_being_restored && since >= late_write_window(interval)
 }

@@ -14,7 +14,7 @@ use crate::time::Utc;
 pub enum RetentionTier {
     /// One backup per backup interval.
     #[display("interval")]
-    Interval,
+    BackupInterval,
     /// The newest backup of each hour.
     #[display("hour")]
     Hour,
@@ -26,34 +26,31 @@ pub enum RetentionTier {
     Month,
 }
 
-/// A reason to keep a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeepReason {
-    /// The backup is pinned.
     Pinned,
-    /// A restore is reading the backup.
-    Restoring,
+    BeingRestored,
     /// The backup's directory is empty, so there is nothing to delete.
     EmptyDirectory,
     /// The directory is not a valid backup of this cluster. Holds the reason.
-    Foreign(String),
+    ForeignOrInvalid(String),
     /// The backup's directory could not be read. Holds the error message.
     Unreadable(String),
     /// Manual backups are deleted only by an operator.
-    Manual,
+    ManualBackup,
     /// The backup has no manifest yet but may still get one.
     Unfinished {
         /// The time left until the backup is deleted.
         left: Duration,
     },
     /// The newest complete backup of this collection in the tier's period that starts at the given time.
-    RetentionTier(CollectionName, RetentionTier, Utc),
+    NewestInTierPeriod(CollectionName, RetentionTier, Utc),
     /// The collection failed verification in this backup. The backup is retained as long as one that passed.
-    Suspect(CollectionName, RetentionTier, Utc),
+    FailedVerification(CollectionName, RetentionTier, Utc),
     /// Backups are failing, and this is one of the newest good backups of the collection.
     BackupsAreFailing(CollectionName),
     /// No newer backup has a complete, restorable copy of this collection.
-    LastComplete(CollectionName),
+    NewestRestorableOfCollection(CollectionName),
     /// The newest backup in which this collection passed verification at this level.
     NewestVerifiedOfCollection(CollectionName, VerificationLevel),
     /// The newest backup in which all collections passed verification at this level.
@@ -62,15 +59,13 @@ pub enum KeepReason {
     NewestFullBackup,
 }
 
-/// Why a backup is deleted.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum DeleteReason {
-    /// The backup already has a tombstone.
     #[display("being deleted")]
     Tombstoned,
     /// The backup has had no manifest for too long.
     #[display("unfinished for {} s", age.as_secs())]
-    Unfinished {
+    UnfinishedTooLong {
         /// How long the backup has been unfinished.
         age: Duration,
     },
@@ -83,10 +78,10 @@ pub enum DeleteReason {
 
 impl DeleteReason {
     /// The deletion priority. Lower values are deleted first.
-    pub(super) fn rank(&self) -> u8 {
+    pub(super) fn deletion_order(&self) -> u8 {
         match self {
             Self::Tombstoned => 0,
-            Self::Unfinished { .. } => 1,
+            Self::UnfinishedTooLong { .. } => 1,
             Self::NoCompleteCollection => 2,
             Self::Expired => 3,
         }
@@ -97,25 +92,25 @@ impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pinned => f.write_str("pinned"),
-            Self::Restoring => f.write_str("in use by a restore"),
+            Self::BeingRestored => f.write_str("in use by a restore"),
             Self::EmptyDirectory => f.write_str("empty directory"),
-            Self::Foreign(why) => write!(f, "not a valid backup of this cluster: {why}"),
+            Self::ForeignOrInvalid(why) => write!(f, "not a valid backup of this cluster: {why}"),
             Self::Unreadable(why) => write!(f, "cannot be read: {why}"),
-            Self::Manual => f.write_str("manual backup"),
+            Self::ManualBackup => f.write_str("manual backup"),
             Self::Unfinished { left } => {
                 write!(f, "unfinished, expires in {} s", left.as_secs())
             }
-            Self::RetentionTier(name, tier, begin) => {
+            Self::NewestInTierPeriod(name, tier, begin) => {
                 write!(f, "{name}: newest in the {tier} starting {begin}")
             }
-            Self::Suspect(name, tier, begin) => {
+            Self::FailedVerification(name, tier, begin) => {
                 write!(
                     f,
                     "{name}: failed verification, but newest in the {tier} starting {begin}"
                 )
             }
             Self::BackupsAreFailing(name) => write!(f, "{name}: kept while backups are failing"),
-            Self::LastComplete(name) => write!(f, "{name}: newest complete backup"),
+            Self::NewestRestorableOfCollection(name) => write!(f, "{name}: newest complete backup"),
             Self::NewestVerifiedOfCollection(name, level) => {
                 write!(f, "{name}: newest verified backup ({level})")
             }

@@ -19,18 +19,23 @@ pub const MAX_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
 
 /// Whether to postpone a prune that has been due for `waited`, because a manual backup is requested or the next
 /// scheduled backup starts within a quarter of the interval.
-pub fn is_backup_near(interval: Interval, now: Utc, requested: bool, waited: Duration) -> bool {
-    let scheduled = interval.next(now).since(now) < interval.length() / 4;
+pub fn should_postpone_for_backup(
+    interval: Interval,
+    now: Utc,
+    requested: bool,
+    waited: Duration,
+) -> bool {
+    let scheduled = interval.next_scheduled_time(now).since(now) < interval.length() / 4;
     (requested || scheduled) && waited < MAX_POSTPONEMENT
 }
 
 /// The next step in pruning the restic repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RepositoryStep {
+pub enum RepositoryPruneStep {
     /// Recreate the missing restic snapshot of this backup.
-    Keep(BackupId),
+    RecreateResticSnapshot(BackupId),
     /// Remove the restic snapshot of this backup, whose directory an operator deleted some time ago.
-    Forget(BackupId),
+    ForgetResticSnapshot(BackupId),
     /// Prune now: every valid backup has its restic snapshot.
     Prune,
     /// Do nothing yet. Holds the reason.
@@ -43,21 +48,21 @@ pub fn next_repository_step(
     backups: &[CatalogedBackup],
     snapshots: &BTreeSet<BackupId>,
     missing_for: &BTreeMap<BackupId, Duration>,
-) -> RepositoryStep {
+) -> RepositoryPruneStep {
     for backup in backups {
         match &backup.state {
             BackupState::Unreadable(why) => {
-                return RepositoryStep::Wait(format!("backup {}: {why}", backup.id));
+                return RepositoryPruneStep::Wait(format!("backup {}: {why}", backup.id));
             }
             BackupState::Unfinished { .. } if !backup.tombstoned => {
-                return RepositoryStep::Wait(format!("backup {} is in progress", backup.id));
+                return RepositoryPruneStep::Wait(format!("backup {} is in progress", backup.id));
             }
             BackupState::Finished(contents)
-                if contents.is_in_repository
+                if contents.is_in_restic_repository
                     && !backup.tombstoned
                     && !snapshots.contains(&backup.id) =>
             {
-                return RepositoryStep::Keep(backup.id);
+                return RepositoryPruneStep::RecreateResticSnapshot(backup.id);
             }
             _ => {}
         }
@@ -76,7 +81,7 @@ pub fn next_repository_step(
         .filter(has_no_folder)
         .filter(has_older_folder);
     match orphaned.find(|id| is_old(id) && stays_missing(id)) {
-        Some(orphaned) => RepositoryStep::Forget(*orphaned),
-        None => RepositoryStep::Prune,
+        Some(orphaned) => RepositoryPruneStep::ForgetResticSnapshot(*orphaned),
+        None => RepositoryPruneStep::Prune,
     }
 }

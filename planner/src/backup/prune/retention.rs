@@ -20,13 +20,13 @@ use crate::backup::schedule::Interval;
 use crate::names::CollectionName;
 use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
-use crate::time::{DAY, Utc};
+use crate::time::{SECONDS_PER_DAY, Utc};
 
 /// The retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionSettings {
     /// The interval between scheduled backups.
-    pub interval: Interval,
+    pub backup_interval: Interval,
     /// The period for which every backup is kept, counting only the intervals that have a backup.
     pub keep_all_for: Duration,
     /// The number of hourly backups to keep.
@@ -41,7 +41,7 @@ pub struct RetentionSettings {
     /// to notice a wrong setting before all backups are gone.
     pub max_deletions_per_pass: usize,
     /// A backup that still has no manifest after this time is deleted.
-    pub unfinished_after: Duration,
+    pub delete_unfinished_after: Duration,
 }
 
 impl Default for RetentionSettings {
@@ -49,14 +49,14 @@ impl Default for RetentionSettings {
     /// After that, one backup per hour is enough, at a quarter of the count.
     fn default() -> Self {
         Self {
-            interval: Interval::default(),
+            backup_interval: Interval::default(),
             keep_all_for: Duration::from_secs(4 * 60 * 60),
             hourly: 24,
             daily: 30,
             monthly: 12,
             min_kept_while_failing: 8,
             max_deletions_per_pass: 4,
-            unfinished_after: Duration::from_secs(6 * 60 * 60),
+            delete_unfinished_after: Duration::from_secs(6 * 60 * 60),
         }
     }
 }
@@ -66,7 +66,6 @@ impl Default for RetentionSettings {
 pub enum RetentionDecision {
     /// The backup is kept for these reasons.
     Keep(BTreeSet<KeepReason>),
-    /// The backup is deleted.
     Delete {
         /// Why the backup is no longer needed.
         why: DeleteReason,
@@ -76,7 +75,6 @@ pub enum RetentionDecision {
 }
 
 impl RetentionDecision {
-    /// Whether the backup is kept.
     pub fn keeps(&self) -> bool {
         matches!(self, Self::Keep(_))
     }
@@ -137,7 +135,7 @@ pub fn decide_retention(
 ///
 /// Only the newest two days' worth of expired backups are held back. If verification is disabled or stuck, retention is
 /// therefore delayed but never stopped, no matter how often the leader changes.
-pub fn postpone_for_suspects(
+pub fn keep_until_bad_packs_checked(
     settings: &RetentionSettings,
     decisions: &mut BTreeMap<BackupId, RetentionDecision>,
     suspect: &BTreeSet<String>,
@@ -146,7 +144,7 @@ pub fn postpone_for_suspects(
     if suspect.is_subset(checked) {
         return 0;
     }
-    let limit = (2 * DAY).div_ceil(settings.interval.length().as_secs().max(1));
+    let limit = (2 * SECONDS_PER_DAY).div_ceil(settings.backup_interval.length().as_secs().max(1));
     let mut postponed = 0;
     for decision in decisions.values_mut().rev() {
         if let RetentionDecision::Delete { why, now } = decision
@@ -166,23 +164,25 @@ fn own_keep_reasons(settings: &RetentionSettings, backup: &CatalogedBackup) -> V
     if backup.pinned {
         reasons.push(KeepReason::Pinned);
     }
-    if backup.restoring {
-        reasons.push(KeepReason::Restoring);
+    if backup.is_being_restored {
+        reasons.push(KeepReason::BeingRestored);
     }
     match &backup.state {
         BackupState::EmptyDirectory => reasons.push(KeepReason::EmptyDirectory),
-        BackupState::Foreign(why) => reasons.push(KeepReason::Foreign(why.clone())),
+        BackupState::ForeignOrInvalid(why) => {
+            reasons.push(KeepReason::ForeignOrInvalid(why.clone()))
+        }
         BackupState::Unreadable(why) => reasons.push(KeepReason::Unreadable(why.clone())),
         // A tombstone means that the rest of the backup must be deleted.
         _ if backup.tombstoned => {}
         BackupState::Unfinished { age } => {
-            let left = settings.unfinished_after.saturating_sub(*age);
+            let left = settings.delete_unfinished_after.saturating_sub(*age);
             if !left.is_zero() {
                 reasons.push(KeepReason::Unfinished { left });
             }
         }
         BackupState::Finished(contents) if !contents.is_automatic() => {
-            reasons.push(KeepReason::Manual)
+            reasons.push(KeepReason::ManualBackup)
         }
         BackupState::Finished(_) => {}
     }
@@ -215,7 +215,7 @@ fn keep_for_collection(
             let collection = contents
                 .collections
                 .get(name)
-                .filter(|collection| collection.complete);
+                .filter(|collection| collection.has_all_shards);
             // Backups taken after a collection was deleted still count toward its retention periods. Otherwise its
             // last backups would be kept forever.
             let passes =
@@ -228,7 +228,7 @@ fn keep_for_collection(
     };
 
     for tier in RetentionTier::ALL {
-        let count = tier.count(settings);
+        let count = tier.periods_to_keep(settings);
         // Skip backups that failed verification, so that they do not displace good ones from a retention tier.
         let trusted = statuses.iter().filter(|(_, s)| s.is_none() || good(*s));
         newest_of_each(
@@ -237,14 +237,20 @@ fn keep_for_collection(
             count,
             trusted.copied(),
             |backup, begin, _| {
-                keep(backup, KeepReason::RetentionTier(name.clone(), tier, begin));
+                keep(
+                    backup,
+                    KeepReason::NewestInTierPeriod(name.clone(), tier, begin),
+                );
             },
         );
         // Retain failed backups for as long as good ones, so that a spurious verification failure destroys nothing.
         let all = statuses.iter().copied();
         newest_of_each(settings, tier, count, all, |backup, begin, status| {
             if status.failed_verification {
-                keep(backup, KeepReason::Suspect(name.clone(), tier, begin));
+                keep(
+                    backup,
+                    KeepReason::FailedVerification(name.clone(), tier, begin),
+                );
             }
         });
     }
@@ -262,11 +268,14 @@ fn keep_for_collection(
         return;
     }
     if let Some((backup, _)) = newest.next() {
-        keep(*backup, KeepReason::LastComplete(name.clone()));
+        keep(
+            *backup,
+            KeepReason::NewestRestorableOfCollection(name.clone()),
+        );
     }
     for level in VerificationLevel::ALL {
         let verified = |s: Option<BackedUpCollection>| {
-            s.is_some_and(|s| s.is_restorable() && s.verified >= Some(level))
+            s.is_some_and(|s| s.is_restorable() && s.verified_level >= Some(level))
         };
         if let Some((backup, _)) = statuses.iter().find(|(_, s)| verified(*s)) {
             keep(
@@ -288,7 +297,7 @@ fn newest_of_each(
 ) {
     let (mut open, mut served, mut rank) = (None, None, 0);
     for (backup, status) in newest_first {
-        let begin = tier.begin(settings.interval, backup.time());
+        let begin = tier.period_start(settings.backup_interval, backup.time());
         if open != Some(begin) {
             open = Some(begin);
             rank += 1;
@@ -312,7 +321,7 @@ fn within_budget(
 ) -> BTreeMap<BackupId, RetentionDecision> {
     let why = |backup: &CatalogedBackup| match &backup.state {
         _ if backup.tombstoned => DeleteReason::Tombstoned,
-        BackupState::Unfinished { age } => DeleteReason::Unfinished { age: *age },
+        BackupState::Unfinished { age } => DeleteReason::UnfinishedTooLong { age: *age },
         BackupState::Finished(contents) if !contents.has_complete_collection() => {
             DeleteReason::NoCompleteCollection
         }
@@ -323,7 +332,7 @@ fn within_budget(
         .filter(|backup| kept.get(&backup.id).is_some_and(BTreeSet::is_empty));
     // Finish interrupted deletions first, then delete unusable backups, then the oldest.
     let mut order: Vec<_> = expired.map(|backup| (why(backup), backup.id)).collect();
-    order.sort_by_key(|(why, id)| (why.rank(), *id));
+    order.sort_by_key(|(why, id)| (why.deletion_order(), *id));
     order.dedup_by_key(|(_, id)| *id);
     let keeps = kept.into_iter().filter(|(_, reasons)| !reasons.is_empty());
     let mut decisions: BTreeMap<_, _> = keeps
@@ -341,13 +350,13 @@ fn within_budget(
 
 impl RetentionTier {
     /// All tiers, from the shortest period to the longest.
-    pub const ALL: [Self; 4] = [Self::Interval, Self::Hour, Self::Day, Self::Month];
+    pub const ALL: [Self; 4] = [Self::BackupInterval, Self::Hour, Self::Day, Self::Month];
 
     /// The number of this tier's periods (intervals, hours, days or months) for which a backup is kept.
-    pub fn count(self, settings: &RetentionSettings) -> u64 {
+    pub fn periods_to_keep(self, settings: &RetentionSettings) -> u64 {
         match self {
-            Self::Interval => {
-                let scheduled_time = settings.interval.length().as_secs().max(1);
+            Self::BackupInterval => {
+                let scheduled_time = settings.backup_interval.length().as_secs().max(1);
                 settings.keep_all_for.as_secs().div_ceil(scheduled_time)
             }
             Self::Hour => settings.hourly,
@@ -357,15 +366,19 @@ impl RetentionTier {
     }
 
     /// The start of the interval, hour, day or month that contains `at`, depending on the tier.
-    pub fn begin(self, interval: Interval, at: Utc) -> Utc {
-        let of = |seconds| at.minus(Duration::from_secs(at.unix() % seconds));
+    pub fn period_start(self, interval: Interval, at: Utc) -> Utc {
+        let of = |seconds| at.minus(Duration::from_secs(at.unix_seconds() % seconds));
         match self {
-            Self::Interval => interval.scheduled_time(at),
+            Self::BackupInterval => interval.latest_scheduled_time(at),
             Self::Hour => of(3600),
-            Self::Day => of(DAY),
+            Self::Day => of(SECONDS_PER_DAY),
             Self::Month => {
-                let into = at.civil().day.saturating_sub(1).saturating_mul(DAY);
-                of(DAY).minus(Duration::from_secs(into))
+                let into = at
+                    .to_calendar()
+                    .day
+                    .saturating_sub(1)
+                    .saturating_mul(SECONDS_PER_DAY);
+                of(SECONDS_PER_DAY).minus(Duration::from_secs(into))
             }
         }
     }

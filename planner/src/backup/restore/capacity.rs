@@ -4,8 +4,8 @@ use crate::capacity::Usage;
 use crate::names::CollectionName;
 use crate::records::RestoreJob;
 use crate::records::backup::BackupManifest;
-use crate::repair::peer_capacity::Reserve;
-use crate::repair::shortage::Bytes;
+use crate::repair::peer_capacity::Headroom;
+use crate::repair::shortage::DisplayBytes;
 
 use super::request::Refusal;
 
@@ -22,20 +22,28 @@ pub fn check_capacity(
     manifest: &BackupManifest,
     disks: &[Option<Usage>],
 ) -> Result<(), Refusal> {
-    let is_restored =
-        |name: &CollectionName| job.collections.values().any(|piece| piece.from == *name);
+    let is_restored = |name: &CollectionName| {
+        job.collections
+            .values()
+            .any(|piece| piece.name_in_backup == *name)
+    };
     let mut shards = Vec::new();
     for entry in manifest
         .collections
         .iter()
         .filter(|it| is_restored(&it.name))
     {
-        let replicas = entry.description.as_ref().map_or(1, |it| it.replicas);
+        let replicas = entry
+            .description
+            .as_ref()
+            .map_or(1, |it| it.replication_factor);
         shards.extend(entry.files.iter().map(|file| (file.bytes, replicas)));
     }
     shards.sort_unstable();
-    let usable =
-        |disk: Usage| i128::from(disk.free()) - i128::from(Reserve::Minimal.of(disk.size, 0));
+    let usable = |disk: Usage| {
+        i128::from(disk.free_bytes())
+            - i128::from(Headroom::Minimal.bytes_to_keep_free(disk.total_bytes, 0))
+    };
     let mut tasks: Vec<_> = disks
         .iter()
         .map(|disk| (disk.map_or(i128::MAX, usable), 0_u64))
@@ -51,10 +59,10 @@ pub fn check_capacity(
     let Some((left, added)) = holders.min().filter(|(left, _)| *left < 0) else {
         return Ok(());
     };
-    let missing = Bytes(u64::try_from(-left).unwrap_or(u64::MAX));
+    let missing = DisplayBytes(u64::try_from(-left).unwrap_or(u64::MAX));
     Err(Refusal::Conflict(format!(
         "the restore does not fit: a task gets {} from backup {} and is {missing} of disk space short, including a reserve of 5 %; delete data first, or use larger disks",
-        Bytes(added),
+        DisplayBytes(added),
         job.backup
     )))
 }

@@ -16,7 +16,6 @@ use crate::records::backup::ids::BackupId;
 pub enum DesiredCollections {
     /// All collections in the backup.
     All,
-    /// Only the named collections.
     Named(BTreeSet<CollectionName>),
 }
 
@@ -26,9 +25,9 @@ pub struct ChosenBackup {
     /// The backup to restore; `None` if no backup is usable.
     pub backup: Option<BackupId>,
     /// Whether the chosen backup is read and hashed before it is used, because a newer one is corrupt.
-    pub verify_first: bool,
+    pub verify_before_restore: bool,
     /// The newer backups that were skipped, newest first.
-    pub skipped: Vec<(BackupId, SkipReason)>,
+    pub skipped_newer_backups: Vec<(BackupId, SkipReason)>,
 }
 
 /// Why a backup is not chosen.
@@ -37,7 +36,7 @@ pub enum SkipReason {
     /// The backup is being deleted.
     Tombstoned,
     /// The backup is invalid or belongs to another cluster.
-    Foreign(String),
+    ForeignOrInvalid(String),
     /// The backup's records are unreadable.
     Unreadable(String),
     /// The backup has no manifest.
@@ -46,14 +45,12 @@ pub enum SkipReason {
     SingleCollectionOnly,
     /// These collections are missing from the backup.
     MissingCollection(BTreeSet<CollectionName>),
-    /// These collections are incomplete in the backup.
-    NotComplete(BTreeSet<CollectionName>),
-    /// These collections are corrupt in the backup.
-    Failed(BTreeSet<CollectionName>),
+    IncompleteCollections(BTreeSet<CollectionName>),
+    CorruptCollections(BTreeSet<CollectionName>),
     /// A restore from the backup has failed twice.
-    Abandoned,
+    RestoreFailedRepeatedly,
     /// Earlier backups have these collections, and no deletion was recorded.
-    CollectionsVanished(BTreeSet<CollectionName>),
+    MissingWithoutDeletionRecord(BTreeSet<CollectionName>),
     /// A newer Qdrant version created the backup, and the running version has not test-restored these collections.
     NewerQdrant(String, BTreeSet<CollectionName>),
 }
@@ -62,18 +59,18 @@ impl SkipReason {
     /// Whether the restore may fall back to an older backup automatically. It may if the skipped backup is corrupt or
     /// is not a full backup. Otherwise an operator must accept the loss: the backup may be only temporarily unreadable,
     /// or falling back would roll back every collection for the sake of one.
-    pub fn is_settled(&self) -> bool {
+    pub fn allows_automatic_fallback(&self) -> bool {
         match self {
             Self::Tombstoned
             | Self::Unfinished
             | Self::SingleCollectionOnly
-            | Self::Failed(_)
-            | Self::Abandoned => true,
-            Self::Foreign(_)
+            | Self::CorruptCollections(_)
+            | Self::RestoreFailedRepeatedly => true,
+            Self::ForeignOrInvalid(_)
             | Self::Unreadable(_)
             | Self::MissingCollection(_)
-            | Self::NotComplete(_)
-            | Self::CollectionsVanished(_)
+            | Self::IncompleteCollections(_)
+            | Self::MissingWithoutDeletionRecord(_)
             | Self::NewerQdrant(..) => false,
         }
     }
@@ -95,8 +92,11 @@ pub fn choose_backup_to_restore(
                 break;
             }
             Err(why) => {
-                choice.verify_first |= matches!(why, SkipReason::Failed(_) | SkipReason::Abandoned);
-                choice.skipped.push((backup.id, why));
+                choice.verify_before_restore |= matches!(
+                    why,
+                    SkipReason::CorruptCollections(_) | SkipReason::RestoreFailedRepeatedly
+                );
+                choice.skipped_newer_backups.push((backup.id, why));
             }
         }
     }
@@ -121,28 +121,34 @@ pub fn choose_after_total_loss(
         }
     }
     let contents = |id| backups.iter().find(|it| it.id == id)?.contents();
-    let mut choice =
-        choose_backup_to_restore(&backups, &DesiredCollections::All, &record.abandoned);
+    let mut choice = choose_backup_to_restore(
+        &backups,
+        &DesiredCollections::All,
+        &record.abandoned_backups,
+    );
     // Skip the upfront verification for a backup in the restic repository: one corrupt collection would disqualify the
     // whole backup, and each chunk is checked when it is read anyway.
-    choice.verify_first &= !choice
+    choice.verify_before_restore &= !choice
         .backup
         .and_then(contents)
-        .is_some_and(|it| it.is_in_repository);
-    for (id, why) in &mut choice.skipped {
+        .is_some_and(|it| it.is_in_restic_repository);
+    for (id, why) in &mut choice.skipped_newer_backups {
         // Do not roll back the other collections because of the corrupt ones.
-        if let SkipReason::Failed(bad) = why
+        if let SkipReason::CorruptCollections(bad) = why
             && contents(*id).is_some_and(|it| it.collections.len() > bad.len())
         {
-            *why = SkipReason::NotComplete(bad.clone());
+            *why = SkipReason::IncompleteCollections(bad.clone());
         }
     }
-    let unsettled = choice.skipped.iter().find(|(_, why)| !why.is_settled());
-    if let Some(&(newest, SkipReason::NotComplete(_))) = unsettled
-        && let Some(older) = older_sources(&backups, newest, &record.abandoned)
+    let unsettled = choice
+        .skipped_newer_backups
+        .iter()
+        .find(|(_, why)| !why.allows_automatic_fallback());
+    if let Some(&(newest, SkipReason::IncompleteCollections(_))) = unsettled
+        && let Some(older) = older_sources(&backups, newest, &record.abandoned_backups)
     {
-        choice.skipped.retain(|(id, _)| *id > newest);
-        (choice.backup, choice.verify_first) = (Some(newest), false);
+        choice.skipped_newer_backups.retain(|(id, _)| *id > newest);
+        (choice.backup, choice.verify_before_restore) = (Some(newest), false);
         return (choice, older);
     }
     (choice, BTreeMap::new())
@@ -176,11 +182,12 @@ fn older_sources(
         let desired = DesiredCollections::Named([name.clone()].into());
         let own = choose_backup_to_restore(&candidates, &desired, given_up);
         // Stop at a backup without the collection: in older backups, the name may refer to a different collection.
-        let passed =
-            |why: &SkipReason| why.is_settled() || matches!(why, SkipReason::NotComplete(_));
+        let passed = |why: &SkipReason| {
+            why.allows_automatic_fallback() || matches!(why, SkipReason::IncompleteCollections(_))
+        };
         let from = own
             .backup
-            .filter(|_| own.skipped.iter().all(|(_, why)| passed(why)))?;
+            .filter(|_| own.skipped_newer_backups.iter().all(|(_, why)| passed(why)))?;
         if from != newest {
             older.insert(name.clone(), from);
         }
@@ -194,7 +201,7 @@ fn may_be_good_somewhere(backups: &[CatalogedBackup], name: &CollectionName) -> 
             .collections
             .get(name)
             .is_some_and(|listed| listed.is_restorable()),
-        BackupState::Unreadable(_) | BackupState::Foreign(_) => true,
+        BackupState::Unreadable(_) | BackupState::ForeignOrInvalid(_) => true,
         BackupState::Unfinished { .. } | BackupState::EmptyDirectory => false,
     })
 }
@@ -213,11 +220,13 @@ fn usable(
         BackupState::Unfinished { .. } | BackupState::EmptyDirectory => {
             return Err(SkipReason::Unfinished);
         }
-        BackupState::Foreign(why) => return Err(SkipReason::Foreign(why.clone())),
+        BackupState::ForeignOrInvalid(why) => {
+            return Err(SkipReason::ForeignOrInvalid(why.clone()));
+        }
         BackupState::Unreadable(why) => return Err(SkipReason::Unreadable(why.clone())),
     };
     if given_up.contains(&backup.id) {
-        return Err(SkipReason::Abandoned);
+        return Err(SkipReason::RestoreFailedRepeatedly);
     }
     let names = match desired {
         DesiredCollections::Named(names) => names.clone(),
@@ -234,19 +243,19 @@ fn usable(
     if let Some(names) = which(&|name| entry(name).is_none()) {
         return Err(SkipReason::MissingCollection(names));
     }
-    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| !entry.complete)) {
-        return Err(SkipReason::NotComplete(names));
+    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| !entry.has_all_shards)) {
+        return Err(SkipReason::IncompleteCollections(names));
     }
     if let Some(names) = which(&|name| entry(name).is_some_and(|entry| entry.failed_verification)) {
-        return Err(SkipReason::Failed(names));
+        return Err(SkipReason::CorruptCollections(names));
     }
     if *desired == DesiredCollections::All {
         let fewer = restorable_missing(backups, backup.id, contents);
         if !fewer.is_empty() {
-            return Err(SkipReason::CollectionsVanished(fewer));
+            return Err(SkipReason::MissingWithoutDeletionRecord(fewer));
         }
     }
-    may_open(contents, &names)
+    check_qdrant_can_restore(contents, &names)
 }
 
 /// Checks that the running Qdrant may restore these collections. A backup from a newer Qdrant version needs a
@@ -254,7 +263,7 @@ fn usable(
 ///
 /// # Errors
 /// [`SkipReason::NewerQdrant`].
-pub fn may_open(
+pub fn check_qdrant_can_restore(
     contents: &BackupContents,
     names: &BTreeSet<CollectionName>,
 ) -> Result<(), SkipReason> {
@@ -274,7 +283,7 @@ pub fn may_open(
 
 /// The collections that are in earlier backups but missing from the newest full backup, with no recorded deletion. No
 /// newer backup is chosen automatically until an operator restores them or accepts their loss.
-pub fn unexplained_losses(backups: &[CatalogedBackup]) -> BTreeSet<CollectionName> {
+pub fn unexpectedly_missing_collections(backups: &[CatalogedBackup]) -> BTreeSet<CollectionName> {
     let newest = newest_full_backup(backups);
     newest.map_or_else(BTreeSet::new, |(id, contents)| {
         unexplained_missing(backups, id, contents)
@@ -318,15 +327,21 @@ impl fmt::Display for SkipReason {
         };
         match self {
             Self::Tombstoned => f.write_str("it is being deleted"),
-            Self::Foreign(why) => write!(f, "it is not a valid backup of this cluster: {why}"),
+            Self::ForeignOrInvalid(why) => {
+                write!(f, "it is not a valid backup of this cluster: {why}")
+            }
             Self::Unreadable(why) => write!(f, "it cannot be read: {why}"),
             Self::Unfinished => f.write_str("it is not finished"),
             Self::SingleCollectionOnly => f.write_str("it covers only one collection"),
             Self::MissingCollection(names) => write!(f, "it does not contain {}", list(names)),
-            Self::NotComplete(names) => write!(f, "it has incomplete collections: {}", list(names)),
-            Self::Failed(names) => write!(f, "it has corrupt collections: {}", list(names)),
-            Self::Abandoned => f.write_str("a restore from it failed twice"),
-            Self::CollectionsVanished(names) => write!(
+            Self::IncompleteCollections(names) => {
+                write!(f, "it has incomplete collections: {}", list(names))
+            }
+            Self::CorruptCollections(names) => {
+                write!(f, "it has corrupt collections: {}", list(names))
+            }
+            Self::RestoreFailedRepeatedly => f.write_str("a restore from it failed twice"),
+            Self::MissingWithoutDeletionRecord(names) => write!(
                 f,
                 "it is missing {}, which earlier backups contain, and no deletion was recorded: restore a specific \
                  backup with --backup",

@@ -15,28 +15,27 @@ use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 use crate::time::Utc;
 
-/// The key of [`RestoreDecision`] in Qdrant's cluster metadata.
-pub const DECISION_KEY: &str = "entrypoint.restore_wish";
+/// The key of [`OperatorRestoreDecision`] in Qdrant's cluster metadata.
+pub const DECISION_METADATA_KEY: &str = "entrypoint.restore_wish";
 
 /// An operator's decision, as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RestoreDecision {
-    /// Format of this record.
+pub struct OperatorRestoreDecision {
     pub format: u32,
     /// The decision applies only to the restore into this generation.
     pub generation: GenerationId,
-    /// The operator who decided.
-    pub by: String,
+    #[serde(rename = "by")]
+    pub decided_by: String,
     /// The time of the request, by the clock of the task that received it.
-    pub at: Utc,
-    /// The operator's choice.
+    #[serde(rename = "at")]
+    pub decided_at: Utc,
     #[serde(rename = "what")]
     pub choice: RestoreChoice,
     /// The collections that are lost as a result of this decision, as reported to the operator.
     #[serde(default)]
     #[serde(rename = "lost")]
-    pub lost_collections: BTreeSet<CollectionName>,
+    pub collections_accepted_as_lost: BTreeSet<CollectionName>,
 }
 
 /// The choices that an operator has.
@@ -54,38 +53,40 @@ pub enum RestoreChoice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecisionEffect {
     /// The decision is already applied, or is for another restore.
-    Nothing,
+    NoChange,
     /// Switch to this backup.
     UseBackup(BackupId),
     /// Delete the unrestored collections and finish the restore.
-    Accept,
+    AcceptLoss,
     /// The decision cannot be applied for this reason.
-    Refused(&'static str),
+    CannotApply(&'static str),
 }
 
 /// Determines how a decision changes the restore in `record`.
-pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> DecisionEffect {
+pub fn effect_of_decision(
+    record: &RestoreProgress,
+    decision: &OperatorRestoreDecision,
+) -> DecisionEffect {
     if decision.generation != record.generation || record.finished {
-        return DecisionEffect::Nothing;
+        return DecisionEffect::NoChange;
     }
     match decision.choice {
-        RestoreChoice::AcceptLoss if record.loss_accepted_by.is_some() => DecisionEffect::Nothing,
-        RestoreChoice::AcceptLoss => DecisionEffect::Accept,
+        RestoreChoice::AcceptLoss if record.loss_accepted_by.is_some() => DecisionEffect::NoChange,
+        RestoreChoice::AcceptLoss => DecisionEffect::AcceptLoss,
         RestoreChoice::UseBackup(backup) if record.backup == Some(backup) => {
-            DecisionEffect::Nothing
+            DecisionEffect::NoChange
         }
-        RestoreChoice::UseBackup(backup) if record.abandoned.contains(&backup) => {
-            DecisionEffect::Refused(
+        RestoreChoice::UseBackup(backup) if record.abandoned_backups.contains(&backup) => {
+            DecisionEffect::CannotApply(
                 "that backup is corrupt: choose another one with --backup, or use --accept-loss",
             )
         }
         RestoreChoice::UseBackup(backup)
-            if record
-                .corrupt_collections
-                .iter()
-                .any(|(of, name)| *of == backup && !decision.lost_collections.contains(name)) =>
+            if record.corrupt_collections.iter().any(|(of, name)| {
+                *of == backup && !decision.collections_accepted_as_lost.contains(name)
+            }) =>
         {
-            DecisionEffect::Refused(
+            DecisionEffect::CannotApply(
                 "a collection in that backup is corrupt: repeat the request to restore the backup without it, or choose another backup",
             )
         }
@@ -98,15 +99,15 @@ pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> Decisi
 ///
 /// # Errors
 /// The message names the other collections.
-pub fn loses_only_listed(
+pub fn check_no_unreported_loss(
     record: &RestoreProgress,
-    decision: &RestoreDecision,
+    decision: &OperatorRestoreDecision,
 ) -> Result<(), Obstacle> {
     let unlisted: Vec<_> = record
         .collections
         .iter()
         .filter(|(_, at)| !matches!(at, CollectionProgress::Done { .. }))
-        .filter(|(name, _)| !decision.lost_collections.contains(name))
+        .filter(|(name, _)| !decision.collections_accepted_as_lost.contains(name))
         .map(|(name, _)| name.to_string())
         .collect();
     match unlisted.is_empty() {
@@ -121,13 +122,13 @@ pub fn loses_only_listed(
 
 /// Whether a backup is chosen or a collection is restored. The loss can then always be accepted, so that a restore that
 /// cannot finish has a way out.
-pub fn has_chosen_or_restored(record: &RestoreProgress) -> bool {
+pub fn has_restore_begun(record: &RestoreProgress) -> bool {
     let mut all = record.collections.values();
     record.backup.is_some() || all.any(|at| matches!(at, CollectionProgress::Done { .. }))
 }
 
 /// Checks that the loss may be accepted in a cluster that has no data of its own. It may not while a backup is intact,
-/// unless [`has_chosen_or_restored`].
+/// unless [`has_restore_begun`].
 ///
 /// # Errors
 /// The message names the command that restores the newest intact backup.
@@ -136,10 +137,12 @@ pub fn may_start_empty(
     backups: &[CatalogedBackup],
 ) -> Result<(), Obstacle> {
     let intact = backups.iter().filter(|backup| {
-        !backup.tombstoned && !record.abandoned.contains(&backup.id) && has_intact(record, backup)
+        !backup.tombstoned
+            && !record.abandoned_backups.contains(&backup.id)
+            && has_intact(record, backup)
     });
     match intact.map(|backup| backup.id).max() {
-        Some(id) if !has_chosen_or_restored(record) => Err(format!(
+        Some(id) if !has_restore_begun(record) => Err(format!(
             "--accept-loss would start an empty cluster, but backup {id} has intact collections: run `entrypoint \
              restore --backup {id}`"
         )

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
-use crate::backup::restore::decision::{RestoreChoice, RestoreDecision};
+use crate::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
@@ -39,10 +39,10 @@ pub fn deletions_to_record(
 /// The collections that count as deleted when they are missing, even though no backup of this generation lists them.
 /// These are the collections that disaster recovery restored, and those whose loss an operator accepted in a decision
 /// that has taken effect.
-pub fn accepted_as_deleted(
+pub fn counted_as_deleted_if_missing(
     generation: &GenerationId,
     restore: Option<&RestoreProgress>,
-    decision: Option<&RestoreDecision>,
+    decision: Option<&OperatorRestoreDecision>,
 ) -> BTreeSet<CollectionName> {
     let restore = restore.filter(|record| record.generation == *generation && record.finished);
     let brought_back = restore.into_iter().flat_map(|record| &record.collections);
@@ -60,7 +60,7 @@ pub fn accepted_as_deleted(
     accepted.extend(
         decision
             .into_iter()
-            .flat_map(|decision| decision.lost_collections.clone()),
+            .flat_map(|decision| decision.collections_accepted_as_lost.clone()),
     );
     accepted
 }

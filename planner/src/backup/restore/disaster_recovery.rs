@@ -17,46 +17,48 @@ use crate::names::{CollectionName, ShardId};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::{BackupManifest, CollectionEntry, FileEntry};
+use crate::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use crate::records::{CollectionProgress, FORMAT, RestoreProgress};
 use crate::repair::cluster_view::{ClusterView, Collection};
 
 /// How many times a backup may be found corrupt before the restore falls back to an older one.
-pub const MAX_ATTEMPTS: u32 = 2;
+pub const MAX_CORRUPT_BACKUP_ATTEMPTS: u32 = 2;
 
 /// The next step of disaster recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreStep {
     /// The restore is finished and the cluster may serve.
-    Finished,
+    AlreadyFinished,
     ChooseBackup,
     /// Delete these collections, which are abandoned or not in the chosen backup.
-    DeleteLeftovers(Vec<CollectionName>),
+    DeleteLeftoverCollections(Vec<CollectionName>),
     /// Create this collection, load its replicas and compare them.
     RestoreCollection(BackupId, CollectionName),
     /// Restore the aliases and mark the restore as finished. The backup is `None` if an operator accepted the loss
     /// before one was chosen.
-    Finish(Option<BackupId>),
+    RestoreAliasesAndFinish(Option<BackupId>),
 }
 
 /// Derives the next step of disaster recovery from its recorded progress.
 pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     if record.finished {
-        return RestoreStep::Finished;
+        return RestoreStep::AlreadyFinished;
     }
     let all = record.collections.iter();
     let failed = all.filter(|(_, at)| matches!(at, CollectionProgress::Failed(_)));
     let failed: Vec<_> = failed.map(|(name, _)| name.clone()).collect();
     if !failed.is_empty() {
-        return RestoreStep::DeleteLeftovers(failed);
+        return RestoreStep::DeleteLeftoverCollections(failed);
     }
     match (
         record.backup,
         pending_collections(record).into_iter().next(),
     ) {
         (_, Some((backup, name))) => RestoreStep::RestoreCollection(backup, name),
-        (Some(backup), None) => RestoreStep::Finish(Some(backup)),
-        (None, None) if record.loss_accepted_by.is_some() => RestoreStep::Finish(None),
+        (Some(backup), None) => RestoreStep::RestoreAliasesAndFinish(Some(backup)),
+        (None, None) if record.loss_accepted_by.is_some() => {
+            RestoreStep::RestoreAliasesAndFinish(None)
+        }
         (None, None) => RestoreStep::ChooseBackup,
     }
 }
@@ -84,7 +86,7 @@ pub fn pending_collections(record: &RestoreProgress) -> Vec<(BackupId, Collectio
 /// Returns the restore progress after Qdrant has rejected all pending collections: they are left out so that the others
 /// can be served. Returns `None` if nothing is restored yet, because the cause is then unlikely to be one collection,
 /// and an empty cluster is of no use.
-pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
+pub fn without_rejected_collections(record: &RestoreProgress) -> Option<RestoreProgress> {
     let mut record = record.clone();
     let mut restored = false;
     for at in record.collections.values_mut() {
@@ -104,8 +106,8 @@ pub fn initial_progress(generation: GenerationId) -> RestoreProgress {
         backup: None,
         fallback_backups: BTreeMap::new(),
         collections: BTreeMap::new(),
-        attempts: 0,
-        abandoned: BTreeSet::new(),
+        times_found_corrupt: 0,
+        abandoned_backups: BTreeSet::new(),
         corrupt_collections: BTreeSet::new(),
         finished: false,
         loss_accepted_by: None,
@@ -138,9 +140,9 @@ pub fn progress_of_generation(
 
 /// Returns the restore progress after choosing this backup: its intact collections are pending, and any other
 /// collections from a previously chosen backup are marked for deletion.
-pub fn with_backup(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProgress {
-    let good = |there: &&CollectionEntry| {
-        there.complete
+pub fn with_chosen_backup(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProgress {
+    let good = |there: &&ManifestCollection| {
+        there.has_all_shards
             && !record
                 .corrupt_collections
                 .contains(&(manifest.backup, there.name.clone()))
@@ -163,19 +165,19 @@ pub fn with_backup(record: &RestoreProgress, manifest: &BackupManifest) -> Resto
         backup: Some(manifest.backup),
         fallback_backups: BTreeMap::new(),
         collections,
-        attempts: 0,
+        times_found_corrupt: 0,
         ..record.clone()
     }
 }
 
-/// Returns the restore progress after choosing this backup, like [`with_backup`], but takes the collections in `older` from
+/// Returns the restore progress after choosing this backup, like [`with_chosen_backup`], but takes the collections in `older` from
 /// older backups. A collection that is already restored from the right backup stays restored.
 pub fn with_backup_and_fallbacks(
     record: &RestoreProgress,
     manifest: &BackupManifest,
     older: BTreeMap<CollectionName, BackupId>,
 ) -> RestoreProgress {
-    let mut after = with_backup(record, manifest);
+    let mut after = with_chosen_backup(record, manifest);
     after.collections.extend(
         older
             .keys()
@@ -242,17 +244,17 @@ pub fn marked_finished(record: &RestoreProgress) -> RestoreProgress {
 /// that was not chosen yet is abandoned immediately. Collections restored from an abandoned backup are restored again.
 pub fn with_backup_corrupt(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, bool) {
     let mut record = record.clone();
-    record.attempts = record.attempts.saturating_add(1);
+    record.times_found_corrupt = record.times_found_corrupt.saturating_add(1);
     let chosen = record.backup == Some(backup)
         || record
             .fallback_backups
             .values()
             .any(|older| *older == backup);
-    if chosen && record.attempts < MAX_ATTEMPTS {
+    if chosen && record.times_found_corrupt < MAX_CORRUPT_BACKUP_ATTEMPTS {
         return (record, false);
     }
-    record.abandoned.insert(backup);
-    record.attempts = 0;
+    record.abandoned_backups.insert(backup);
+    record.times_found_corrupt = 0;
     if chosen {
         record.backup = None;
         record.fallback_backups.clear();
@@ -266,32 +268,32 @@ pub fn with_backup_corrupt(record: &RestoreProgress, backup: BackupId) -> (Resto
 /// Records that a collection is corrupt in `backup`. Unlike [`with_backup_corrupt`], this abandons only that collection if the
 /// restore has several. Backups in the restic repository share chunks, so one corrupt chunk would otherwise roll every
 /// collection back to before that chunk was written.
-pub fn collection_failed(
+pub fn with_collection_corrupt(
     record: &RestoreProgress,
     backup: BackupId,
     name: &CollectionName,
 ) -> (RestoreProgress, bool) {
     match record.collections.len() > 1 {
-        true => collections_failed(record, [(backup, name.clone())].into()),
+        true => with_collections_corrupt(record, [(backup, name.clone())].into()),
         false => with_backup_corrupt(record, backup),
     }
 }
 
 /// Returns the restore progress after the collections in `bad` were found corrupt, and whether their retries are
 /// exhausted. If so, a backup is chosen again, and `older` records which backup each restored collection came from.
-pub fn collections_failed(
+pub fn with_collections_corrupt(
     record: &RestoreProgress,
     bad: BTreeSet<(BackupId, CollectionName)>,
 ) -> (RestoreProgress, bool) {
     let mut after = record.clone();
-    after.attempts = after.attempts.saturating_add(1);
-    if after.attempts < MAX_ATTEMPTS {
+    after.times_found_corrupt = after.times_found_corrupt.saturating_add(1);
+    if after.times_found_corrupt < MAX_CORRUPT_BACKUP_ATTEMPTS {
         return (after, false);
     }
     after.fallback_backups = restored_collections(record)
         .map(|(name, from)| (name.clone(), from))
         .collect();
-    (after.backup, after.attempts) = (None, 0);
+    (after.backup, after.times_found_corrupt) = (None, 0);
     after.corrupt_collections.extend(bad);
     (after, true)
 }
@@ -318,7 +320,7 @@ pub type CollectionUuids = BTreeMap<CollectionName, String>;
 ///
 /// # Errors
 /// The state of a collection is unknown.
-pub fn lost_collections(
+pub fn collections_lost_since_restore(
     view: &ClusterView,
     there: &CollectionUuids,
     record: &RestoreProgress,
@@ -327,11 +329,11 @@ pub fn lost_collections(
         CollectionProgress::Done { uuid } => (name, Some(uuid)),
         _ => (name, None),
     });
-    lost_among(view, there, made)
+    lost_collections_among(view, there, made)
 }
 
 /// The collections in `made` that are missing, have a different uuid, or have a shard without a live Active replica.
-pub(super) fn lost_among<'a>(
+pub(super) fn lost_collections_among<'a>(
     view: &ClusterView,
     there: &CollectionUuids,
     made: impl Iterator<Item = (&'a CollectionName, Option<&'a String>)>,
@@ -373,13 +375,12 @@ pub enum DeletionRefusal {
     OtherGeneration,
     /// The restore is finished, so clients may be using the collection.
     #[display("the restore is finished")]
-    Finished,
+    RestoreFinished,
     /// The collection is not in the record.
     #[display("the restore did not create it")]
-    NotOurs,
-    /// The collection is fully restored.
+    NotPartOfRestore,
     #[display("it is already restored")]
-    Done,
+    CollectionRestored,
 }
 
 /// Checks that the restore may delete this collection. It may delete only its own unfinished collections, and only in a
@@ -387,7 +388,7 @@ pub enum DeletionRefusal {
 ///
 /// # Errors
 /// [`DeletionRefusal`].
-pub fn may_delete(
+pub fn may_delete_collection(
     record: &RestoreProgress,
     ours: &GenerationId,
     name: &CollectionName,
@@ -396,11 +397,11 @@ pub fn may_delete(
         return Err(DeletionRefusal::OtherGeneration);
     }
     if record.finished {
-        return Err(DeletionRefusal::Finished);
+        return Err(DeletionRefusal::RestoreFinished);
     }
     match record.collections.get(name) {
-        None => Err(DeletionRefusal::NotOurs),
-        Some(CollectionProgress::Done { .. }) => Err(DeletionRefusal::Done),
+        None => Err(DeletionRefusal::NotPartOfRestore),
+        Some(CollectionProgress::Done { .. }) => Err(DeletionRefusal::CollectionRestored),
         Some(CollectionProgress::Pending | CollectionProgress::Failed(_)) => Ok(()),
     }
 }
@@ -409,7 +410,7 @@ pub fn may_delete(
 ///
 /// # Errors
 /// Cluster formation is incomplete, or tasks are missing.
-pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obstacle> {
+pub fn check_enough_tasks_joined(view: &ClusterView, late: bool) -> Result<(), Obstacle> {
     if !view.service.reached_initial_size {
         return Err("initial cluster formation is not complete".into());
     }
@@ -427,13 +428,15 @@ pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obsta
 pub fn has_all_desired_tasks(view: &ClusterView) -> bool {
     let enough = |desired| desired > 0 && here(view) >= desired;
     let service = &view.service;
-    !service.reached_initial_size && service.from_ecs && view.desired_tasks.is_some_and(enough)
+    !service.reached_initial_size
+        && service.is_desired_count_from_ecs
+        && view.desired_tasks.is_some_and(enough)
 }
 
 fn here(view: &ClusterView) -> usize {
     view.peers
         .values()
-        .filter(|peer| peer.is_eligible())
+        .filter(|peer| peer.is_eligible_for_replicas())
         .count()
 }
 
@@ -445,10 +448,10 @@ pub type ReplicaHolders = BTreeMap<ShardId, BTreeSet<PeerId>>;
 ///
 /// # Errors
 /// The reason why placement is not finished.
-pub fn replicas_are_placed(
+pub fn replica_holders_once_placed(
     view: &ClusterView,
     name: &CollectionName,
-    desired: &CollectionEntry,
+    desired: &ManifestCollection,
 ) -> Result<ReplicaHolders, Obstacle> {
     holders_with_up_to(here(view), view, name, desired)
 }
@@ -458,10 +461,10 @@ pub fn replicas_are_placed(
 ///
 /// # Errors
 /// The reason why the replicas cannot be compared yet.
-pub fn loaded_holders(
+pub fn restored_replica_holders(
     view: &ClusterView,
     name: &CollectionName,
-    desired: &CollectionEntry,
+    desired: &ManifestCollection,
 ) -> Result<ReplicaHolders, Obstacle> {
     holders_with_up_to(1, view, name, desired)
 }
@@ -471,7 +474,7 @@ fn holders_with_up_to(
     peers: usize,
     view: &ClusterView,
     name: &CollectionName,
-    desired: &CollectionEntry,
+    desired: &ManifestCollection,
 ) -> Result<ReplicaHolders, Obstacle> {
     let there = match &view.collections {
         Observed::Unknown(why) => return Err(why.clone().into()),
@@ -532,19 +535,18 @@ fn holders(
     Ok(holders)
 }
 
-/// The point counts of a shard's replicas, which disagree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopiesDiffer(BTreeMap<PeerId, u64>);
+pub struct ReplicaPointCountsDiffer(BTreeMap<PeerId, u64>);
 
 /// How the restored point count compares with the counts recorded during the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointCountCheck {
     /// The count is within the range of the counts before and after the snapshot.
-    Agrees,
+    WithinRecordedRange,
     /// The count is outside that range. The file matches the manifest's hash, so the cause is concurrent deletes or an
     /// estimated count. This is logged, but is no reason to prefer an older backup. Even zero is plausible: the last
     /// point may have been deleted before the snapshot, and another written after it.
-    Differs {
+    OutsideRecordedRange {
         /// The number of restored points.
         restored: u64,
     },
@@ -553,22 +555,25 @@ pub enum PointCountCheck {
 /// Compares the point counts of a shard's replicas with each other and with the backup.
 ///
 /// # Errors
-/// [`CopiesDiffer`] if the counts disagree or there is no replica.
+/// [`ReplicaPointCountsDiffer`] if the counts disagree or there is no replica.
 pub fn compare_point_counts(
-    file: &FileEntry,
+    file: &ManifestSnapshotEntry,
     counts: &BTreeMap<PeerId, u64>,
-) -> Result<PointCountCheck, CopiesDiffer> {
+) -> Result<PointCountCheck, ReplicaPointCountsDiffer> {
     let restored = match (counts.values().min(), counts.values().max()) {
         (Some(least), Some(most)) if least == most => *least,
         // Tolerate estimated counts that differ during optimization. A replica that was never restored would be empty.
-        (Some(least), Some(most)) if file.is_estimated() && *least > most / 2 => *least,
-        _ => return Err(CopiesDiffer(counts.clone())),
+        (Some(least), Some(most)) if file.is_point_count_estimated() && *least > most / 2 => *least,
+        _ => return Err(ReplicaPointCountsDiffer(counts.clone())),
     };
-    let (before, after) = (file.points_before.points, file.points_after.points);
+    let (before, after) = (
+        file.points_before_snapshot.points,
+        file.points_after_snapshot.points,
+    );
     let between = (before.min(after)..=before.max(after)).contains(&restored);
     Ok(match between {
-        true => PointCountCheck::Agrees,
-        false => PointCountCheck::Differs { restored },
+        true => PointCountCheck::WithinRecordedRange,
+        false => PointCountCheck::OutsideRecordedRange { restored },
     })
 }
 
@@ -577,7 +582,7 @@ fn list(shards: &BTreeSet<ShardId>) -> String {
     shards.join(", ")
 }
 
-impl fmt::Display for CopiesDiffer {
+impl fmt::Display for ReplicaPointCountsDiffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts: Vec<_> = self
             .0

@@ -9,13 +9,13 @@ use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
+use crate::records::backup::{BackupManifest, BackupScope, BackupTrigger};
 
 /// The aliases of the restored cluster. `manifests` are those of the source backups.
 ///
 /// The newest backup decides, unless an alias points to a collection restored from an older backup in which that alias
 /// still pointed elsewhere: the collection may have been only partially loaded at that time.
-pub fn aliases(
+pub fn aliases_to_restore(
     record: &RestoreProgress,
     manifests: &[BackupManifest],
 ) -> BTreeMap<String, CollectionName> {
@@ -24,7 +24,7 @@ pub fn aliases(
         let manifest = manifests
             .iter()
             .find(|manifest| manifest.backup == backup)?;
-        let target = &manifest.named(alias)?.name;
+        let target = &manifest.collection_by_name_or_alias(alias)?.name;
         restored.contains_key(target).then_some(target)
     };
     let mut oldest_first: Vec<_> = manifests.iter().collect();
@@ -95,9 +95,13 @@ pub fn fallback_warnings(
 
 /// Says from when writes are missing after a restore of `chosen`. None are if it is the final backup of the `previous`
 /// generation: a later generation may have served without making a backup.
-pub fn lost_writes(chosen: &BackupManifest, previous: Option<&GenerationId>) -> Option<String> {
-    let is_final = chosen.origin == BackupOrigin::Final && chosen.scope == BackupScope::All;
-    if is_final && previous == Some(&chosen.source.generation) {
+pub fn lost_writes_warning(
+    chosen: &BackupManifest,
+    previous: Option<&GenerationId>,
+) -> Option<String> {
+    let is_final =
+        chosen.trigger == BackupTrigger::Final && chosen.scope == BackupScope::AllCollections;
+    if is_final && previous == Some(&chosen.provenance.generation) {
         return None;
     }
     let files = chosen.collections.iter().flat_map(|entry| &entry.files);

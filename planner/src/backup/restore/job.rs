@@ -8,12 +8,14 @@
 
 use derive_more::Display;
 
-use crate::backup::restore::disaster_recovery::{CollectionUuids, MAX_ATTEMPTS, lost_among};
+use crate::backup::restore::disaster_recovery::{
+    CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
+};
 use crate::backup::restore::replicas::COLLECTIONS_PER_BATCH;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
-use crate::records::{JobCollectionState, NameChange, RestoreJob, RestoreJobState};
+use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState};
 use crate::repair::cluster_view::ClusterView;
 
 /// The next step of a manual restore.
@@ -22,15 +24,15 @@ pub enum JobStep {
     /// The restore job has finished or failed.
     Ended,
     /// Record that these collections are being restored, before any of them is created.
-    Begin(Vec<CollectionName>),
+    MarkCollectionsRestoring(Vec<CollectionName>),
     /// Restore or resume these collections.
     RestoreCollections(Vec<CollectionName>),
     /// Check the restored collections once more before assigning aliases.
-    Check,
+    RecheckRestoredCollections,
     /// Remove the job's token from the restored collections' metadata, and assign the aliases.
     AssignAliases,
     /// Delete these collections, then fail the job with this reason.
-    Undo(Vec<CollectionName>, String),
+    RollBack(Vec<CollectionName>, String),
 }
 
 /// Derives the next step from the job's record.
@@ -38,12 +40,12 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     match &job.state {
         RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Ended,
         RestoreJobState::AssigningAliases => JobStep::AssignAliases,
-        RestoreJobState::Undoing(why) => {
+        RestoreJobState::RollingBack(why) => {
             let begun = job
                 .collections
                 .iter()
-                .filter(|(_, p)| p.state != JobCollectionState::Waiting);
-            JobStep::Undo(begun.map(|(name, _)| name.clone()).collect(), why.clone())
+                .filter(|(_, p)| p.state != JobCollectionState::NotStarted);
+            JobStep::RollBack(begun.map(|(name, _)| name.clone()).collect(), why.clone())
         }
         RestoreJobState::Running => {
             // Finish partially restored collections before starting new ones, so that only a few exist at a time.
@@ -60,11 +62,11 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
             };
             match (
                 batch(JobCollectionState::Restoring),
-                batch(JobCollectionState::Waiting),
+                batch(JobCollectionState::NotStarted),
             ) {
                 (Some(names), _) => JobStep::RestoreCollections(names),
-                (None, Some(names)) => JobStep::Begin(names),
-                (None, None) => JobStep::Check,
+                (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
+                (None, None) => JobStep::RecheckRestoredCollections,
             }
         }
     }
@@ -84,13 +86,13 @@ pub fn with_collection_state(
 }
 
 /// Returns the restore job with a new state. Ending a job clears the fields that older releases cannot read.
-pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
+pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     let mut job = RestoreJob {
         state,
         ..job.clone()
     };
     if job.has_ended() {
-        job.source = None;
+        job.source_store = None;
         job.collections
             .values_mut()
             .for_each(|piece| piece.existing_collection = None);
@@ -98,12 +100,14 @@ pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     job
 }
 
-/// Returns the restore job after its backup was found corrupt. The job is rolled back after [`TRIES`] failures.
+/// Returns the restore job after its backup was found corrupt. The job is rolled back after [`MAX_CORRUPT_BACKUP_ATTEMPTS`] failures.
 pub fn with_backup_corrupt(job: &RestoreJob, why: &str) -> RestoreJob {
     let mut job = job.clone();
-    job.attempts = job.attempts.saturating_add(1);
-    if job.attempts >= MAX_ATTEMPTS && job.state == RestoreJobState::Running {
-        job.state = RestoreJobState::Undoing(why.to_owned());
+    job.times_found_corrupt = job.times_found_corrupt.saturating_add(1);
+    if job.times_found_corrupt >= MAX_CORRUPT_BACKUP_ATTEMPTS
+        && job.state == RestoreJobState::Running
+    {
+        job.state = RestoreJobState::RollingBack(why.to_owned());
     }
     job
 }
@@ -112,10 +116,10 @@ pub fn with_backup_corrupt(job: &RestoreJob, why: &str) -> RestoreJob {
 ///
 /// # Errors
 /// The job has already ended.
-pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
+pub fn with_job_cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
     let state = match job.state {
-        RestoreJobState::Running | RestoreJobState::Undoing(_) => {
-            RestoreJobState::Undoing(format!("cancelled by {by}"))
+        RestoreJobState::Running | RestoreJobState::RollingBack(_) => {
+            RestoreJobState::RollingBack(format!("cancelled by {by}"))
         }
         RestoreJobState::AssigningAliases => RestoreJobState::Failed(format!(
             "cancelled by {by} while aliases were being assigned; the restored collections are kept"
@@ -124,67 +128,68 @@ pub fn cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str>
             return Err("the restore has already ended");
         }
     };
-    Ok(in_state(job, state))
+    Ok(with_job_state(job, state))
 }
 
 /// Why a restore job must not delete or replace a collection.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum JobDeletionRefusal {
+pub enum CollectionDeletionRefusal {
     /// The job is assigning aliases or has ended.
     #[display("the restore can no longer be rolled back")]
-    Ended,
+    JobFinishingOrEnded,
     /// The collection is not part of the job, or the job has not started on it.
     #[display("the restore did not create it")]
-    NotOurs,
-    /// The collection is fully restored.
+    NotStartedByJob,
     #[display("it is already restored")]
-    Done,
+    CollectionRestored,
     /// The collection's metadata does not hold this job's token ([`crate::records::MARK`]).
     #[display(
         "the collection's metadata does not contain this restore's marker, so the restore did not create it"
     )]
     NoJobToken,
-    /// The request did not ask to replace the collection.
     #[display("the restore request did not ask to replace the collection")]
-    NotRequested,
+    ReplaceNotRequested,
     /// Some of the job's collections are not restored yet.
     #[display("not all collections are restored yet")]
     NotAllRestored,
     /// The collection's uuid has changed since the request.
     #[display("the collection was recreated after the restore was requested")]
     UuidChanged,
-    /// The collection is one of the job's own.
     #[display("this restore created it")]
-    Restored,
+    CreatedByThisJob,
 }
 
 /// Checks that the job may delete one of its own collections. `mark` is the collection's [`crate::records::MARK`],
 /// freshly read.
 ///
 /// # Errors
-/// [`JobDeletionRefusal`].
-pub fn may_delete(
+/// [`CollectionDeletionRefusal`].
+pub fn may_delete_own_collection(
     job: &RestoreJob,
     name: &CollectionName,
     mark: Option<&Token>,
-) -> Result<(), JobDeletionRefusal> {
+) -> Result<(), CollectionDeletionRefusal> {
     let undoing = match job.state {
         RestoreJobState::Running => false,
-        RestoreJobState::Undoing(_) => true,
+        RestoreJobState::RollingBack(_) => true,
         RestoreJobState::AssigningAliases
         | RestoreJobState::Finished
         | RestoreJobState::Failed(_) => {
-            return Err(JobDeletionRefusal::Ended);
+            return Err(CollectionDeletionRefusal::JobFinishingOrEnded);
         }
     };
     match job.collections.get(name).map(|piece| &piece.state) {
-        None | Some(JobCollectionState::Waiting) => return Err(JobDeletionRefusal::NotOurs),
-        Some(JobCollectionState::Done { .. }) if !undoing => return Err(JobDeletionRefusal::Done),
+        None | Some(JobCollectionState::NotStarted) => {
+            return Err(CollectionDeletionRefusal::NotStartedByJob);
+        }
+        Some(JobCollectionState::Done { .. }) if !undoing => {
+            return Err(CollectionDeletionRefusal::CollectionRestored);
+        }
         Some(JobCollectionState::Done { .. } | JobCollectionState::Restoring) => {}
     }
     match mark == Some(&job.token) {
         true => Ok(()),
-        false => Err(JobDeletionRefusal::NoJobToken),
+        false => Err(CollectionDeletionRefusal::NoJobToken),
     }
 }
 
@@ -192,44 +197,46 @@ pub fn may_delete(
 /// replaces. `uuid` and `mark` are those of `old`, freshly read.
 ///
 /// # Errors
-/// [`JobDeletionRefusal`].
-pub fn may_replace(
+/// [`CollectionDeletionRefusal`].
+pub fn may_replace_collection(
     job: &RestoreJob,
     piece: &CollectionName,
     old: &CollectionName,
     uuid: &str,
     mark: Option<&Token>,
-) -> Result<(), JobDeletionRefusal> {
+) -> Result<(), CollectionDeletionRefusal> {
     if job.state != RestoreJobState::AssigningAliases {
-        return Err(JobDeletionRefusal::NotAllRestored);
+        return Err(CollectionDeletionRefusal::NotAllRestored);
     }
     if job
         .collections
         .values()
         .any(|piece| !matches!(piece.state, JobCollectionState::Done { .. }))
     {
-        return Err(JobDeletionRefusal::NotAllRestored);
+        return Err(CollectionDeletionRefusal::NotAllRestored);
     }
     if job.collections.contains_key(old) || mark == Some(&job.token) {
-        return Err(JobDeletionRefusal::Restored);
+        return Err(CollectionDeletionRefusal::CreatedByThisJob);
     }
     let Some(piece) = job.collections.get(piece) else {
-        return Err(JobDeletionRefusal::NotOurs);
+        return Err(CollectionDeletionRefusal::NotStartedByJob);
     };
-    match &piece.name_change {
+    match &piece.name_takeover {
         // Without a uuid, the old collection is indistinguishable from a recreated one.
-        NameChange::Replace { uuid: desired }
+        NameTakeover::ReplaceExisting { uuid: desired }
             if piece.existing_name() == old && !desired.is_empty() =>
         {
             match desired == uuid {
                 true => Ok(()),
-                false => Err(JobDeletionRefusal::UuidChanged),
+                false => Err(CollectionDeletionRefusal::UuidChanged),
             }
         }
-        NameChange::Nothing
-        | NameChange::TakeFreeName
-        | NameChange::SwitchAlias
-        | NameChange::Replace { .. } => Err(JobDeletionRefusal::NotRequested),
+        NameTakeover::NoTakeover
+        | NameTakeover::AliasUnusedOriginalName
+        | NameTakeover::SwitchAlias
+        | NameTakeover::ReplaceExisting { .. } => {
+            Err(CollectionDeletionRefusal::ReplaceNotRequested)
+        }
     }
 }
 
@@ -238,7 +245,7 @@ pub fn may_replace(
 ///
 /// # Errors
 /// The state of a collection is unknown.
-pub fn lost_collections(
+pub fn collections_to_restore_again(
     view: &ClusterView,
     uuids: &CollectionUuids,
     job: &RestoreJob,
@@ -250,5 +257,5 @@ pub fn lost_collections(
             JobCollectionState::Done { uuid } => (name, Some(uuid)),
             _ => (name, None),
         });
-    lost_among(view, uuids, made)
+    lost_collections_among(view, uuids, made)
 }

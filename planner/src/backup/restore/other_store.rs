@@ -15,7 +15,7 @@ use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 ///
 /// # Errors
 /// Fails if `outdated` names a task that does not support it.
-pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
+pub fn ensure_supported_by_all_tasks(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
         Err(Refusal::Conflict(format!(
             "task {task} runs a version that does not support --from; retry when the rolling update has finished"
@@ -28,7 +28,7 @@ pub fn ensure_supported(outdated: Option<&TaskId>) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// There is no store at `url`, or it is this cluster's own: retention would not know that a restore is reading it.
-pub fn source_store(
+pub fn validate_source_store(
     url: &str,
     cluster: Option<StoreId>,
     own_url: &str,
@@ -41,14 +41,14 @@ pub fn source_store(
                --from, and if that is a directory, mount it on every task";
     Ok(SourceStore {
         url: url.to_owned(),
-        cluster: cluster.ok_or_else(|| Refusal::NotFound(why.to_owned()))?,
+        store_id: cluster.ok_or_else(|| Refusal::NotFound(why.to_owned()))?,
     })
 }
 
 /// The manifest of a backup in `source`, if that backup can still be restored.
 ///
 /// # Errors
-/// [`Refusal::Unreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
+/// [`Refusal::BodyUnreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
 pub fn restorable_manifest(
     source: &SourceStore,
     backup: BackupId,
@@ -62,42 +62,42 @@ pub fn restorable_manifest(
             )))
         }
         (RecordRead::Unreadable(why), _) | (_, RecordRead::Unreadable(why)) => {
-            Err(Refusal::Unreadable(why))
+            Err(Refusal::StateUnreadable(why))
         }
         (RecordRead::Invalid(why), _) => Err(Refusal::Conflict(format!(
             "{why}; choose another backup with --backup"
         ))),
-        (RecordRead::Valid(manifest), _) if manifest.source.cluster == source.cluster => {
+        (RecordRead::Valid(manifest), _) if manifest.provenance.store_id == source.store_id => {
             Ok(manifest)
         }
         (RecordRead::Valid(manifest), _) => Err(Refusal::Conflict(format!(
             "backup {backup} belongs to cluster {}, not to {}; mount the same store on every task",
-            manifest.source.cluster, source.cluster
+            manifest.provenance.store_id, source.store_id
         ))),
     }
 }
 
 /// The other cluster's store, while the restore job still reads it. Alias assignment and rollback do not need it.
-pub fn store_to_read(job: &RestoreJob) -> Option<&SourceStore> {
+pub fn source_store_in_use(job: &RestoreJob) -> Option<&SourceStore> {
     let is_running = job.state == RestoreJobState::Running;
-    job.source.as_ref().filter(|_| is_running)
+    job.source_store.as_ref().filter(|_| is_running)
 }
 
 /// The other cluster's store from which a task may serve files, if `token` and `backup` match the recorded restore job.
-pub fn store_to_serve<'a>(
+pub fn store_to_serve_files_from<'a>(
     job: &'a RestoreJob,
     token: &Token,
     backup: BackupId,
 ) -> Option<&'a SourceStore> {
-    store_to_read(job).filter(|_| job.token == *token && job.backup == backup)
+    source_store_in_use(job).filter(|_| job.token == *token && job.backup == backup)
 }
 
 /// The backup of this cluster that retention must keep for the job.
 pub fn own_backup_in_use(job: &RestoreJob) -> Option<BackupId> {
-    (!job.has_ended() && job.source.is_none()).then_some(job.backup)
+    (!job.has_ended() && job.source_store.is_none()).then_some(job.backup)
 }
 
 /// Prefixes the error message `why` with the URL of the source store.
-pub fn with_store_url(url: &str, why: &str) -> String {
+pub fn prefix_error_with_store_url(url: &str, why: &str) -> String {
     format!("Cannot restore from {url}: {why}")
 }

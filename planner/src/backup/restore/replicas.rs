@@ -15,7 +15,7 @@ use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
 use crate::repair::cluster_view::{ClusterView, Collection, Peer};
-use crate::repair::moves_wait_for_sizes;
+use crate::repair::moves_await_shard_sizes;
 
 /// How many collections are restored at a time.
 pub const COLLECTIONS_PER_BATCH: usize = 32;
@@ -27,7 +27,7 @@ const EMPTY_MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The progress of loading a backup file into one replica, as reported by the replica's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum LoadState {
+pub enum SnapshotLoadState {
     /// Qdrant is downloading or opening the backup file.
     Running,
     /// The replica holds the backup file's data.
@@ -40,34 +40,35 @@ pub enum LoadState {
 
 /// The state of one replica's recovery from a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaLoad {
+pub struct ReplicaSnapshotLoad {
     /// The path of the backup's file on the control port.
-    pub file: String,
+    #[serde(rename = "file")]
+    pub snapshot_url_path: String,
     /// The progress of loading the file.
-    pub state: LoadState,
+    pub state: SnapshotLoadState,
 }
 
 /// The backup files that one task is loading or has loaded for one collection, by shard.
-pub type Loads = BTreeMap<ShardId, ReplicaLoad>;
+pub type SnapshotLoadsByShard = BTreeMap<ShardId, ReplicaSnapshotLoad>;
 
 /// Checks that the restore of `collection` from `files` can continue with what the peers have loaded.
 ///
 /// # Errors
 /// Why the collection must be deleted and restored again.
-pub fn may_resume(
+pub fn may_resume_collection(
     view: &ClusterView,
     collection: &Collection,
     files: &BTreeMap<ShardId, String>,
-    reports: &BTreeMap<PeerId, Loads>,
+    reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
 ) -> Result<(), Obstacle> {
-    if reports.values().all(Loads::is_empty) {
+    if reports.values().all(SnapshotLoadsByShard::is_empty) {
         return Err("no task has started loading the collection".into());
     }
     for (shard, load) in reports.values().flatten() {
-        if files.get(shard) != Some(&load.file) {
+        if files.get(shard) != Some(&load.snapshot_url_path) {
             return Err(format!("shard {shard} was loaded from another backup").into());
         }
-        if let LoadState::Unknown(why) = &load.state {
+        if let SnapshotLoadState::Unknown(why) = &load.state {
             return Err(format!("the result of loading shard {shard} is unknown: {why}").into());
         }
     }
@@ -92,18 +93,18 @@ pub fn should_rebalance_first(mut file_sizes: impl Iterator<Item = u64>) -> bool
 /// actions. While moves wait for a transfer or for a shard's size, the plan is empty even if this collection is next.
 /// `largest_file` is the size of the collection's largest backup file, and `since_last_move` is the time since the
 /// placement of its batch last changed.
-pub fn waits_for_moves(
+pub fn should_wait_for_replica_moves(
     planned_from: &ClusterView,
     largest_file: u64,
     since_last_move: Duration,
 ) -> bool {
     largest_file >= SMALL_FILE_BYTES
         && since_last_move < EMPTY_MOVE_TIMEOUT
-        && (planned_from.transfers().next().is_some() || moves_wait_for_sizes(planned_from))
+        && (planned_from.transfers().next().is_some() || moves_await_shard_sizes(planned_from))
 }
 
 /// Whether one of `holders` is dead or removed, so that repair must replace its replicas before the restore continues.
-pub fn has_lost_holder(view: &ClusterView, holders: &ReplicaHolders) -> bool {
+pub fn is_any_replica_holder_lost(view: &ClusterView, holders: &ReplicaHolders) -> bool {
     holders.values().flatten().any(|peer| is_gone(view, *peer))
 }
 
@@ -153,13 +154,16 @@ pub fn dead_peers_are_removed(view: &ClusterView) -> Result<(), Obstacle> {
 ///
 /// # Errors
 /// The peer that is dead, has not reported, or whose load has not ended.
-pub fn all_loads_ended(
+pub fn check_snapshot_loads_ended(
     view: &ClusterView,
-    reports: &BTreeMap<PeerId, Loads>,
+    reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
 ) -> Result<(), Obstacle> {
     dead_peers_are_removed(view)?;
     no_live_peer_loads(view, reports, |state| {
-        matches!(state, LoadState::Running | LoadState::Unknown(_))
+        matches!(
+            state,
+            SnapshotLoadState::Running | SnapshotLoadState::Unknown(_)
+        )
     })
 }
 
@@ -171,18 +175,18 @@ pub fn all_loads_ended(
 ///
 /// # Errors
 /// The peer that is dead, has not reported, or is still loading.
-pub fn may_interrupt(
+pub fn may_delete_partly_restored(
     view: &ClusterView,
-    reports: &BTreeMap<PeerId, Loads>,
+    reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
 ) -> Result<(), Obstacle> {
     dead_peers_are_removed(view)?;
-    no_live_peer_loads(view, reports, |state| *state == LoadState::Running)
+    no_live_peer_loads(view, reports, |state| *state == SnapshotLoadState::Running)
 }
 
 fn no_live_peer_loads(
     view: &ClusterView,
-    reports: &BTreeMap<PeerId, Loads>,
-    is_loading: fn(&LoadState) -> bool,
+    reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
+    is_loading: fn(&SnapshotLoadState) -> bool,
 ) -> Result<(), Obstacle> {
     for peer in view.peers.keys().filter(|peer| !view.is_dead(**peer)) {
         let loads = reports.get(peer);
@@ -199,7 +203,7 @@ fn no_live_peer_loads(
 ///
 /// # Errors
 /// The request comes from a former controller, and the collection may be serving clients by now.
-pub fn may_load(ordered: u64, current: u64) -> Result<(), Obstacle> {
+pub fn may_load_snapshot_in_term(ordered: u64, current: u64) -> Result<(), Obstacle> {
     match ordered >= current {
         true => Ok(()),
         false => Err(format!(

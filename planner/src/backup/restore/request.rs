@@ -4,26 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::choose::{DesiredCollections, SkipReason, choose_backup_to_restore, may_open};
+use super::choose::{
+    DesiredCollections, SkipReason, check_qdrant_can_restore, choose_backup_to_restore,
+};
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::{BackupManifest, CollectionEntry};
-use crate::records::{JobCollection, JobCollectionState, NameChange};
+use crate::records::backup::{BackupManifest, ManifestCollection};
+use crate::records::{JobCollection, JobCollectionState, NameTakeover};
 
 /// The body of `POST /v1/restores`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// The operator who requests the restore.
-    pub owner: String,
+    #[serde(rename = "owner")]
+    pub requested_by: String,
     /// The backup to restore. Defaults to the newest one that has the requested collections.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupId>,
     /// Another cluster's store to restore from: a directory, or `s3://bucket/prefix`. Earlier releases refuse a
     /// request with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
+    #[serde(rename = "from")]
+    pub source_store_url: Option<String>,
     /// The collection to restore. Defaults to all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<CollectionName>,
@@ -36,14 +39,16 @@ pub struct RestoreRequest {
     pub switch_alias: bool,
     /// Delete the existing collections at the end, and make their names aliases of the restored ones.
     #[serde(default)]
-    pub replace: bool,
+    #[serde(rename = "replace")]
+    pub replace_existing: bool,
     /// Accept the loss of collections that disaster recovery cannot restore, or that only earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
     /// Restore a backup from a newer Qdrant version without a prior test restore. The first release rejects a request
     /// with this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub newer_qdrant: bool,
+    #[serde(rename = "newer_qdrant")]
+    pub allow_newer_qdrant_backup: bool,
     /// Report what would be done without changing anything.
     #[serde(default)]
     pub dry_run: bool,
@@ -52,23 +57,22 @@ pub struct RestoreRequest {
 /// Why a request is rejected. Each variant carries a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The request is invalid.
     Invalid(String),
     /// The backup or collection does not exist.
     NotFound(String),
     /// The request conflicts with the current state.
     Conflict(String),
     /// Required state is temporarily unreadable.
-    Unreadable(String),
+    StateUnreadable(String),
 }
 
 impl Refusal {
     /// The message for the operator.
-    pub fn why(&self) -> &str {
+    pub fn message(&self) -> &str {
         let (Self::Invalid(why)
         | Self::NotFound(why)
         | Self::Conflict(why)
-        | Self::Unreadable(why)) = self;
+        | Self::StateUnreadable(why)) = self;
         why
     }
 }
@@ -87,18 +91,20 @@ impl RestoreRequest {
         if self.new_name.is_some() && self.collection.is_none() {
             return bad("--as needs --collection: it renames a single collection");
         }
-        if self.from.is_some() && self.collection.is_none() {
+        if self.source_store_url.is_some() && self.collection.is_none() {
             return bad("--from needs --collection: one collection is restored at a time");
         }
         if self.switch_alias && self.new_name.is_none() {
             return bad("--switch needs --as: it moves aliases to a collection with another name");
         }
-        if self.switch_alias && self.replace {
+        if self.switch_alias && self.replace_existing {
             return bad("--switch keeps the existing collection, --replace deletes it: choose one");
         }
-        let more =
-            self.backup.is_some() || self.collection.is_some() || self.replace || self.switch_alias;
-        if self.accept_loss && (more || self.newer_qdrant) {
+        let more = self.backup.is_some()
+            || self.collection.is_some()
+            || self.replace_existing
+            || self.switch_alias;
+        if self.accept_loss && (more || self.allow_newer_qdrant_backup) {
             return bad("--accept-loss cannot be combined with other restore options");
         }
         Ok(())
@@ -109,7 +115,7 @@ impl RestoreRequest {
 ///
 /// # Errors
 /// The backup is missing, unfinished, unreadable, foreign or being deleted, or the running Qdrant cannot open it.
-pub fn named_backup(
+pub fn check_requested_backup(
     seen: &[CatalogedBackup],
     backup: BackupId,
     request: &RestoreRequest,
@@ -125,9 +131,9 @@ pub fn named_backup(
             BackupState::EmptyDirectory | BackupState::Unfinished { .. } => {
                 not("it is not finished".to_owned())
             }
-            BackupState::Foreign(why) => not(why.clone()),
+            BackupState::ForeignOrInvalid(why) => not(why.clone()),
             BackupState::Unreadable(why) => {
-                Err(Refusal::Unreadable(format!("backup {backup}: {why}")))
+                Err(Refusal::StateUnreadable(format!("backup {backup}: {why}")))
             }
         },
     }
@@ -145,10 +151,10 @@ pub fn check_qdrant_version(
     let complete = contents
         .collections
         .iter()
-        .filter(|(_, entry)| entry.complete);
+        .filter(|(_, entry)| entry.has_all_shards);
     let desired = complete.map(|(name, _)| name.clone());
     let desired = desired.filter(|name| request.collection.as_ref().is_none_or(|one| one == name));
-    let may = may_open(contents, &desired.collect());
+    let may = check_qdrant_can_restore(contents, &desired.collect());
     may.map_err(|why| Refusal::Conflict(format!("backup {backup}: {why}")))
 }
 
@@ -156,7 +162,7 @@ pub fn check_qdrant_version(
 ///
 /// # Errors
 /// No backup is usable, or a newer one was skipped for a reason that needs the operator's decision.
-pub fn newest_backup(
+pub fn newest_usable_backup(
     seen: &[CatalogedBackup],
     request: &RestoreRequest,
 ) -> Result<BackupId, Refusal> {
@@ -168,12 +174,15 @@ pub fn newest_backup(
     if let Some(backup) = choice.backup {
         let untested =
             |(_, why): &&(BackupId, SkipReason)| matches!(why, SkipReason::NewerQdrant(..));
-        if let Some((newer, why)) = choice.skipped.iter().find(untested) {
+        if let Some((newer, why)) = choice.skipped_newer_backups.iter().find(untested) {
             return conflict(format!(
                 "backup {newer} is newer than the restorable backup {backup}: {why}; or choose {backup} with --backup"
             ));
         }
-        let unsettled = choice.skipped.iter().find(|(_, why)| !why.is_settled());
+        let unsettled = choice
+            .skipped_newer_backups
+            .iter()
+            .find(|(_, why)| !why.allows_automatic_fallback());
         return match (unsettled, &request.collection) {
             // If only one collection is requested, use the newest backup that contains it, even if newer ones were
             // skipped.
@@ -183,7 +192,7 @@ pub fn newest_backup(
             )),
         };
     }
-    let why = match choice.skipped.first() {
+    let why = match choice.skipped_newer_backups.first() {
         Some((backup, why)) => format!("no backup can be restored; the newest is {backup}: {why}"),
         None => "the store has no backups".to_owned(),
     };
@@ -205,7 +214,7 @@ impl ExistingCollections {
     }
 
     /// Resolves `name` if it is an alias.
-    pub fn target<'a>(&'a self, name: &'a CollectionName) -> &'a CollectionName {
+    pub fn resolve_alias<'a>(&'a self, name: &'a CollectionName) -> &'a CollectionName {
         self.aliases.get(name).unwrap_or(name)
     }
 }
@@ -216,12 +225,12 @@ pub fn resolve_collection<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
     existing: &ExistingCollections,
-) -> Option<&'a CollectionEntry> {
+) -> Option<&'a ManifestCollection> {
     let now = manifest
         .collections
         .iter()
-        .find(|entry| entry.name == *existing.target(name));
-    now.or_else(|| manifest.named(&name.0))
+        .find(|entry| entry.name == *existing.resolve_alias(name));
+    now.or_else(|| manifest.collection_by_name_or_alias(&name.0))
 }
 
 /// Qdrant's limit for a collection name in characters, which is also the limit for a directory name in bytes.
@@ -256,7 +265,7 @@ fn unused_name(
 ///
 /// # Errors
 /// A collection is missing or incomplete in the backup, or a name conflicts with an existing collection.
-pub fn job_collections(
+pub fn plan_job_collections(
     request: &RestoreRequest,
     manifest: &BackupManifest,
     existing: &ExistingCollections,
@@ -264,7 +273,10 @@ pub fn job_collections(
     let backup = manifest.backup;
     let desired: Vec<_> = match &request.collection {
         // This cluster's aliases say nothing about the collections of another cluster.
-        Some(name) if request.from.is_some() => manifest.named(&name.0).into_iter().collect(),
+        Some(name) if request.source_store_url.is_some() => manifest
+            .collection_by_name_or_alias(&name.0)
+            .into_iter()
+            .collect(),
         Some(name) => resolve_collection(name, manifest, existing)
             .into_iter()
             .collect(),
@@ -280,13 +292,13 @@ pub fn job_collections(
     let mut pieces = BTreeMap::new();
     for entry in desired {
         let from = &entry.name;
-        if !entry.complete || entry.description.is_none() {
+        if !entry.has_all_shards || entry.description.is_none() {
             return conflict(format!(
                 "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"
             ));
         }
         let requested = request.collection.as_ref().unwrap_or(from);
-        let present = existing.target(requested);
+        let present = existing.resolve_alias(requested);
         if pieces
             .values()
             .any(|other: &JobCollection| other.existing_name() == present)
@@ -299,9 +311,9 @@ pub fn job_collections(
         let beside = unused_name(requested, backup, |name| {
             existing.is_taken(name) || pieces.contains_key(name)
         });
-        let (name, name_change) = match (&request.new_name, request.replace, old) {
-            (Some(name), false, _) => (name.clone(), NameChange::Nothing),
-            (None, _, None) => (beside, NameChange::TakeFreeName),
+        let (name, name_takeover) = match (&request.new_name, request.replace_existing, old) {
+            (Some(name), false, _) => (name.clone(), NameTakeover::NoTakeover),
+            (None, _, None) => (beside, NameTakeover::AliasUnusedOriginalName),
             (None, false, Some(_)) => {
                 return conflict(format!(
                     "collection {requested} already exists: restore it under another name with --as (add --switch to move its aliases), or use --replace"
@@ -318,17 +330,20 @@ pub fn job_collections(
                         "collection {present} has no uuid, so it cannot be replaced safely: restore it under another name with --as"
                     ));
                 };
-                (name.clone().unwrap_or(beside), NameChange::Replace { uuid })
+                (
+                    name.clone().unwrap_or(beside),
+                    NameTakeover::ReplaceExisting { uuid },
+                )
             }
         };
-        let name_change = match request.switch_alias {
+        let name_takeover = match request.switch_alias {
             true if old.is_none() => {
                 return conflict(format!(
                     "cannot switch the aliases of collection {requested}: it does not exist"
                 ));
             }
-            true => NameChange::SwitchAlias,
-            false => name_change,
+            true => NameTakeover::SwitchAlias,
+            false => name_takeover,
         };
         if existing.is_taken(&name) {
             return conflict(format!(
@@ -336,11 +351,11 @@ pub fn job_collections(
             ));
         }
         let piece = JobCollection {
-            from: from.clone(),
-            state: JobCollectionState::Waiting,
-            existing_collection: (present != from && name_change != NameChange::Nothing)
+            name_in_backup: from.clone(),
+            state: JobCollectionState::NotStarted,
+            existing_collection: (present != from && name_takeover != NameTakeover::NoTakeover)
                 .then(|| present.clone()),
-            name_change,
+            name_takeover,
         };
         pieces.insert(name, piece);
     }

@@ -8,17 +8,17 @@ use crate::records::backup::ShardKey;
 
 /// The maximum number of shards in a filler key, a temporary shard key that is created only to skip shard ids. At most
 /// two such keys exist at once.
-pub const FILLER_SHARDS: u32 = 4;
+pub const MAX_SHARDS_PER_TEMPORARY_KEY: u32 = 4;
 
 /// One request to Qdrant in the sequence that recreates a collection's shard keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyStep {
+pub enum ShardKeyStep {
     /// Creates a key from the backup with this many shards.
-    Create(ShardKey, u32),
+    CreateOriginalKey(ShardKey, u32),
     /// Creates a temporary shard key to skip the ids of this many deleted shards. One replica is enough.
-    Filler(ShardKey, u32),
-    /// Deletes a temporary shard key that [`KeyStep::Filler`] created.
-    Delete(ShardKey),
+    CreateTemporaryKey(ShardKey, u32),
+    /// Deletes a temporary shard key that [`ShardKeyStep::CreateTemporaryKey`] created.
+    DeleteTemporaryKey(ShardKey),
 }
 
 /// The steps that give each shard key its original shard ids. Qdrant gives a new key the ids after the highest existing
@@ -26,7 +26,9 @@ pub enum KeyStep {
 ///
 /// # Errors
 /// Returns a key whose shard ids are not consecutive, which no sequence of steps can reproduce.
-pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, ShardKey> {
+pub fn steps_to_recreate_shard_keys(
+    had: &BTreeMap<ShardId, ShardKey>,
+) -> Result<Vec<ShardKeyStep>, ShardKey> {
     let mut shards: BTreeMap<&ShardKey, Vec<u32>> = BTreeMap::new();
     for (shard, key) in had {
         shards.entry(key).or_default().push(shard.0);
@@ -49,13 +51,16 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
         // disk space than skipping a few.
         let mut filler = None;
         while next < first {
-            let (name, taken) = (unlike(&shards, next), (first - next).min(FILLER_SHARDS));
-            steps.push(KeyStep::Filler(name.clone(), taken));
-            steps.extend(filler.replace(name).map(KeyStep::Delete));
+            let (name, taken) = (
+                unlike(&shards, next),
+                (first - next).min(MAX_SHARDS_PER_TEMPORARY_KEY),
+            );
+            steps.push(ShardKeyStep::CreateTemporaryKey(name.clone(), taken));
+            steps.extend(filler.replace(name).map(ShardKeyStep::DeleteTemporaryKey));
             next += taken;
         }
-        steps.push(KeyStep::Create(key.clone(), count));
-        steps.extend(filler.map(KeyStep::Delete));
+        steps.push(ShardKeyStep::CreateOriginalKey(key.clone(), count));
+        steps.extend(filler.map(ShardKeyStep::DeleteTemporaryKey));
         next = first + count;
     }
     Ok(steps)

@@ -11,14 +11,14 @@ const BASE: u64 = 256 << 20;
 const TIMES_ON_DISK: u64 = 3;
 
 /// The heap limit for the temporary Qdrant of a test restore: half of the free memory.
-pub fn memory_limit(free: u64) -> u64 {
+pub fn test_restore_memory_limit(free: u64) -> u64 {
     free / 2
 }
 
 /// The size of the largest file that a task can test-restore with this much free disk and memory. Half of each is kept
 /// in reserve.
 pub fn largest_restorable_file(disk: u64, memory: u64) -> u64 {
-    if memory_limit(memory) < BASE {
+    if test_restore_memory_limit(memory) < BASE {
         return 0;
     }
     (disk / 2).saturating_sub(BASE) / TIMES_ON_DISK

@@ -7,22 +7,22 @@
 use core::time::Duration;
 
 use crate::names::ShardId;
-use crate::records::backup::ids::CollectionIndex;
+use crate::records::backup::ids::CollectionDirectoryIndex;
 use crate::records::backup::{VerificationLevel, VerificationRecord};
 use crate::time::Utc;
 
 /// The verification records that cover one file, each with whether the file failed.
-pub(crate) struct Findings<'a>(Vec<(&'a VerificationRecord, bool)>);
+pub(crate) struct FileVerificationHistory<'a>(Vec<(&'a VerificationRecord, bool)>);
 
-impl<'a> Findings<'a> {
-    pub(crate) fn of(
+impl<'a> FileVerificationHistory<'a> {
+    pub(crate) fn for_file(
         records: impl IntoIterator<Item = &'a VerificationRecord>,
-        index: CollectionIndex,
+        index: CollectionDirectoryIndex,
         shard: ShardId,
     ) -> Self {
         let all = records.into_iter().flat_map(|record| {
-            let checked = record.checked.iter();
-            let own = checked.filter(move |c| c.index == index && c.shard == shard);
+            let checked = record.checked_files.iter();
+            let own = checked.filter(move |c| c.collection_index == index && c.shard == shard);
             own.map(move |c| (record, c.corruption.is_some()))
         });
         Self(all.collect())
@@ -34,12 +34,14 @@ impl<'a> Findings<'a> {
 
     /// Whether Qdrant version `running` cannot restore the file. A failed test restore applies only to the version that
     /// ran it.
-    pub(crate) fn is_failed(&self, repository: bool, running: &str) -> bool {
+    pub(crate) fn is_unrestorable_by(&self, repository: bool, running: &str) -> bool {
         let mut failures = self.0.iter().filter(|(_, failed)| *failed);
         failures.any(|(record, _)| match record.level {
-            VerificationLevel::L0 => !repository || self.unresolved_failures().next().is_some(),
+            VerificationLevel::L0 => {
+                !repository || self.unresolved_read_failure_times().next().is_some()
+            }
             VerificationLevel::L1 => true,
-            VerificationLevel::L2 => record.qdrant == running,
+            VerificationLevel::L2 => record.qdrant_version == running,
         })
     }
 
@@ -50,18 +52,18 @@ impl<'a> Findings<'a> {
     }
 
     /// The times of the checksum (`l0`) failures that are not followed by a strictly later successful read.
-    pub(super) fn unresolved_failures(&self) -> impl Iterator<Item = Utc> {
+    pub(super) fn unresolved_read_failure_times(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
         let failures = self.0.iter().filter(move |(record, failed)| {
-            *failed && record.level == VerificationLevel::L0 && Some(record.at) >= good
+            *failed && record.level == VerificationLevel::L0 && Some(record.finished_at) >= good
         });
-        failures.map(|(record, _)| record.at)
+        failures.map(|(record, _)| record.finished_at)
     }
 
     /// The earliest timestamp that a new verification record must have to override the file's current result. `failed`
     /// is the new outcome. Returns `None` if that matches the current result.
-    pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
-        let present = match (self.unresolved_failures().max(), failed) {
+    pub(super) fn earliest_overriding_time(&self, failed: bool) -> Option<Utc> {
+        let present = match (self.unresolved_read_failure_times().max(), failed) {
             (Some(failure), false) => Some(failure),
             (None, true) => self.last_good_read(),
             (Some(_), true) | (None, false) => None,
@@ -72,6 +74,6 @@ impl<'a> Findings<'a> {
     fn last_good_read(&self) -> Option<Utc> {
         let reads = self.0.iter();
         let good = reads.filter(|(record, failed)| !failed && record.level < VerificationLevel::L2);
-        good.map(|(record, _)| record.at).max()
+        good.map(|(record, _)| record.finished_at).max()
     }
 }

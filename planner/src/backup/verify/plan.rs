@@ -12,23 +12,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::verify::findings::Findings;
+use crate::backup::verify::findings::FileVerificationHistory;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
-use crate::records::backup::ids::{BackupId, CollectionIndex};
+use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::records::backup::{
-    BackupManifest, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
+    BackupManifest, RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel, VerificationRecord,
 };
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
-/// The approximate number of bytes that test restores may read per [`VerificationPace::test_restore_every`] interval.
+/// The approximate number of bytes that test restores may read per [`VerificationIntervals::test_restore_every`] interval.
 const RESTORE_BUDGET: u64 = 25 << 30;
 
 /// How often backups are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VerificationPace {
+pub struct VerificationIntervals {
     /// The pause between the end of one verification and the start of the next.
     pub pause_between: Duration,
     /// The minimum time between two test restores of a shard.
@@ -39,10 +39,10 @@ pub struct VerificationPace {
     pub retry_delay: Duration,
 }
 
-impl VerificationPace {
+impl VerificationIntervals {
     /// Derives all intervals from the pause between verifications. With a pause of one minute, each shard is
     /// test-restored every six hours and each backup is read again after 30 days.
-    pub fn of(pause_between: Duration) -> Self {
+    pub fn from_pause(pause_between: Duration) -> Self {
         Self {
             pause_between,
             test_restore_every: pause_between.saturating_mul(6 * 60),
@@ -53,7 +53,7 @@ impl VerificationPace {
 
     /// The time between two test restores of a shard. It grows with the total size of `files`, the files of the newest
     /// backup, because each test restore reads a whole shard.
-    pub fn restore_interval(&self, files: &[VerifiableFile]) -> Duration {
+    pub fn test_restore_interval(&self, files: &[VerifiableFile]) -> Duration {
         let bytes = files.iter().map(|file| file.bytes);
         let factor = bytes.fold(0, u64::saturating_add).div_ceil(RESTORE_BUDGET);
         let factor = u32::try_from(factor.max(1)).unwrap_or(u32::MAX);
@@ -74,19 +74,21 @@ impl VerificationPace {
 pub enum Verification {
     /// Read all files of a backup and check their hashes, archive structure and collection configuration.
     #[display("reading backup {backup}")]
-    Read {
+    #[serde(rename = "read")]
+    ReadAllFiles {
         /// The backup to read.
         #[serde(rename = "set")]
         backup: BackupId,
     },
     /// Restore one shard into a temporary Qdrant and compare it with the sampled points.
     #[display("test restore of shard {shard} of collection {index} from backup {backup}")]
-    Restore {
+    #[serde(rename = "restore")]
+    TestRestore {
         /// The backup to restore from.
         #[serde(rename = "set")]
         backup: BackupId,
         /// The collection's index within the backup.
-        index: CollectionIndex,
+        index: CollectionDirectoryIndex,
         /// The shard to restore.
         shard: ShardId,
     },
@@ -96,7 +98,7 @@ impl Verification {
     /// The backup that this job verifies.
     pub fn backup(&self) -> BackupId {
         match self {
-            Self::Read { backup } | Self::Restore { backup, .. } => *backup,
+            Self::ReadAllFiles { backup } | Self::TestRestore { backup, .. } => *backup,
         }
     }
 }
@@ -110,7 +112,8 @@ pub struct VerificationAssignment {
     /// The peer whose task runs the job.
     pub peer: PeerId,
     /// When the order was issued, by the leader's clock. Distinguishes repeated orders for the same job.
-    pub at: Utc,
+    #[serde(rename = "at")]
+    pub assigned_at: Utc,
 }
 
 /// A task's response to a verification job that the leader assigned to it.
@@ -119,19 +122,17 @@ pub struct AssignmentProgress {
     /// The job assignment that this response refers to.
     #[serde(rename = "order")]
     pub assignment: VerificationAssignment,
-    /// The progress of the job.
     #[serde(rename = "stands")]
     pub progress: VerificationProgress,
 }
 
-/// The progress of a verification job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerificationProgress {
-    /// The job is running.
     Working,
     /// The job has finished, and its result is in the store.
-    Recorded,
+    #[serde(rename = "recorded")]
+    ResultStored,
     /// The job could not check everything, which does not mean that the backup is corrupt. Holds the reason.
     #[serde(rename = "nothing")]
     Inconclusive(String),
@@ -143,24 +144,22 @@ pub struct VerificationReport {
     /// The size in bytes of the largest file that the task can test-restore now. Zero if it cannot restore any.
     #[serde(default)]
     #[serde(rename = "room")]
-    pub test_restore_capacity: u64,
+    pub max_test_restore_bytes: u64,
     /// The verification job that is currently assigned, and to which peer. Only the leader sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "order")]
-    pub assignment: Option<VerificationAssignment>,
+    pub issued_assignment: Option<VerificationAssignment>,
     /// The task's response to the last verification job assigned to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "answer")]
-    pub response: Option<AssignmentProgress>,
+    pub own_assignment_progress: Option<AssignmentProgress>,
 }
 
 /// The files and verification records of a backup that has a manifest and no tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiableBackup {
-    /// The backup ID.
     pub backup: BackupId,
-    /// Whether the files are in the restic repository.
-    pub repository: bool,
+    pub is_in_restic_repository: bool,
     /// The shard files listed in the manifest.
     pub files: Vec<VerifiableFile>,
     /// The verification results recorded so far.
@@ -171,79 +170,85 @@ pub struct VerifiableBackup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiableFile {
     /// The collection's index within the backup.
-    pub index: CollectionIndex,
-    /// The collection's name.
-    pub name: CollectionName,
+    pub collection_index: CollectionDirectoryIndex,
+    pub collection_name: CollectionName,
     /// The shard that the file holds.
     pub shard: ShardId,
-    /// The file size.
     pub bytes: u64,
 }
 
 impl VerifiableBackup {
     /// Combines the files of a manifest with their verification records.
-    pub fn of(manifest: &BackupManifest, verifications: Vec<VerificationRecord>) -> Self {
+    pub fn from_manifest(
+        manifest: &BackupManifest,
+        verifications: Vec<VerificationRecord>,
+    ) -> Self {
         let mut files = Vec::new();
         for collection in &manifest.collections {
             files.extend(collection.files.iter().map(|file| VerifiableFile {
-                index: collection.index,
-                name: collection.name.clone(),
+                collection_index: collection.directory_index,
+                collection_name: collection.name.clone(),
                 shard: file.shard,
                 bytes: file.bytes,
             }));
         }
         Self {
             backup: manifest.backup,
-            repository: manifest.format == REPOSITORY_FORMAT,
+            is_in_restic_repository: manifest.format == RESTIC_BACKUP_RECORD_FORMAT,
             files,
             verifications,
         }
     }
 
-    pub(super) fn restore_of(&self, file: &VerifiableFile) -> Verification {
-        Verification::Restore {
+    pub(super) fn test_restore_of(&self, file: &VerifiableFile) -> Verification {
+        Verification::TestRestore {
             backup: self.backup,
-            index: file.index,
+            index: file.collection_index,
             shard: file.shard,
         }
     }
 
     /// The verification records of one file, each with whether the file failed.
-    pub(super) fn findings(
+    pub(super) fn verification_history(
         &self,
         file: &VerifiableFile,
     ) -> impl Iterator<Item = (&VerificationRecord, bool)> {
-        Findings::of(&self.verifications, file.index, file.shard).all()
+        FileVerificationHistory::for_file(&self.verifications, file.collection_index, file.shard)
+            .all()
     }
 
     /// The times of a backup file's failed reads since its last successful one. Empty unless it is in the repository.
-    fn read_failures(&self, index: CollectionIndex, shard: ShardId) -> Vec<Utc> {
-        let findings = Findings::of(&self.verifications, index, shard);
-        let failures = findings.unresolved_failures();
-        failures.filter(|_| self.repository).collect()
+    fn read_failures(&self, index: CollectionDirectoryIndex, shard: ShardId) -> Vec<Utc> {
+        let findings = FileVerificationHistory::for_file(&self.verifications, index, shard);
+        let failures = findings.unresolved_read_failure_times();
+        failures.filter(|_| self.is_in_restic_repository).collect()
     }
 
     /// When a file in the repository last failed a read, unless a later read succeeded.
-    pub fn last_failed_read(&self, index: CollectionIndex, shard: ShardId) -> Option<Utc> {
+    pub fn last_failed_read(&self, index: CollectionDirectoryIndex, shard: ShardId) -> Option<Utc> {
         self.read_failures(index, shard).into_iter().max()
     }
 
     /// When this backup's data was first found to be missing or corrupt in the restic repository, if it still is.
     pub(super) fn corrupt_since(&self) -> Option<Utc> {
         let files = self.files.iter();
-        let failures = files.flat_map(|file| self.read_failures(file.index, file.shard));
+        let failures = files.flat_map(|file| self.read_failures(file.collection_index, file.shard));
         failures.min()
     }
 
     /// The timestamp for a new verification record: `now`, or just after the records that it overrides if those are
     /// later. They may come from a task whose clock is ahead.
     pub fn next_record_time(&self, record: &VerificationRecord, now: Utc) -> Utc {
-        if !self.repository || record.level == VerificationLevel::L2 {
+        if !self.is_in_restic_repository || record.level == VerificationLevel::L2 {
             return now;
         }
-        let earliest = record.checked.iter().filter_map(|checked| {
-            Findings::of(&self.verifications, checked.index, checked.shard)
-                .overruled_from(checked.corruption.is_some())
+        let earliest = record.checked_files.iter().filter_map(|checked| {
+            FileVerificationHistory::for_file(
+                &self.verifications,
+                checked.collection_index,
+                checked.shard,
+            )
+            .earliest_overriding_time(checked.corruption.is_some())
         });
         earliest.fold(now, Utc::max)
     }
@@ -251,8 +256,8 @@ impl VerifiableBackup {
     /// When the least recently verified file was last checked, or `None` if any file has never been checked.
     fn read_at(&self) -> Option<Utc> {
         let last = |file: &VerifiableFile| {
-            self.findings(file)
-                .map(|(verification, _)| verification.at)
+            self.verification_history(file)
+                .map(|(verification, _)| verification.finished_at)
                 .max()
         };
         let all: Option<Vec<Utc>> = self.files.iter().map(last).collect();
@@ -261,12 +266,12 @@ impl VerifiableBackup {
 
     /// Whether the file has passed a verification and has no failure that applies to Qdrant version `running`.
     fn is_trusted(&self, file: &VerifiableFile, running: &str) -> bool {
-        self.findings(file).any(|(_, wrong)| !wrong) && !self.is_failed(file, running)
+        self.verification_history(file).any(|(_, wrong)| !wrong) && !self.is_failed(file, running)
     }
 
     fn is_failed(&self, file: &VerifiableFile, running: &str) -> bool {
-        Findings::of(&self.verifications, file.index, file.shard)
-            .is_failed(self.repository, running)
+        FileVerificationHistory::for_file(&self.verifications, file.collection_index, file.shard)
+            .is_unrestorable_by(self.is_in_restic_repository, running)
     }
 
     /// Whether any file has a verification failure that applies to Qdrant version `running`.
@@ -279,7 +284,7 @@ impl VerifiableBackup {
 /// holds recent attempts that ended without a result. `suspects` are the backups that may need a pack that was lost or
 /// put back since they were last read.
 pub fn due_verification(
-    pace: &VerificationPace,
+    pace: &VerificationIntervals,
     backups: &[VerifiableBackup],
     suspects: &BTreeSet<BackupId>,
     running: &str,
@@ -292,7 +297,7 @@ pub fn due_verification(
         .filter(|backup| !backup.files.is_empty())
         .collect();
     newest_first.sort_unstable_by_key(|backup| core::cmp::Reverse(backup.backup));
-    let read = |backup: &VerifiableBackup| Verification::Read {
+    let read = |backup: &VerifiableBackup| Verification::ReadAllFiles {
         backup: backup.backup,
     };
     let not_tried = |work: &Verification| !tried.contains(work);
@@ -329,7 +334,7 @@ pub fn due_verification(
 /// The next test restore that is due. For each shard of the newest backup, the candidate is its newest file that passed
 /// verification. The shard with the oldest test restore wins.
 fn restore_due(
-    pace: &VerificationPace,
+    pace: &VerificationIntervals,
     newest_first: &[&VerifiableBackup],
     running: &str,
     now: Utc,
@@ -338,22 +343,25 @@ fn restore_due(
 ) -> Option<Verification> {
     let mut best: Option<(Option<Utc>, Verification)> = None;
     let files = &newest_first.first()?.files;
-    let interval = pace.restore_interval(files);
+    let interval = pace.test_restore_interval(files);
     for desired in files {
-        let same =
-            |file: &&VerifiableFile| (&file.name, file.shard) == (&desired.name, desired.shard);
+        let same = |file: &&VerifiableFile| {
+            (&file.collection_name, file.shard) == (&desired.collection_name, desired.shard)
+        };
         let of_shard = newest_first
             .iter()
             .filter_map(|backup| Some((*backup, backup.files.iter().find(same)?)));
         let of_shard: Vec<_> = of_shard.collect();
         let verified = of_shard.iter().flat_map(|(backup, file)| {
-            let good = backup.findings(file).filter(|(_, has_failed)| !has_failed);
+            let good = backup
+                .verification_history(file)
+                .filter(|(_, has_failed)| !has_failed);
             good.map(|(verification, _)| verification)
         });
         let verified = verified.filter(|verification| {
-            verification.level == VerificationLevel::L2 && verification.qdrant == running
+            verification.level == VerificationLevel::L2 && verification.qdrant_version == running
         });
-        let last = verified.map(|verification| verification.at).max();
+        let last = verified.map(|verification| verification.finished_at).max();
         let newest = of_shard
             .iter()
             .find(|(backup, file)| backup.is_trusted(file, running));
@@ -361,13 +369,13 @@ fn restore_due(
             continue;
         };
         let restored = |verification: &VerificationRecord| {
-            verification.level == VerificationLevel::L2 && verification.qdrant == running
+            verification.level == VerificationLevel::L2 && verification.qdrant_version == running
         };
         let newest_where = |found: &dyn Fn(&VerificationRecord, bool) -> bool| {
             let mut newest_first = of_shard.iter();
             let found = newest_first.find(|(backup, file)| {
                 backup
-                    .findings(file)
+                    .verification_history(file)
                     .any(|(verification, has_failed)| found(verification, has_failed))
             });
             found.map(|(backup, _)| backup.backup)
@@ -376,10 +384,10 @@ fn restore_due(
         let good = newest_where(&|verification, has_failed| !has_failed && restored(verification));
         let failed = newest_where(&|_, has_failed| has_failed) > good;
         let already_restored = backup
-            .findings(file)
+            .verification_history(file)
             .any(|(verification, has_failed)| !has_failed && restored(verification));
         let due = last.is_none_or(|last| now.since(last) >= interval);
-        let work = backup.restore_of(file);
+        let work = backup.test_restore_of(file);
         if !(due || (failed && !already_restored)) || tried.contains(&work) {
             continue;
         }
@@ -394,25 +402,27 @@ fn restore_due(
 #[derive(Debug, Default)]
 pub struct ReadFailures {
     /// The peer whose last read ended without a result, and whether the next read should avoid that peer.
-    last_passed: Option<(PeerId, bool)>,
+    last_pass_time_by_level: Option<(PeerId, bool)>,
 }
 
 impl ReadFailures {
     /// Records that a verification read on `peer` ended without a result.
-    pub fn failed(&mut self, peer: PeerId, unreachable: bool) {
-        let again = self.last_passed.is_some_and(|(last, _)| last == peer);
-        self.last_passed = Some((peer, unreachable || again));
+    pub fn record_failure(&mut self, peer: PeerId, unreachable: bool) {
+        let again = self
+            .last_pass_time_by_level
+            .is_some_and(|(last, _)| last == peer);
+        self.last_pass_time_by_level = Some((peer, unreachable || again));
     }
 
     /// The peer that the next verification read should avoid, because it was unreachable or failed twice in a row.
     pub fn peers_to_avoid(&self) -> Option<PeerId> {
-        self.last_passed
+        self.last_pass_time_by_level
             .and_then(|(peer, moves)| moves.then_some(peer))
     }
 }
 
 /// The reason why no task can run a verification now.
-pub type NoVerifier = String;
+pub type NoVerifierReason = String;
 
 /// Chooses the task for a verification. `bytes` is the file size for a test restore, or `None` for a read. The task
 /// must not be the leader (unless it is the only one), must not be stopping or draining, and must have only Active
@@ -430,12 +440,12 @@ pub fn choose_verifier(
     running: &str,
     last: &BTreeMap<TaskId, Utc>,
     failed: Option<PeerId>,
-) -> Result<PeerId, NoVerifier> {
+) -> Result<PeerId, NoVerifierReason> {
     if let Some((_, why)) = view.first_read_error() {
         return Err(format!("cannot read the replica states: {why}"));
     }
     let working = |peer: &Peer| {
-        let answer = peer.details.verification.response.as_ref();
+        let answer = peer.details.verification.own_assignment_progress.as_ref();
         answer.is_some_and(|answer| answer.progress == VerificationProgress::Working)
     };
     let mut others = view.peers.iter().filter(|(id, _)| **id != view.local_peer);
@@ -449,13 +459,13 @@ pub fn choose_verifier(
     let alone = view.peers.len() == 1;
     let eligible = view.peers.iter().filter(|(id, peer)| {
         (alone || **id != view.local_peer)
-            && peer.is_eligible()
+            && peer.is_eligible_for_replicas()
             && !is_draining(view, **id)
             && is_stable(view, **id)
-            && bytes.is_none_or(|bytes| bytes <= peer.details.verification.test_restore_capacity)
+            && bytes.is_none_or(|bytes| bytes <= peer.details.verification.max_test_restore_bytes)
             && peer
                 .details
-                .qdrant
+                .qdrant_version
                 .as_ref()
                 .is_none_or(|runs| runs == running)
     });
@@ -469,7 +479,7 @@ pub fn choose_verifier(
 }
 
 fn is_draining(view: &ClusterView, peer: PeerId) -> bool {
-    let leaving = view.service.orders.drain.as_ref();
+    let leaving = view.service.admission_and_drain.drain.as_ref();
     leaving.is_some_and(|leaving| leaving.peer == peer)
 }
 
@@ -490,20 +500,21 @@ fn is_stable(view: &ClusterView, peer: PeerId) -> bool {
 
 /// How recently backups were verified, for the status output and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VerificationAges {
+pub struct VerificationRecency {
     /// For each level, the newest backup whose files all passed it.
-    pub newest: BTreeMap<VerificationLevel, BackupId>,
+    #[serde(rename = "newest")]
+    pub newest_passed_by_level: BTreeMap<VerificationLevel, BackupId>,
     /// For each level, when a file last passed it.
     #[serde(rename = "last")]
-    pub last_passed: BTreeMap<VerificationLevel, Utc>,
+    pub last_pass_time_by_level: BTreeMap<VerificationLevel, Utc>,
     /// The backups with a file that failed verification.
     #[serde(rename = "bad")]
     pub corrupt_backups: BTreeSet<BackupId>,
 }
 
 /// Summarizes the verification records in the store for Qdrant version `running`.
-pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> VerificationAges {
-    let mut ages = VerificationAges::default();
+pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> VerificationRecency {
+    let mut ages = VerificationRecency::default();
     for backup in backups.iter().filter(|backup| !backup.files.is_empty()) {
         let bad = backup.is_corrupt(running);
         if bad {
@@ -512,20 +523,25 @@ pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> Verific
         for level in VerificationLevel::ALL {
             let counts = |verification: &VerificationRecord| {
                 verification.level >= level
-                    && (level < VerificationLevel::L2 || verification.qdrant == running)
+                    && (level < VerificationLevel::L2 || verification.qdrant_version == running)
             };
             let good = |file: &VerifiableFile| {
-                let found = backup.findings(file);
+                let found = backup.verification_history(file);
                 let found = found.filter(|(verification, wrong)| !wrong && counts(verification));
-                found.map(|(verification, _)| verification.at).max()
+                found
+                    .map(|(verification, _)| verification.finished_at)
+                    .max()
             };
             let times: Vec<Option<Utc>> = backup.files.iter().map(good).collect();
             if let Some(last) = times.iter().flatten().max() {
-                let known = ages.last_passed.entry(level).or_insert(*last);
+                let known = ages.last_pass_time_by_level.entry(level).or_insert(*last);
                 *known = (*known).max(*last);
             }
             if !bad && times.iter().all(Option::is_some) {
-                let newest = ages.newest.entry(level).or_insert(backup.backup);
+                let newest = ages
+                    .newest_passed_by_level
+                    .entry(level)
+                    .or_insert(backup.backup);
                 *newest = (*newest).max(backup.backup);
             }
         }
@@ -538,14 +554,14 @@ pub fn last_run_per_task(
     backups: &[VerifiableBackup],
     work: &Verification,
 ) -> BTreeMap<TaskId, Utc> {
-    let restores = matches!(work, Verification::Restore { .. });
+    let restores = matches!(work, Verification::TestRestore { .. });
     let all = backups.iter().flat_map(|backup| &backup.verifications);
     let mut last = BTreeMap::new();
     for verification in all.filter(|record| (record.level == VerificationLevel::L2) == restores) {
         let known = last
             .entry(verification.task.clone())
-            .or_insert(verification.at);
-        *known = (*known).max(verification.at);
+            .or_insert(verification.finished_at);
+        *known = (*known).max(verification.finished_at);
     }
     last
 }

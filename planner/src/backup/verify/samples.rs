@@ -9,17 +9,20 @@ use std::collections::BTreeMap;
 
 use derive_more::Display;
 
-use crate::records::backup::FileEntry;
+use crate::records::backup::ManifestSnapshotEntry;
 use crate::records::backup::ids::Sha256;
 
-pub use crate::records::backup::samples::{FoundPoint, Sample, SampleId, Samples, Score, Search};
+pub use crate::records::backup::samples::{
+    SampledPointFingerprint, SampledPointId, SampledSearch, SearchHit, SimilarityScore,
+    VerificationSamples,
+};
 
 /// The maximum number of points sampled per shard.
-pub const POINTS: usize = 16;
+pub const MAX_SAMPLE_POINTS: usize = 16;
 /// The maximum number of sample searches per shard.
-pub const SEARCHES: usize = 4;
+pub const MAX_SAMPLE_SEARCHES: usize = 4;
 
-impl Score {
+impl SimilarityScore {
     /// Whether two scores are equal, allowing for floating-point differences between processors.
     fn is_near(self, other: Self) -> bool {
         let (a, b) = (self.0, other.0);
@@ -32,95 +35,100 @@ impl Score {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SampledPoints {
     /// The sample points that exist.
-    pub points: BTreeMap<SampleId, Point>,
+    pub points: BTreeMap<SampledPointId, SampledPointState>,
     /// The results of searches restricted to those points.
-    pub searches: Vec<Search>,
+    pub searches: Vec<SampledSearch>,
 }
 
 /// The state of one sample point at the time it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Point {
-    /// The hash of the point's payload.
-    pub payload: Sha256,
-    /// The hash of the point's vectors.
-    pub vectors: Sha256,
+pub struct SampledPointState {
+    pub payload_hash: Sha256,
+    pub vectors_hash: Sha256,
     /// The point's version, if a search returned it.
     pub version: Option<u64>,
 }
 
 /// The points and search results that are identical in both reads, and so did not change in between.
-pub fn unchanged(before: &SampledPoints, after: &SampledPoints) -> (Vec<Sample>, Vec<Search>) {
-    let same = |(id, was): (&SampleId, &Point)| {
+pub fn unchanged_samples(
+    before: &SampledPoints,
+    after: &SampledPoints,
+) -> (Vec<SampledPointFingerprint>, Vec<SampledSearch>) {
+    let same = |(id, was): (&SampledPointId, &SampledPointState)| {
         let is = after.points.get(id)?;
         // Without a version, the point may have been changed and changed back.
-        (was.version.is_some() && was == is).then(|| Sample {
+        (was.version.is_some() && was == is).then(|| SampledPointFingerprint {
             id: id.clone(),
-            payload: was.payload,
-            vectors: was.vectors,
+            payload_hash: was.payload_hash,
+            vectors_hash: was.vectors_hash,
         })
     };
     let points: Vec<_> = before.points.iter().filter_map(same).collect();
-    let kept = |id: &SampleId| points.iter().any(|point| point.id == *id);
+    let kept = |id: &SampledPointId| points.iter().any(|point| point.id == *id);
     let mut searches = Vec::new();
-    for was in before.searches.iter().filter(|was| kept(&was.by)) {
+    for was in before.searches.iter().filter(|was| kept(&was.query_point)) {
         let Some(is) = after.searches.iter().find(|is| is.is_like(was)) else {
             continue;
         };
-        let found = was.found.iter().filter(|found| kept(&found.id));
+        let found = was.hits.iter().filter(|found| kept(&found.id));
         let found = found.filter(|found| is.score(&found.id).is_some_and(|s| s == found.score));
-        searches.push(Search {
-            found: found.cloned().collect(),
+        searches.push(SampledSearch {
+            hits: found.cloned().collect(),
             ..was.clone()
         });
     }
-    searches.retain(|search| !search.found.is_empty());
+    searches.retain(|search| !search.hits.is_empty());
     (points, searches)
 }
 
-impl Search {
+impl SampledSearch {
     fn is_like(&self, other: &Self) -> bool {
-        self.vector == other.vector && self.by == other.by
+        self.vector_name == other.vector_name && self.query_point == other.query_point
     }
 
-    fn score(&self, id: &SampleId) -> Option<Score> {
-        let mut found = self.found.iter();
+    fn score(&self, id: &SampledPointId) -> Option<SimilarityScore> {
+        let mut found = self.hits.iter();
         Some(found.find(|found| found.id == *id)?.score)
     }
 }
 
 /// A difference between a restored shard and its samples.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-pub enum Deviation {
-    /// A sampled point is missing.
+pub enum SampleMismatch {
     #[display("point {_0} is missing")]
-    Absent(SampleId),
-    /// A sampled point has a different payload.
+    PointMissing(SampledPointId),
     #[display("point {_0} has a different payload")]
-    Payload(SampleId),
-    /// A sampled point has different vectors.
+    PayloadDiffers(SampledPointId),
     #[display("point {_0} has different vectors")]
-    Vectors(SampleId),
+    VectorsDiffer(SampledPointId),
     /// A search returns a sampled point with a different score, or does not return it.
     #[display(
         "a search with the vector of point {by} does not return point {id} with its original score"
     )]
-    Search {
+    SearchResultDiffers {
         /// The point that should be found.
-        id: SampleId,
+        id: SampledPointId,
         /// The point whose vector is the query.
-        by: SampleId,
+        by: SampledPointId,
     },
 }
 
 /// Compares the points of a restored shard with the samples taken during the backup.
-pub fn compare(samples: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
+pub fn compare_with_samples(
+    samples: &VerificationSamples,
+    restored: &SampledPoints,
+) -> Vec<SampleMismatch> {
     let mut deviations = Vec::new();
     for sample in &samples.points {
         let id = || sample.id.clone();
         match restored.points.get(&sample.id) {
-            None => deviations.push(Deviation::Absent(id())),
-            Some(is) if is.payload != sample.payload => deviations.push(Deviation::Payload(id())),
-            Some(is) if is.vectors != sample.vectors => deviations.push(Deviation::Vectors(id())),
+            None => deviations.push(SampleMismatch::PointMissing(id())),
+            Some(is) if is.payload_hash != sample.payload_hash => {
+                deviations.push(SampleMismatch::PayloadDiffers(id()))
+            }
+            Some(is) if is.vectors_hash != sample.vectors_hash => {
+                deviations.push(SampleMismatch::VectorsDiffer(id()))
+            }
             Some(_) => {}
         }
     }
@@ -129,12 +137,12 @@ pub fn compare(samples: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
         let Some(is) = restored.searches.iter().find(|is| is.is_like(was)) else {
             continue;
         };
-        for found in &was.found {
-            let near = |score: Score| score.is_near(found.score);
+        for found in &was.hits {
+            let near = |score: SimilarityScore| score.is_near(found.score);
             if !is.score(&found.id).is_some_and(near) {
-                deviations.push(Deviation::Search {
+                deviations.push(SampleMismatch::SearchResultDiffers {
                     id: found.id.clone(),
-                    by: was.by.clone(),
+                    by: was.query_point.clone(),
                 });
             }
         }
@@ -144,8 +152,7 @@ pub fn compare(samples: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
 
 /// The result of comparing a restored shard with its samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Comparison {
-    /// The restored shard matches.
+pub enum TestRestoreVerdict {
     Matches,
     /// The restored shard differs. Holds a description of the difference.
     Differs(String),
@@ -157,14 +164,15 @@ pub enum Comparison {
 /// restored points, and is `None` if none were recorded. `same_version` is whether the Qdrant version that restored the
 /// file also created it.
 pub fn evaluate_test_restore(
-    file: &FileEntry,
+    file: &ManifestSnapshotEntry,
     points: u64,
-    samples: Option<(&Samples, &SampledPoints)>,
+    samples: Option<(&VerificationSamples, &SampledPoints)>,
     same_version: bool,
-) -> Comparison {
-    let deviations =
-        samples.map_or_else(Vec::new, |(samples, restored)| compare(samples, restored));
-    let absent = |deviation: &&Deviation| matches!(deviation, Deviation::Absent(_));
+) -> TestRestoreVerdict {
+    let deviations = samples.map_or_else(Vec::new, |(samples, restored)| {
+        compare_with_samples(samples, restored)
+    });
+    let absent = |deviation: &&SampleMismatch| matches!(deviation, SampleMismatch::PointMissing(_));
     // Another Qdrant version may serialize points differently, so across versions only a missing point is conclusive.
     let first = match same_version {
         true => deviations.first(),
@@ -172,22 +180,25 @@ pub fn evaluate_test_restore(
     };
     if let Some(first) = first {
         let all = deviations.len();
-        return Comparison::Differs(format!("{first} (differences in total: {all})"));
+        return TestRestoreVerdict::Differs(format!("{first} (differences in total: {all})"));
     }
     if let Some(first) = deviations.first() {
-        return Comparison::Inconclusive(format!(
+        return TestRestoreVerdict::Inconclusive(format!(
             "inconclusive: {first}, but a different Qdrant version created the backup"
         ));
     }
-    let (before, after) = (file.points_before.points, file.points_after.points);
+    let (before, after) = (
+        file.points_before_snapshot.points,
+        file.points_after_snapshot.points,
+    );
     let between = (before.min(after)..=before.max(after)).contains(&points);
     let compared = samples.map_or(0, |(samples, _)| samples.points.len());
     match (between, compared) {
-        (false, 0) => Comparison::Inconclusive(format!(
+        (false, 0) => TestRestoreVerdict::Inconclusive(format!(
             "inconclusive: the restored shard has {points} points, the source had {before} before and {after} after \
              the backup, and there are no sample points to compare"
         )),
         // A count outside the range is tolerated: clients may have deleted points, or the count may be an estimate.
-        _ => Comparison::Matches,
+        _ => TestRestoreVerdict::Matches,
     }
 }

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use super::before_restore::test_due;
+use super::before_restore::next_required_test_restore;
 use super::plan::{
-    VerifiableBackup, Verification, VerificationAges, VerificationPace, VerificationProgress,
-    due_verification, verification_ages,
+    VerifiableBackup, Verification, VerificationIntervals, VerificationProgress,
+    VerificationRecency, due_verification, verification_ages,
 };
 use super::suspects::SuspectBackups;
-use super::test_restores::TestRestores;
+use super::test_restores::TestRestoreHistory;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
@@ -24,15 +24,12 @@ const BYTES_PER_SECOND: u64 = 1 << 20;
 /// What the scheduler knows without reading the backups.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VerificationState {
-    /// Disaster recovery is in progress.
-    pub is_recovering: bool,
-    /// Disaster recovery waits for a test restore.
-    pub is_test_awaited: bool,
+    pub is_in_disaster_recovery: bool,
+    pub recovery_awaits_test_restore: bool,
     /// A task has a verification to run.
-    pub is_assigned: bool,
+    pub has_assigned_verification: bool,
     /// More backups may depend on corrupt packs.
-    pub has_suspects: bool,
-    /// A backup is being written.
+    pub has_suspect_backups: bool,
     pub is_backup_running: bool,
     /// The time since the last verification ended, or none was found due.
     pub idle_for: Duration,
@@ -42,37 +39,35 @@ pub struct VerificationState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerificationStep {
     /// Withdraw any assignment until disaster recovery has ended.
-    Suspend,
-    /// Check on the assigned verification.
-    Follow,
-    /// Keep the pause between two verifications.
-    Pause,
+    WaitForDisasterRecovery,
+    CheckAssignmentProgress,
+    PauseBetweenVerifications,
     /// Leave the store to the running backup.
     WaitForBackup,
     /// Read the backups, and assign a verification if one is due.
-    Assign,
+    AssignIfDue,
 }
 
 impl VerificationState {
     /// Chooses the next step. `pause` is the time between two routine verifications.
     pub fn next_step(&self, pause: Duration) -> VerificationStep {
-        let is_urgent = self.has_suspects || self.is_test_awaited;
-        if self.is_recovering && !self.is_test_awaited {
-            VerificationStep::Suspend
-        } else if self.is_assigned {
-            VerificationStep::Follow
+        let is_urgent = self.has_suspect_backups || self.recovery_awaits_test_restore;
+        if self.is_in_disaster_recovery && !self.recovery_awaits_test_restore {
+            VerificationStep::WaitForDisasterRecovery
+        } else if self.has_assigned_verification {
+            VerificationStep::CheckAssignmentProgress
         } else if self.idle_for < pause && !is_urgent {
-            VerificationStep::Pause
+            VerificationStep::PauseBetweenVerifications
         } else if self.is_backup_running {
             VerificationStep::WaitForBackup
         } else {
-            VerificationStep::Assign
+            VerificationStep::AssignIfDue
         }
     }
 }
 
 /// How long a verification that ended without a result is not assigned again.
-pub fn retry_delay(pace: &VerificationPace, is_test_awaited: bool) -> Duration {
+pub fn retry_delay(pace: &VerificationIntervals, is_test_awaited: bool) -> Duration {
     match is_test_awaited {
         true => pace.retry_delay.min(AWAITED_RETRY_DELAY),
         false => pace.retry_delay,
@@ -80,42 +75,56 @@ pub fn retry_delay(pace: &VerificationPace, is_test_awaited: bool) -> Duration {
 }
 
 /// Everything but the backups that decides which verification is due.
-pub struct VerificationChoice<'a> {
-    /// The configured intervals.
-    pub pace: &'a VerificationPace,
-    /// The backup that disaster recovery waits for.
-    pub awaited: Option<BackupId>,
+pub struct VerificationSelector<'a> {
+    pub intervals: &'a VerificationIntervals,
+    pub backup_awaited_by_recovery: Option<BackupId>,
     /// The version that must be able to restore the backups.
     pub qdrant_version: &'a str,
     /// The backups that may depend on corrupt packs.
-    pub suspects: &'a SuspectBackups,
+    pub suspect_backups: &'a SuspectBackups,
     /// The test restores that are backing off.
-    pub test_restores: &'a TestRestores,
+    pub test_restore_history: &'a TestRestoreHistory,
     /// The verifications that wait for their [`retry_delay`].
-    pub postponed: BTreeSet<Verification>,
+    pub awaiting_retry: BTreeSet<Verification>,
     /// The size of the largest file that any task can test-restore.
-    pub capacity: u64,
-    /// The wall-clock time.
+    pub max_test_restore_bytes: u64,
     pub now: Utc,
 }
 
-impl VerificationChoice<'_> {
+impl VerificationSelector<'_> {
     /// The verification to assign, if any is due.
-    pub fn among(&self, backups: &[VerifiableBackup]) -> Option<Verification> {
+    pub fn select_due(&self, backups: &[VerifiableBackup]) -> Option<Verification> {
         let Self {
-            pace,
+            intervals,
             qdrant_version: version,
-            capacity,
+            max_test_restore_bytes,
             now,
             ..
         } = *self;
-        if let Some(backup) = self.awaited {
-            return test_due(backups, backup, version, capacity, &self.postponed);
+        if let Some(backup) = self.backup_awaited_by_recovery {
+            return next_required_test_restore(
+                backups,
+                backup,
+                version,
+                max_test_restore_bytes,
+                &self.awaiting_retry,
+            );
         }
-        let mut postponed = self.postponed.clone();
-        postponed.extend(self.test_restores.waiting(pace, backups, version, now));
-        let suspects = self.suspects.to_reread(backups);
-        due_verification(pace, backups, &suspects, version, now, capacity, &postponed)
+        let mut postponed = self.awaiting_retry.clone();
+        postponed.extend(
+            self.test_restore_history
+                .not_yet_due(intervals, backups, version, now),
+        );
+        let suspects = self.suspect_backups.backups_to_reverify(backups);
+        due_verification(
+            intervals,
+            backups,
+            &suspects,
+            version,
+            now,
+            max_test_restore_bytes,
+            &postponed,
+        )
     }
 }
 
@@ -129,14 +138,11 @@ pub fn timeout(bytes: u64) -> Duration {
 pub enum AssignmentState<'a> {
     /// The task has not reported it yet.
     Pending,
-    /// The task is working on it.
     Running,
-    /// Its result is in the store.
-    Recorded,
+    ResultStored,
     /// It will have no result.
     Failed(&'a str),
-    /// The task has not started it in time.
-    Ignored,
+    NotStartedInTime,
 }
 
 /// Judges an assignment of this `age` by what its task has `reported` about it.
@@ -147,23 +153,25 @@ pub fn assignment_state(
     bytes: u64,
 ) -> AssignmentState<'_> {
     match reported {
-        Some(VerificationProgress::Recorded) => AssignmentState::Recorded,
+        Some(VerificationProgress::ResultStored) => AssignmentState::ResultStored,
         Some(VerificationProgress::Inconclusive(why)) => AssignmentState::Failed(why),
         Some(VerificationProgress::Working) if age <= timeout(bytes) => AssignmentState::Running,
         Some(VerificationProgress::Working) => AssignmentState::Failed("timed out"),
         None if was_running => AssignmentState::Failed("the assigned task has restarted"),
-        None if age > START_TIMEOUT => AssignmentState::Ignored,
+        None if age > START_TIMEOUT => AssignmentState::NotStartedInTime,
         None => AssignmentState::Pending,
     }
 }
 
 /// The total size of the files that a verification covers.
-pub fn covered_bytes(backups: &[VerifiableBackup], work: &Verification) -> u64 {
+pub fn bytes_to_verify(backups: &[VerifiableBackup], work: &Verification) -> u64 {
     let backup = backups.iter().find(|backup| backup.backup == work.backup());
     let files = backup.into_iter().flat_map(|backup| &backup.files);
     let of = files.filter(|file| match work {
-        Verification::Read { .. } => true,
-        Verification::Restore { index, shard, .. } => (file.index, file.shard) == (*index, *shard),
+        Verification::ReadAllFiles { .. } => true,
+        Verification::TestRestore { index, shard, .. } => {
+            (file.collection_index, file.shard) == (*index, *shard)
+        }
     });
     of.map(|file| file.bytes).sum()
 }
@@ -175,7 +183,10 @@ pub fn failure_alarm(backups: &[VerifiableBackup], running: &str) -> Option<Stri
         .filter(|backup| !backup.verifications.is_empty());
     let newest = checked.max_by_key(|backup| backup.backup)?;
     newest.is_corrupt(running).then(|| {
-        let VerificationAges { newest: good, .. } = verification_ages(backups, running);
+        let VerificationRecency {
+            newest_passed_by_level: good,
+            ..
+        } = verification_ages(backups, running);
         let good = good.values().max();
         let good = good.map_or("no backup is known to be good".to_owned(), |backup| {
             format!("the newest verified backup is {backup}")

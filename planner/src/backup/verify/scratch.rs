@@ -22,57 +22,54 @@ pub struct ObservedFolder {
     /// Whether the parent is a directory and not a symlink.
     pub parent_is_folder: bool,
     /// Whether the directory is on the same file system as its parent, that is, not a mount point.
-    pub same_device: bool,
+    pub is_on_parent_file_system: bool,
     /// Whether the directory contains Qdrant's storage or is inside it, after resolving symlinks.
-    pub overlaps_storage: bool,
+    pub overlaps_qdrant_storage: bool,
     /// Whether the marker file exists and has the expected contents.
-    pub has_marker: bool,
-    /// Whether the directory is empty.
+    pub has_valid_marker_file: bool,
     pub empty: bool,
 }
 
 /// Why a directory at the scratch path must not be removed.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-pub enum NotScratch {
+pub enum ScratchRemovalRefusal {
     /// The path or its parent is a symlink or a file.
     #[display("it or its parent is a symlink or not a directory")]
-    Folder,
-    /// The directory is a mount point.
+    NotADirectory,
     #[display("it is a mount point")]
-    Mounted,
-    /// The directory overlaps with Qdrant's storage directory.
+    MountPoint,
     #[display("it overlaps with Qdrant's storage directory")]
-    Storage,
+    OverlapsQdrantStorage,
     /// The directory has files but no valid marker file.
     #[display("it was not created by the entrypoint")]
-    Unmarked,
+    NoValidMarkerFile,
 }
 
 /// Checks whether the scratch directory may be removed with all its contents.
 ///
 /// # Errors
 /// Returns the reason why the directory must be left alone.
-pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
+pub fn may_remove(seen: ObservedFolder) -> Result<(), ScratchRemovalRefusal> {
     let ObservedFolder {
         is_folder,
         parent_is_folder,
-        same_device,
-        overlaps_storage,
-        has_marker,
+        is_on_parent_file_system,
+        overlaps_qdrant_storage,
+        has_valid_marker_file,
         empty,
     } = seen;
     if !is_folder || !parent_is_folder {
-        return Err(NotScratch::Folder);
+        return Err(ScratchRemovalRefusal::NotADirectory);
     }
-    if !same_device {
-        return Err(NotScratch::Mounted);
+    if !is_on_parent_file_system {
+        return Err(ScratchRemovalRefusal::MountPoint);
     }
-    if overlaps_storage {
-        return Err(NotScratch::Storage);
+    if overlaps_qdrant_storage {
+        return Err(ScratchRemovalRefusal::OverlapsQdrantStorage);
     }
     // A crash before the marker is written, or after it is removed, leaves an empty directory.
-    match has_marker || empty {
+    match has_valid_marker_file || empty {
         true => Ok(()),
-        false => Err(NotScratch::Unmarked),
+        false => Err(ScratchRemovalRefusal::NoValidMarkerFile),
     }
 }

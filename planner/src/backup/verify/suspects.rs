@@ -36,7 +36,7 @@ pub struct SuspectBackups {
 impl SuspectBackups {
     /// Updates the suspect backups from a listing of the missing or corrupt packs, made while no verification is
     /// running. `listed` holds all backups in the store, and `backups` those that could be read.
-    pub fn observe(
+    pub fn update_from_bad_packs(
         &mut self,
         suspect: BTreeSet<String>,
         listed: &BTreeSet<BackupId>,
@@ -55,23 +55,29 @@ impl SuspectBackups {
         for backup in backups {
             if let Some(earlier @ None) = self.earlier.get_mut(&backup.backup) {
                 let records = backup.verifications.iter();
-                *earlier = Some(records.map(|record| (record.level, record.at)).collect());
+                *earlier = Some(
+                    records
+                        .map(|record| (record.level, record.finished_at))
+                        .collect(),
+                );
             }
         }
     }
 
     /// The backups that may need a lost pack and have a file that has not been verified since the pack was listed.
-    pub fn to_reread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
+    pub fn backups_to_reverify(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
         let is_unreadable = |backup: &&VerifiableBackup| {
             let Some(Some(earlier)) = self.earlier.get(&backup.backup) else {
                 return false;
             };
             backup.files.iter().any(|file| {
-                let mut findings = backup.findings(file);
-                findings.all(|(record, _)| earlier.contains(&(record.level, record.at)))
+                let mut findings = backup.verification_history(file);
+                findings.all(|(record, _)| earlier.contains(&(record.level, record.finished_at)))
             })
         };
-        let in_repository = backups.iter().filter(|backup| backup.repository);
+        let in_repository = backups
+            .iter()
+            .filter(|backup| backup.is_in_restic_repository);
         in_repository
             .filter(is_unreadable)
             .map(|b| b.backup)
@@ -80,8 +86,8 @@ impl SuspectBackups {
 
     /// Returns all missing or corrupt packs once every backup that may need them has been reread. Until then, returns
     /// an empty set.
-    pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
-        match self.to_reread(backups).is_empty() {
+    pub fn bad_packs_once_reverified(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
+        match self.backups_to_reverify(backups).is_empty() {
             true => self.suspect.clone(),
             false => BTreeSet::new(),
         }
@@ -93,6 +99,6 @@ impl SuspectBackups {
             return Some(CORRUPT);
         }
         let has_new = self.inherited.as_ref()? != &self.suspect;
-        (has_new && !self.to_reread(backups).is_empty()).then_some(SUSPECT)
+        (has_new && !self.backups_to_reverify(backups).is_empty()).then_some(SUSPECT)
     }
 }

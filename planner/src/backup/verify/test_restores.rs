@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 
 use crate::backup::verify::capacity::required_resources;
 use crate::backup::verify::plan::{
-    VerifiableBackup, VerifiableFile, Verification, VerificationPace,
+    VerifiableBackup, VerifiableFile, Verification, VerificationIntervals,
 };
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::{VerificationLevel, VerificationRecord};
-use crate::time::{DAY, Utc};
+use crate::time::{SECONDS_PER_DAY, Utc};
 
 /// The minimum time after a shard's last successful test restore, or its first backup, before the next test restore is
 /// overdue.
-const OVERDUE: Duration = Duration::from_secs(DAY);
+const OVERDUE: Duration = Duration::from_secs(SECONDS_PER_DAY);
 /// How long a shard must be too large for any task to test-restore before the alarm fires. A new task reports no
 /// capacity until it has measured it, and transfers and optimizations use disk space temporarily.
 const OVERSIZED: Duration = Duration::from_secs(3600);
@@ -27,7 +27,7 @@ const NAMED: usize = 10;
 
 /// The leader's in-memory test restore history for each shard of the newest backup.
 #[derive(Debug, Default)]
-pub struct TestRestores(BTreeMap<(CollectionName, ShardId), ShardHistory>);
+pub struct TestRestoreHistory(BTreeMap<(CollectionName, ShardId), ShardHistory>);
 
 #[derive(Debug)]
 struct ShardHistory {
@@ -39,9 +39,9 @@ struct ShardHistory {
     oversized_since: Option<Utc>,
 }
 
-impl TestRestores {
+impl TestRestoreHistory {
     /// Updates the history from the records in the store. `capacity` is the largest file size that any task can restore.
-    pub fn observe(
+    pub fn update_from_records(
         &mut self,
         backups: &[VerifiableBackup],
         running: &str,
@@ -67,8 +67,13 @@ impl TestRestores {
     }
 
     /// Records that `work` ended without a result. Does nothing unless it is a test restore.
-    pub fn failed(&mut self, backups: &[VerifiableBackup], work: &Verification, now: Utc) {
-        let file = all_files(backups).find(|(backup, file)| backup.restore_of(file) == *work);
+    pub fn record_inconclusive(
+        &mut self,
+        backups: &[VerifiableBackup],
+        work: &Verification,
+        now: Utc,
+    ) {
+        let file = all_files(backups).find(|(backup, file)| backup.test_restore_of(file) == *work);
         if let Some(shard) = file.and_then(|(_, file)| self.0.get_mut(&key(file))) {
             let count = shard.failures.map_or(0, |(count, _)| count);
             shard.failures = Some((count.saturating_add(1), now));
@@ -77,14 +82,14 @@ impl TestRestores {
 
     /// The test restores that must wait, across all backups. A shard waits while it is in backoff, or if it recently
     /// passed a test restore from a backup that has since been deleted.
-    pub fn waiting(
+    pub fn not_yet_due(
         &self,
-        pace: &VerificationPace,
+        pace: &VerificationIntervals,
         backups: &[VerifiableBackup],
         running: &str,
         now: Utc,
     ) -> Vec<Verification> {
-        let interval = pace.restore_interval(newest_files(backups));
+        let interval = pace.test_restore_interval(newest_files(backups));
         let waits = |file: &&VerifiableFile| {
             let Some(shard) = self.0.get(&key(file)) else {
                 return false;
@@ -96,27 +101,28 @@ impl TestRestores {
             let passed = shard.restored.is_some_and(|at| {
                 now.since(at) < interval
                     && last_restore(backups, file, Some(running)) < Some(at)
-                    && !findings(backups, file).any(|(record, failed)| failed && record.at >= at)
+                    && !findings(backups, file)
+                        .any(|(record, failed)| failed && record.finished_at >= at)
             });
             in_backoff || passed
         };
         let waiting = newest_files(backups).iter().filter(waits);
         let files = waiting.flat_map(|file| of_shard(backups, file));
         files
-            .map(|(backup, file)| backup.restore_of(file))
+            .map(|(backup, file)| backup.test_restore_of(file))
             .collect()
     }
 
     /// The alarm text for shards with no successful test restore for a day. The records alone would raise the alarm
     /// after every long shutdown, so this leader must also have observed that the shard is too large for every task,
     /// fails repeatedly, or has missed several intervals.
-    pub fn alarm(
+    pub fn overdue_alarm(
         &self,
-        pace: &VerificationPace,
+        pace: &VerificationIntervals,
         backups: &[VerifiableBackup],
         now: Utc,
     ) -> Option<String> {
-        let interval = pace.restore_interval(newest_files(backups));
+        let interval = pace.test_restore_interval(newest_files(backups));
         let missed = interval.saturating_mul(MISSED).max(OVERDUE);
         let is_overdue = |file: &&VerifiableFile| {
             let Some(shard) = self.0.get(&key(file)) else {
@@ -134,7 +140,7 @@ impl TestRestores {
         let (disk, memory) = required_resources(overdue.iter().map(|file| file.bytes).max()?);
         let named = overdue.iter().take(NAMED);
         let mut names: Vec<_> = named
-            .map(|file| format!("shard {} of {}", file.shard, file.name))
+            .map(|file| format!("shard {} of {}", file.shard, file.collection_name))
             .collect();
         if overdue.len() > NAMED {
             names.push(format!("and {} more", overdue.len() - NAMED));
@@ -151,7 +157,7 @@ impl TestRestores {
 }
 
 fn key(file: &VerifiableFile) -> (CollectionName, ShardId) {
-    (file.name.clone(), file.shard)
+    (file.collection_name.clone(), file.shard)
 }
 
 fn newest_files(backups: &[VerifiableBackup]) -> &[VerifiableFile] {
@@ -172,14 +178,16 @@ fn of_shard<'a>(
     backups: &'a [VerifiableBackup],
     like: &'a VerifiableFile,
 ) -> impl Iterator<Item = (&'a VerifiableBackup, &'a VerifiableFile)> {
-    all_files(backups).filter(|(_, file)| file.shard == like.shard && file.name == like.name)
+    all_files(backups).filter(|(_, file)| {
+        file.shard == like.shard && file.collection_name == like.collection_name
+    })
 }
 
 fn findings<'a>(
     backups: &'a [VerifiableBackup],
     like: &'a VerifiableFile,
 ) -> impl Iterator<Item = (&'a VerificationRecord, bool)> {
-    of_shard(backups, like).flat_map(|(backup, file)| backup.findings(file))
+    of_shard(backups, like).flat_map(|(backup, file)| backup.verification_history(file))
 }
 
 /// The shard's last recorded successful test restore with Qdrant version `qdrant`, or with any version if `None`.
@@ -191,7 +199,7 @@ fn last_restore(
     let good = findings(backups, like).filter(|(record, failed)| {
         !failed
             && record.level == VerificationLevel::L2
-            && qdrant.is_none_or(|qdrant| record.qdrant == qdrant)
+            && qdrant.is_none_or(|qdrant| record.qdrant_version == qdrant)
     });
-    good.map(|(record, _)| record.at).max()
+    good.map(|(record, _)| record.finished_at).max()
 }

@@ -10,14 +10,14 @@ use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::destruction;
 use crate::ids::{PeerId, TaskId};
 use crate::membership::fence::fence;
-use crate::membership::memory::{FailedClaim, MembershipState, count};
-use crate::membership::quorum_recovery::may_claim::{self, ClaimBlocked, abandon_expired};
+use crate::membership::memory::{FailedClaim, MembershipState, advance_capped};
+use crate::membership::quorum_recovery::may_claim::{self, ClaimBlocked, abandon_expired_claim};
 use crate::membership::quorum_recovery::rejoin;
 use crate::membership::{clean_shutdown, duties, evidence, quarantine};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{
-    ClaimOutcome, DataLabel, NodeState, OwnRecoveryClaim, RecoveryClaim, StoppedForClaim,
+    ClaimOutcome, DataLabel, NodeState, OwnRecoveryClaim, RecoveryClaim, StoppedForRecoveryClaim,
 };
 use crate::settings::Settings;
 
@@ -36,17 +36,18 @@ pub(crate) fn decide(
     {
         let what = format!(
             "this task's claim to generation {} does not list the peer on this disk",
-            mark.claim
+            mark.claimed_generation
         );
-        return fence(observation, Alarm::BrokenChain(what));
+        return fence(observation, Alarm::DiskGenerationNotAncestor(what));
     }
     let decision = rules(settings, memory, observation, label, mark);
-    let mut decision = decision.state(NodeState::HoldsData);
+    let mut decision = decision.with_state(NodeState::HoldsData);
     // A restart after a clean shutdown loses nothing and needs no alarm.
     if label.final_backup.is_none() {
-        let missing = mark.missing.len();
-        let alarm = may_claim::recovery_alarm(&mark.previous, mark.survivors.values(), missing);
-        decision = decision.alarm(alarm);
+        let missing = mark.unreachable_peers.len();
+        let alarm =
+            may_claim::recovery_alarm(&mark.previous_generation, mark.survivors.values(), missing);
+        decision = decision.with_alarm(alarm);
     }
     // If the store was wiped and taken over by another cluster, the claim can never be recorded.
     decision
@@ -65,25 +66,34 @@ fn rules(
     let store = match &observation.store {
         Observed::Known(store) => store,
         Observed::Unknown(why) => {
-            return Decision::wait(Phase::RecoveringQuorum, Reason::StoreUnknown(why.clone()));
+            return Decision::wait(
+                Phase::RecoveringQuorum,
+                Reason::StoreUnreadable(why.clone()),
+            );
         }
     };
-    let ours = store.generations.get(&mark.claim.number);
+    let ours = store.generations.get(&mark.claimed_generation.number);
     match ours {
-        Some(other) if other.claim.token != mark.claim.token => {
+        Some(other) if other.claim.token != mark.claimed_generation.claim_token => {
             return after_failed_claim(
                 settings,
                 memory,
                 observation,
                 label,
                 mark,
-                Reason::ClaimLost,
+                Reason::LostClaimRace,
             );
         }
         Some(ours) => match &ours.outcome {
-            Some(ClaimOutcome::Formed(formed)) if formed.generation == mark.claim => {
+            Some(ClaimOutcome::GenerationFormed(formed))
+                if formed.generation == mark.claimed_generation =>
+            {
                 let action = Action::RecordMembership(formed.clone());
-                return Decision::act(Phase::RecoveringQuorum, action, Reason::FormedReadBack);
+                return Decision::act(
+                    Phase::RecoveringQuorum,
+                    action,
+                    Reason::StoreConfirmsClaimFormed,
+                );
             }
             Some(_) => {
                 let reason = Reason::ClaimAbandoned;
@@ -93,7 +103,7 @@ fn rules(
         },
         None => {}
     }
-    let allowed = may_claim::still_allowed(settings, memory, observation, label);
+    let allowed = may_claim::ensure_claim_still_allowed(settings, memory, observation, label);
     if let Some(why) = held_too_long(settings, memory, observation, mark, allowed.is_ok())
         && ours.is_some()
     {
@@ -102,8 +112,8 @@ fn rules(
     let mut decision = match allowed {
         _ if ours.is_none() => Decision::act(
             Phase::RecoveringQuorum,
-            Action::RepeatClaim,
-            Reason::ClaimUnseen,
+            Action::RetryClaimWrite,
+            Reason::ClaimNotInStore,
         ),
         Ok(()) => advance_claim(settings, observation, mark),
         Err(ClaimBlocked::Never(why)) => {
@@ -112,7 +122,7 @@ fn rules(
         // A missing peer may have returned. Qdrant must not accept writes with a reset Raft state while the old
         // majority may also be accepting writes.
         Err(ClaimBlocked::NotYet(why)) => {
-            let reason = Reason::ClaimOvertaken(why.into());
+            let reason = Reason::ClaimNoLongerAllowed(why.into());
             match mark.raft_was_reset
                 && matches!(observation.qdrant_process, QdrantProcess::Running(_))
             {
@@ -121,11 +131,11 @@ fn rules(
             }
         }
     };
-    decision.renew_lease = ours.is_some();
+    decision.renew_claim_lease = ours.is_some();
     // Publish the claim in the node report, so that survivors that cannot read the store also stop Qdrant.
-    decision.recovery.open_claim = ours.is_some().then(|| RecoveryClaim {
-        claim: mark.claim.clone(),
-        previous: mark.previous.clone(),
+    decision.recovery_status.open_claim = ours.is_some().then(|| RecoveryClaim {
+        claimed_generation: mark.claimed_generation.clone(),
+        previous_generation: mark.previous_generation.clone(),
         survivors: mark.survivors.clone(),
     });
     decision
@@ -138,18 +148,23 @@ fn advance_claim(
 ) -> Decision {
     let act = |action, reason| Decision::act(Phase::RecoveringQuorum, action, reason);
     let wait = |reason| Decision::wait(Phase::RecoveringQuorum, reason);
-    let running = may_claim::still_running(settings, observation, &mark.claim);
+    let running =
+        may_claim::survivors_not_yet_stopped(settings, observation, &mark.claimed_generation);
     match &observation.qdrant_process {
         // Wait for the other survivors to stop Qdrant. If the Raft state is already reset, they have done so.
-        _ if !mark.raft_was_reset && !running.is_empty() => wait(Reason::SurvivorsRun(running)),
-        QdrantProcess::Running(_) if !mark.raft_was_reset => {
-            act(Action::KillQdrant, Reason::MayClaimRecovery)
+        _ if !mark.raft_was_reset && !running.is_empty() => {
+            wait(Reason::SurvivorsNotStoppedYet(running))
         }
-        QdrantProcess::Stopped => act(Action::StartReinit, Reason::MayClaimRecovery),
-        QdrantProcess::Backoff(why) if mark.raft_was_reset => wait(Reason::BackingOff(why.clone())),
-        QdrantProcess::Backoff(_) => act(Action::StartReinit, Reason::MayClaimRecovery),
+        QdrantProcess::Running(_) if !mark.raft_was_reset => {
+            act(Action::KillQdrant, Reason::MayClaimQuorumRecovery)
+        }
+        QdrantProcess::Stopped => act(Action::ReinitAsSoleVoter, Reason::MayClaimQuorumRecovery),
+        QdrantProcess::Backoff(why) if mark.raft_was_reset => {
+            wait(Reason::QdrantRestartBackoff(why.clone()))
+        }
+        QdrantProcess::Backoff(_) => act(Action::ReinitAsSoleVoter, Reason::MayClaimQuorumRecovery),
         QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_leader => {
-            act(Action::FormGeneration, Reason::LeadsItself)
+            act(Action::RecordGenerationFormed, Reason::ClaimantBecameLeader)
         }
         QdrantProcess::Running(_) => wait(Reason::QdrantStarting),
     }
@@ -169,8 +184,8 @@ fn held_too_long(
     if allowed && mark.raft_was_reset && leads {
         return None;
     }
-    let limit = settings.loss_timeout * 2;
-    memory.claim_held_for = count(memory.claim_held_for, memory.timer_step, limit);
+    let limit = settings.generation_loss_timeout * 2;
+    memory.claim_held_for = advance_capped(memory.claim_held_for, memory.timer_step, limit);
     (memory.claim_held_for >= limit).then(|| {
         let what = match allowed {
             true => "Qdrant did not become leader",
@@ -193,14 +208,18 @@ fn abandon_claim(
         return Decision::act(
             Phase::RecoveringQuorum,
             Action::KillQdrant,
-            Reason::ClaimOvertaken(why),
+            Reason::ClaimNoLongerAllowed(why),
         );
     }
-    let action = Action::Abandon {
-        number: mark.claim.number,
+    let action = Action::AbandonClaim {
+        number: mark.claimed_generation.number,
         why: why.clone(),
     };
-    Decision::act(Phase::RecoveringQuorum, action, Reason::ClaimOvertaken(why))
+    Decision::act(
+        Phase::RecoveringQuorum,
+        action,
+        Reason::ClaimNoLongerAllowed(why),
+    )
 }
 
 /// Decides what to do after this task's claim has failed. If the Raft state was not reset, the peer simply resumes.
@@ -217,22 +236,28 @@ fn after_failed_claim(
     // Give the next claim the full timeout.
     memory.claim_held_for = Duration::ZERO;
     if !mark.raft_was_reset {
-        return Decision::act(Phase::RecoveringQuorum, Action::Resume, reason);
+        return Decision::act(
+            Phase::RecoveringQuorum,
+            Action::ClearFailedRecoveryClaim,
+            reason,
+        );
     }
     if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
         return Decision::act(Phase::Fenced, Action::KillQdrant, reason);
     }
-    if may_claim::claim_for_us(settings, observation, label).is_some() {
+    if may_claim::open_claim_listing_us(settings, observation, label).is_some() {
         return stop_for_claim(settings, memory, observation, label)
             .unwrap_or_else(|| Decision::wait(Phase::Fenced, reason));
     }
-    if let Some(formed) = evidence::generation_is_alive(settings, observation, &mark.previous) {
+    if let Some(formed) =
+        evidence::live_generation_identity(settings, observation, &mark.previous_generation)
+    {
         if formed.generation != label.generation && evidence::is_survivor(formed, observation) {
             return rejoin::rejoin(settings, memory, observation, formed);
         }
         let why = format!(
             "this task has left generation {}, which is still running",
-            mark.previous
+            mark.previous_generation
         );
         return quarantine::quarantine_or_request_permission(
             settings,
@@ -248,12 +273,16 @@ fn after_failed_claim(
         return decision;
     }
     match may_claim::may_claim(settings, memory, observation, label) {
-        Ok(action) => Decision::act(Phase::RecoveringQuorum, action, Reason::MayClaimRecovery),
+        Ok(action) => Decision::act(
+            Phase::RecoveringQuorum,
+            action,
+            Reason::MayClaimQuorumRecovery,
+        ),
         Err(why) => {
             let alarm = Alarm::QuorumRecoveryFails(why.into());
-            abandon_expired(settings, memory, observation, label)
+            abandon_expired_claim(settings, memory, observation, label)
                 .unwrap_or_else(|| Decision::wait(Phase::Fenced, reason))
-                .alarm(alarm)
+                .with_alarm(alarm)
         }
     }
 }
@@ -266,13 +295,13 @@ pub(crate) fn stop_for_claim(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let (task, claim_details) = may_claim::claim_for_us(settings, observation, label)?;
-    if let Some(decision) = abandon_expired(settings, memory, observation, label) {
+    let (task, claim_details) = may_claim::open_claim_listing_us(settings, observation, label)?;
+    if let Some(decision) = abandon_expired_claim(settings, memory, observation, label) {
         let state = match observation.qdrant_process {
             QdrantProcess::Running(_) => NodeState::Member,
             QdrantProcess::Stopped | QdrantProcess::Backoff(_) => NodeState::HoldsData,
         };
-        return Some(decision.state(state));
+        return Some(decision.with_state(state));
     }
     let commits = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.can_commit == Some(true));
     let us = observation.disk.peer_id?;
@@ -284,15 +313,15 @@ pub(crate) fn stop_for_claim(
     };
     let still_runs = evidence::node_reports(observation).any(|report| {
         report.generation.as_ref() == Some(&label.generation)
-            && !may_claim::is_stopped(report)
+            && !may_claim::keeps_qdrant_stopped(report)
             && report.peer_id.is_some_and(|peer| peer > us && later(&peer))
     });
     if commits || (still_runs && matches!(observation.qdrant_process, QdrantProcess::Running(_))) {
         return None;
     }
     let survivors = || claim_details.survivors.values();
-    let alarm = may_claim::recovery_alarm(&claim_details.previous, survivors(), 0);
-    Some(stop_for(observation, label, &task, &claim_details).alarm(alarm))
+    let alarm = may_claim::recovery_alarm(&claim_details.previous_generation, survivors(), 0);
+    Some(stop_for(observation, label, &task, &claim_details).with_alarm(alarm))
 }
 
 /// Stops Qdrant for this quorum recovery claim, and records that on disk.
@@ -302,20 +331,24 @@ fn stop_for(
     task: &TaskId,
     claim_details: &RecoveryClaim,
 ) -> Decision {
-    let held = StoppedForClaim {
-        task: task.clone(),
-        claim: claim_details.claim.clone(),
+    let held = StoppedForRecoveryClaim {
+        claimant: task.clone(),
+        claimed_generation: claim_details.claimed_generation.clone(),
     };
-    let reason = Reason::StoppedForClaim(task.clone(), held.claim.number);
+    let reason = Reason::StoppedForQuorumRecovery(task.clone(), held.claimed_generation.number);
     let runs = matches!(observation.qdrant_process, QdrantProcess::Running(_));
-    let marked = label.stopped_for_claim.as_ref() == Some(&held);
+    let marked = label.stopped_for_recovery_claim.as_ref() == Some(&held);
     let mut decision = match runs || !marked {
-        true => Decision::act(Phase::RecoveringQuorum, Action::StopForClaim(held), reason),
+        true => Decision::act(
+            Phase::RecoveringQuorum,
+            Action::StopForQuorumRecovery(held),
+            reason,
+        ),
         false => Decision::wait(Phase::RecoveringQuorum, reason),
     };
-    decision.recovery.stopped_for_claim =
-        (!runs && marked).then(|| claim_details.claim.token.clone());
-    decision.state(NodeState::HoldsData)
+    decision.recovery_status.stopped_for_recovery_claim =
+        (!runs && marked).then(|| claim_details.claimed_generation.claim_token.clone());
+    decision.with_state(NodeState::HoldsData)
 }
 
 /// Keeps Qdrant stopped until the claim is known to have failed. The claim may still be formed, and writes accepted
@@ -324,19 +357,22 @@ pub(crate) fn stay_stopped_for_claim(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let held = label.stopped_for_claim.as_ref()?;
+    let held = label.stopped_for_recovery_claim.as_ref()?;
     if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
         return None;
     }
-    let why = destruction::may_restart_after_claim(label, &observation.store)
+    let why = destruction::may_restart_after_failed_claim(label, &observation.store)
         .err()?
         .to_string();
-    let reason = Reason::StoppedForClaim(held.task.clone(), held.claim.number);
-    let mut decision = Decision::wait(Phase::RecoveringQuorum, reason).state(NodeState::HoldsData);
-    decision.recovery.stopped_for_claim = Some(held.claim.token.clone());
-    Some(decision.alarm(Alarm::StoppedForClaim {
-        task: held.task.clone(),
-        number: held.claim.number,
+    let reason =
+        Reason::StoppedForQuorumRecovery(held.claimant.clone(), held.claimed_generation.number);
+    let mut decision =
+        Decision::wait(Phase::RecoveringQuorum, reason).with_state(NodeState::HoldsData);
+    decision.recovery_status.stopped_for_recovery_claim =
+        Some(held.claimed_generation.claim_token.clone());
+    Some(decision.with_alarm(Alarm::StoppedForQuorumRecovery {
+        task: held.claimant.clone(),
+        number: held.claimed_generation.number,
         why,
     }))
 }

@@ -7,7 +7,7 @@
 use core::time::Duration;
 
 use crate::decision::{Alarm, Decision, Phase, Reason};
-use crate::membership::memory::{MembershipState, count};
+use crate::membership::memory::{MembershipState, advance_capped};
 use crate::membership::quorum_recovery::may_claim;
 use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
@@ -25,11 +25,13 @@ pub(crate) fn count_time_without_commit(
     let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
         // Qdrant is not responding. With at most half of the voters reachable, it could not commit anyway.
         let few = answering(settings, observation, label) * 2 <= observation.disk.voters.len();
-        if (observation.disk.collections || observation.disk.cannot_vote(settings.address)) && few {
-            memory.without_commit_for = count(
+        if (observation.disk.has_collections || observation.disk.cannot_vote(settings.address))
+            && few
+        {
+            memory.without_commit_for = advance_capped(
                 memory.without_commit_for,
                 memory.timer_step,
-                settings.loss_timeout,
+                settings.generation_loss_timeout,
             );
         }
         return;
@@ -38,10 +40,10 @@ pub(crate) fn count_time_without_commit(
     if qdrant.can_commit == Some(true) {
         memory.without_commit_for = Duration::ZERO;
     } else if fails {
-        memory.without_commit_for = count(
+        memory.without_commit_for = advance_capped(
             memory.without_commit_for,
             memory.timer_step,
-            settings.loss_timeout,
+            settings.generation_loss_timeout,
         );
     } else if !doubtful(settings, observation, label, qdrant) {
         memory.without_commit_for = Duration::ZERO;
@@ -62,8 +64,8 @@ fn doubtful(
 /// Counts the reachable members that can vote, including this one. Excludes joining tasks, and empty replacements that
 /// have reused a dead member's address.
 fn answering(settings: &Settings, observation: &Observation, label: &DataLabel) -> usize {
-    let others = observation.peers.values().filter(|probe| {
-        matches!(probe, Probe::Task { report, .. }
+    let others = observation.probes.values().filter(|probe| {
+        matches!(probe, Probe::Reported { report, .. }
             if report.service == settings.service
                 && matches!(report.state, NodeState::Member | NodeState::Stuck)
                 && !report.details.recovery.cannot_vote
@@ -74,12 +76,13 @@ fn answering(settings: &Settings, observation: &Observation, label: &DataLabel) 
 
 /// Whether no Raft entry has been committed for the loss timeout and this disk has no collections. Only a commit clears
 /// this state; restarting Qdrant does not.
-pub(crate) fn is_stuck(
+pub(crate) fn is_empty_and_cannot_commit(
     settings: &Settings,
     memory: &MembershipState,
     observation: &Observation,
 ) -> bool {
-    !observation.disk.collections && memory.without_commit_for >= settings.loss_timeout
+    !observation.disk.has_collections
+        && memory.without_commit_for >= settings.generation_loss_timeout
 }
 
 /// Requests a probe write if the quorum is in doubt. After the loss timeout, a node without collections reports `Stuck`
@@ -91,15 +94,18 @@ pub(crate) fn report_suspected_quorum_loss(
     label: &DataLabel,
     decision: &mut Decision,
 ) {
-    if is_stuck(settings, memory, observation) {
-        if matches!(decision.state, NodeState::Member | NodeState::Joining) {
-            decision.state = NodeState::Stuck;
+    if is_empty_and_cannot_commit(settings, memory, observation) {
+        if matches!(
+            decision.reported_state,
+            NodeState::Member | NodeState::Joining
+        ) {
+            decision.reported_state = NodeState::Stuck;
         }
-        if matches!(decision.reason, Reason::InCluster | Reason::Learner) {
+        if matches!(decision.reason, Reason::HealthyMember | Reason::Learner) {
             decision.reason = Reason::NoQuorumAndNoData;
         }
-        if observation.disk.quarantined {
-            decision.alarms.push(Alarm::QuarantinedDataBlocks);
+        if observation.disk.has_quarantined_data {
+            decision.alarms.push(Alarm::QuarantineBlocksBootstrap);
         }
     }
     let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
@@ -112,8 +118,10 @@ pub(crate) fn report_suspected_quorum_loss(
         .store
         .known()
         .is_some_and(|s| s.open_claim().is_some());
-    decision.probe_commit = doubtful(settings, observation, label, qdrant) || claimed;
-    if observation.disk.collections && memory.without_commit_for >= settings.loss_timeout {
+    decision.make_probe_write = doubtful(settings, observation, label, qdrant) || claimed;
+    if observation.disk.has_collections
+        && memory.without_commit_for >= settings.generation_loss_timeout
+    {
         decision.alarms.push(Alarm::QuorumLost {
             generation: label.generation.clone(),
             answering: answering(settings, observation, label),

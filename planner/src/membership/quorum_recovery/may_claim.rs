@@ -26,29 +26,31 @@ pub(crate) fn is_quorum_lost(
     memory: &MembershipState,
     observation: &Observation,
 ) -> bool {
-    let lost = |label: &DataLabel| match label.stage {
+    let lost = |label: &DataLabel| match label.membership_stage {
         Stage::Founding => false,
         Stage::Joining => {
-            label.rejoin.is_none() && memory.without_commit_for >= settings.loss_timeout
+            label.pending_rejoin.is_none()
+                && memory.without_commit_for >= settings.generation_loss_timeout
         }
         Stage::Member if generation_to_rejoin(settings, observation, label).is_some() => {
-            memory.majority_unreachable.complete(settings)
+            memory.quorum_loss_timer.has_reached_loss_timeout(settings)
         }
         Stage::Member => {
-            label.recovery_claim.is_some() || memory.without_commit_for >= settings.loss_timeout
+            label.recovery_claim.is_some()
+                || memory.without_commit_for >= settings.generation_loss_timeout
         }
     };
-    observation.disk.collections && observation.disk.label.as_ref().is_some_and(lost)
+    observation.disk.has_collections && observation.disk.label.as_ref().is_some_and(lost)
 }
 
 /// The last known commit index in the generation that the local data belongs to.
 pub(crate) fn last_known_commit(observation: &Observation) -> Option<u64> {
     let label = observation.disk.label.as_ref();
     if let Some(mark) = label.and_then(|label| label.recovery_claim.as_ref()) {
-        return Some(mark.commit_index);
+        return Some(mark.commit_index_before_reset);
     }
-    if let Some(mark) = label.and_then(|label| label.rejoin.as_ref()) {
-        return mark.commit_index;
+    if let Some(mark) = label.and_then(|label| label.pending_rejoin.as_ref()) {
+        return mark.old_generation_commit_index;
     }
     match &observation.qdrant_process {
         QdrantProcess::Running(Observed::Known(qdrant)) => Some(qdrant.commit_index),
@@ -76,10 +78,10 @@ pub(crate) fn why_we_cannot_claim(
     if let Some(gave_up) = &memory.last_failed_claim {
         return Some(format!(
             "this task's previous claim failed: {}",
-            gave_up.why
+            gave_up.reason
         ));
     }
-    if label.stage != Stage::Member {
+    if label.membership_stage != Stage::Member {
         return Some("this peer is not a member of the generation".to_owned());
     }
     SurvivorView::of(settings, observation)
@@ -94,7 +96,7 @@ pub(crate) fn may_claim(
     observation: &Observation,
     label: &DataLabel,
 ) -> Result<Action, Obstacle> {
-    if !settings.quorum_recovery {
+    if !settings.auto_quorum_recovery {
         let what = "ENTRYPOINT_QUORUM_RECOVERY=wait requires an operator: bring the missing tasks back, set it to auto, or restore from a backup";
         return Err(what.into());
     }
@@ -108,9 +110,9 @@ pub(crate) fn may_claim(
     }
     // Back off after a failed claim, long enough for the others to stop deferring to this task (`most_advanced`).
     if let Some(gave_up) = &memory.last_failed_claim
-        && gave_up.since < settings.loss_timeout + settings.claim_timeout
+        && gave_up.time_since_failure < settings.generation_loss_timeout + settings.claim_timeout
     {
-        return Err(format!("this task's previous claim failed: {}", gave_up.why).into());
+        return Err(format!("this task's previous claim failed: {}", gave_up.reason).into());
     }
     let view = SurvivorView::of(settings, observation)?;
     let survivors = view.survivors(settings, observation);
@@ -125,15 +127,17 @@ pub(crate) fn may_claim(
     missing_peers_timed_out(settings, memory)?;
     // A single DNS response may be partial or empty (rule R3).
     memory.dns.settled_addresses(settings, &observation.dns)?;
-    let missing = view.missing(&survivors);
-    let behind = view.stale_survivors(&survivors);
+    let missing = view.missing_peers(&survivors);
+    let behind = view.outdated_survivors(&survivors);
     let others = survivors
         .iter()
         .map(|(peer, report)| (*peer, report.task.clone()));
-    Ok(Action::ClaimRecovery {
-        number: store.next_number(),
+    Ok(Action::ClaimQuorumRecovery {
+        number: store.next_generation_number(),
         previous: view.generation.clone(),
-        survivors: others.chain([(view.peer, settings.task.clone())]).collect(),
+        survivors: others
+            .chain([(view.local_peer, settings.task.clone())])
+            .collect(),
         missing,
         commit: view.commit_index,
         behind,
@@ -149,7 +153,7 @@ pub(crate) enum ClaimBlocked {
 }
 
 /// Rechecks that quorum recovery (R8) may proceed: no missing peer shows a sign of life, and no other peer commits.
-pub(crate) fn still_allowed(
+pub(crate) fn ensure_claim_still_allowed(
     settings: &Settings,
     memory: &MembershipState,
     observation: &Observation,
@@ -157,7 +161,7 @@ pub(crate) fn still_allowed(
 ) -> Result<(), ClaimBlocked> {
     let store = decided_store(settings, observation, label).map_err(ClaimBlocked::Never)?;
     if let Some((claim, _)) = label.claimed_generation()
-        && store.next_number() > claim.number.saturating_add(1)
+        && store.next_generation_number() > claim.number.saturating_add(1)
     {
         return Err(ClaimBlocked::Never(
             "a higher generation has been claimed".into(),
@@ -174,7 +178,7 @@ pub(crate) fn still_allowed(
 }
 
 /// The reachable surviving peers that have not yet reported stopping Qdrant for this quorum recovery claim.
-pub(crate) fn still_running(
+pub(crate) fn survivors_not_yet_stopped(
     settings: &Settings,
     observation: &Observation,
     claim: &GenerationId,
@@ -185,24 +189,25 @@ pub(crate) fn still_running(
     let survivors = view.survivors(settings, observation);
     survivors
         .values()
-        .filter(|report| !is_stopped_for(report, &claim.token))
+        .filter(|report| !is_stopped_for_claim(report, &claim.claim_token))
         .map(|report| report.task.clone())
         .collect()
 }
 
 /// Whether the task reports that it holds data and is keeping Qdrant stopped.
-pub(crate) fn is_stopped(report: &NodeReport) -> bool {
+pub(crate) fn keeps_qdrant_stopped(report: &NodeReport) -> bool {
     report.state == NodeState::HoldsData && !report.is_serving
 }
 
 /// Whether the task is keeping Qdrant stopped for this specific claim.
-pub(crate) fn is_stopped_for(report: &NodeReport, claim: &Token) -> bool {
-    is_stopped(report) && report.details.recovery.stopped_for_claim.as_ref() == Some(claim)
+pub(crate) fn is_stopped_for_claim(report: &NodeReport, claim: &Token) -> bool {
+    keeps_qdrant_stopped(report)
+        && report.details.recovery.stopped_for_recovery_claim.as_ref() == Some(claim)
 }
 
 /// Returns another task's open quorum recovery claim that lists this peer, with its claimant. Uses the store, or the
 /// claimant's node report if the store is unreadable.
-pub(crate) fn claim_for_us(
+pub(crate) fn open_claim_listing_us(
     settings: &Settings,
     observation: &Observation,
     label: &DataLabel,
@@ -210,11 +215,14 @@ pub(crate) fn claim_for_us(
     let peer = observation.disk.peer_id?;
     let upon = generation_to_rejoin(settings, observation, label)
         .map_or(&label.generation, |formed| &formed.generation);
-    let ours = label.recovery_claim.as_ref().map(|mark| &mark.claim.token);
+    let ours = label
+        .recovery_claim
+        .as_ref()
+        .map(|mark| &mark.claimed_generation.claim_token);
     let names_us = |claim_details: &RecoveryClaim| {
-        claim_details.previous == *upon
+        claim_details.previous_generation == *upon
             && claim_details.survivors.get(&peer) == Some(&settings.task)
-            && Some(&claim_details.claim.token) != ours
+            && Some(&claim_details.claimed_generation.claim_token) != ours
     };
     if observation.store.known().is_some() {
         let (number, open) = our_store(settings, observation, label)?.open_claim()?;
@@ -222,11 +230,11 @@ pub(crate) fn claim_for_us(
             return None;
         }
         let claim_details = RecoveryClaim {
-            claim: GenerationId {
+            claimed_generation: GenerationId {
                 number,
-                token: open.claim.token.clone(),
+                claim_token: open.claim.token.clone(),
             },
-            previous: open.claim.previous.clone()?,
+            previous_generation: open.claim.previous_generation.clone()?,
             survivors: open.claim.survivors.clone(),
         };
         return names_us(&claim_details).then(|| (open.claim.task.clone(), claim_details));
@@ -266,14 +274,17 @@ fn decided_store<'a>(
         .identity
         .as_ref()
         .is_some_and(|identity| identity.store_id == label.store_id);
-    if !named || may_bootstrap::foreign_store(settings, store).is_some() {
+    if !named || may_bootstrap::foreign_store_alarm(settings, store).is_some() {
         return Err("the store does not belong to this cluster".into());
     }
     let upon = label
         .recovery_claim
         .as_ref()
-        .map_or(&label.generation, |mark| &mark.previous);
-    match store.formed().map(|formed| &formed.generation) {
+        .map_or(&label.generation, |mark| &mark.previous_generation);
+    match store
+        .current_cluster_identity()
+        .map(|formed| &formed.generation)
+    {
         Some(formed)
             if formed == upon || generation_to_rejoin(settings, observation, label).is_some() =>
         {
@@ -297,7 +308,7 @@ fn no_survivor_commits(
         }
         let waits =
             report.state == NodeState::HoldsData && !view.has_joined_generation(*peer, report);
-        if !report.details.quorum_lost && !waits && !is_stopped(report) {
+        if !report.details.quorum_lost && !waits && !keeps_qdrant_stopped(report) {
             return Err(format!("task {task} does not report a quorum loss").into());
         }
     }
@@ -322,17 +333,17 @@ fn most_advanced(
             .into());
         }
     }
-    let before = view.with_higher_priority(survivors);
+    let before = view.higher_priority_survivors(survivors);
     let Some(first) = before.first() else {
         return Ok(());
     };
-    if memory.others_cannot_claim_for >= settings.loss_timeout {
+    if memory.others_cannot_claim_for >= settings.generation_loss_timeout {
         return Ok(());
     }
     let task = &first.task;
     Err(Obstacle::from(
         match (
-            &first.details.recovery.cannot_claim,
+            &first.details.recovery.cannot_claim_reason,
             first.details.commit_index,
         ) {
             (Some(why), _) => format!(
@@ -346,12 +357,12 @@ fn most_advanced(
 }
 
 fn missing_peers_timed_out(settings: &Settings, memory: &MembershipState) -> Result<(), Obstacle> {
-    if memory.majority_unreachable.complete(settings) {
+    if memory.quorum_loss_timer.has_reached_loss_timeout(settings) {
         return Ok(());
     }
-    let lasted = memory.majority_unreachable.lasted().as_secs_f64();
+    let lasted = memory.quorum_loss_timer.unreachable_for().as_secs_f64();
     Err(Obstacle::from(
-        match memory.majority_unreachable.reset_reason() {
+        match memory.quorum_loss_timer.reset_reason() {
             Some(what) => format!("the missing peers may still be alive: {what}"),
             None => format!("the missing peers have been unreachable for only {lasted:.0} s"),
         },
@@ -359,7 +370,7 @@ fn missing_peers_timed_out(settings: &Settings, memory: &MembershipState) -> Res
 }
 
 /// Abandons another task's claim whose lease has expired (R5). Used by tasks that hold data.
-pub(crate) fn abandon_expired(
+pub(crate) fn abandon_expired_claim(
     settings: &Settings,
     memory: &MembershipState,
     observation: &Observation,
@@ -367,14 +378,14 @@ pub(crate) fn abandon_expired(
 ) -> Option<Decision> {
     let store = our_store(settings, observation, label)?;
     let (number, open) = store.open_claim()?;
-    if !memory.claim.expired(settings) {
+    if !memory.claim_lease_timer.expired(settings) {
         return None;
     }
     let why = format!(
         "the claim's lease has not been renewed for {} s",
         settings.claim_timeout.as_secs_f64()
     );
-    let reason = Reason::BootstrapperUnreachable(open.claim.task.clone(), number);
-    let action = Action::Abandon { number, why };
+    let reason = Reason::ClaimLeaseExpired(open.claim.task.clone(), number);
+    let action = Action::AbandonClaim { number, why };
     Some(Decision::act(Phase::Member, action, reason))
 }

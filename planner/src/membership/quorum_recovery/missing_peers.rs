@@ -38,8 +38,8 @@ pub(crate) fn no_higher_priority_peer_can_claim(
         return false;
     };
     let survivors = view.survivors(settings, observation);
-    let before = view.with_higher_priority(&survivors);
-    let cannot = |report: &&NodeReport| report.details.recovery.cannot_claim.is_some();
+    let before = view.higher_priority_survivors(&survivors);
+    let cannot = |report: &&NodeReport| report.details.recovery.cannot_claim_reason.is_some();
     !before.is_empty() && before.iter().all(cannot)
 }
 
@@ -57,26 +57,26 @@ pub(crate) fn evidence_about_missing_peers(
         .values()
         .map(|report| &report.task)
         .chain(
-            view.claimed_survivors
+            view.survivors_in_own_claim
                 .into_iter()
                 .flat_map(BTreeMap::values),
         )
         .collect();
-    let heartbeats = store
-        .members
+    let heartbeat_counters = store
+        .heartbeat_records
         .iter()
         .filter(|(task, _)| !alive.contains(task))
         .filter(|(_, member)| !yields_to_survivors(member.state, member.generation.as_ref(), &view))
-        .map(|(task, member)| (task.clone(), member.heartbeat))
+        .map(|(task, member)| (task.clone(), member.counter))
         .collect();
     Ok(LivenessEvidence {
         watched: WatchedNodes {
             generation: Some(view.generation.clone()),
-            missing: view.missing(&survivors),
+            missing_peers: view.missing_peers(&survivors),
         },
-        heartbeats,
+        heartbeat_counters,
         own_heartbeat_seen: store.own_heartbeat_seen,
-        sign_of_life: find_sign_of_life(settings, observation, store, &view),
+        other_sign_of_life: find_sign_of_life(settings, observation, store, &view),
     })
 }
 
@@ -86,7 +86,7 @@ fn yields_to_survivors(
     task_generation: Option<&GenerationId>,
     view: &SurvivorView<'_>,
 ) -> bool {
-    evidence::permits_claim(state, false, task_generation, Some(view.generation))
+    evidence::state_permits_claim(state, false, task_generation, Some(view.generation))
 }
 
 /// Describes a possibly live task that is neither a survivor nor empty, if there is one.
@@ -102,31 +102,31 @@ fn find_sign_of_life(
         Dns::Resolved(addresses) => Some(addresses),
     };
     let named: BTreeSet<IpAddr> = view
-        .claimed_survivors
+        .survivors_in_own_claim
         .into_iter()
         .flat_map(BTreeMap::values)
-        .filter_map(|task| Some(store.members.get(task)?.address))
+        .filter_map(|task| Some(store.heartbeat_records.get(task)?.address))
         .collect();
     let hinders = |address: &IpAddr| {
         let in_dns = listed.is_some_and(|listed| listed.contains(address));
-        match observation.peers.get(address) {
+        match observation.probes.get(address) {
             // A survivor that died after the claim may stay in DNS for a while, and must not block the recovery.
             None | Some(Probe::Unreachable) => (in_dns && !named.contains(address))
                 .then(|| format!("{address} is listed in DNS but unreachable")),
-            Some(Probe::Inconclusive(what) | Probe::NotProbed(what)) => {
+            Some(Probe::Inconclusive(what) | Probe::FailedLocally(what)) => {
                 Some(format!("{address}: {what}"))
             }
-            Some(Probe::Task { report, .. }) if report.service != settings.service => {
+            Some(Probe::Reported { report, .. }) if report.service != settings.service => {
                 in_dns.then(|| format!("{address} belongs to service {:?}", report.service))
             }
-            Some(Probe::Task { report, .. }) if view.is_survivor(settings, report) => {
+            Some(Probe::Reported { report, .. }) if view.is_survivor(settings, report) => {
                 let named = |named: &BTreeMap<PeerId, TaskId>| {
                     report.peer_id.is_some_and(|peer| named.contains_key(&peer))
                 };
-                let back = view.claimed_survivors.is_some_and(|n| !named(n));
+                let back = view.survivors_in_own_claim.is_some_and(|n| !named(n));
                 back.then(|| format!("{address}: task {} has come back", report.task))
             }
-            Some(Probe::Task { report, .. }) => {
+            Some(Probe::Reported { report, .. }) => {
                 (!yields_to_survivors(report.state, report.generation.as_ref(), view))
                     .then(|| format!("{address}: task {} is {:?}", report.task, report.state))
             }
@@ -135,7 +135,7 @@ fn find_sign_of_life(
     listed
         .into_iter()
         .flatten()
-        .chain(observation.peers.keys())
+        .chain(observation.probes.keys())
         .filter(|address| **address != settings.address)
         .find_map(hinders)
 }

@@ -12,13 +12,15 @@ use crate::destruction::has_rejoined;
 use crate::ids::{PeerId, TaskId};
 use crate::membership::evidence::{is_survivor, node_reports};
 use crate::membership::fence::fence;
-use crate::membership::memory::{MembershipState, count};
+use crate::membership::memory::{MembershipState, advance_capped};
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::may_claim;
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, PendingRejoin};
+use crate::records::{
+    ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinAfterQuorumRecovery,
+};
 use crate::settings::Settings;
 
 /// Decides the next action of a survivor still in the previous generation: stop Qdrant, then wait its turn to rejoin.
@@ -29,19 +31,19 @@ pub(crate) fn rejoin(
     formed: &ClusterIdentity,
 ) -> Decision {
     // A consensus failure in the old generation does not carry over to the new one.
-    memory.must_not_run = None;
-    memory.consensus_stops = 0;
+    memory.must_not_run_reason = None;
+    memory.consensus_stop_count = 0;
     let decision = match &observation.qdrant_process {
         QdrantProcess::Running(_) => Decision::act(
             Phase::RecoveringQuorum,
             Action::KillQdrant,
-            Reason::Superseded(formed.generation.clone()),
+            Reason::GenerationSuperseded(formed.generation.clone()),
         ),
         QdrantProcess::Stopped | QdrantProcess::Backoff(_) => {
             rejoin_through_member(settings, memory, observation, formed)
         }
     };
-    decision.state(NodeState::HoldsData)
+    decision.with_state(NodeState::HoldsData)
 }
 
 /// Decides the next action of a survivor that has started to rejoin the new generation with its data.
@@ -50,12 +52,12 @@ pub(crate) fn decide(
     memory: &mut MembershipState,
     observation: &Observation,
     label: &DataLabel,
-    mark: &PendingRejoin,
+    mark: &RejoinAfterQuorumRecovery,
 ) -> Decision {
     let wait = |reason| Decision::wait(Phase::RecoveringQuorum, reason);
-    let Some(formed) = label.formed(&settings.service, false) else {
+    let Some(formed) = label.formed_cluster_identity(&settings.service, false) else {
         return wait(Reason::NextGenerationUnreachable(label.generation.clone()))
-            .state(NodeState::HoldsData);
+            .with_state(NodeState::HoldsData);
     };
     if !is_survivor(&formed, observation) {
         // Fence instead of retrying, because every attempt would fail the same way.
@@ -63,12 +65,13 @@ pub(crate) fn decide(
             "generation {} does not list the peer on this disk as a survivor",
             formed.generation
         );
-        return fence(observation, Alarm::BrokenChain(what));
+        return fence(observation, Alarm::DiskGenerationNotAncestor(what));
     }
-    if let Some(decision) = own_removal::stop_rejoining_peer(settings, memory, observation, label) {
+    if let Some(decision) = own_removal::stop_rejoin_if_broken(settings, memory, observation, label)
+    {
         return decision;
     }
-    let claimed = may_claim::claim_for_us(settings, observation, label).is_some();
+    let claimed = may_claim::open_claim_listing_us(settings, observation, label).is_some();
     let mut decision = match &observation.qdrant_process {
         // Qdrant is trying to join a generation that the survivors are already replacing.
         QdrantProcess::Running(Observed::Unknown(_)) if claimed => Decision::act(
@@ -85,9 +88,9 @@ pub(crate) fn decide(
             match settled(settings, memory, observation, &formed) {
                 Some(settled) => {
                     let action = Action::FinishRejoin { formed, settled };
-                    Decision::act(Phase::RecoveringQuorum, action, Reason::InCluster)
+                    Decision::act(Phase::RecoveringQuorum, action, Reason::HealthyMember)
                 }
-                None => wait(Reason::InCluster),
+                None => wait(Reason::HealthyMember),
             }
         }
         QdrantProcess::Running(Observed::Known(_)) => wait(Reason::Learner),
@@ -99,11 +102,11 @@ pub(crate) fn decide(
                 Reason::QdrantStopped,
             )
         }
-        QdrantProcess::Backoff(why) => wait(Reason::BackingOff(why.clone())),
+        QdrantProcess::Backoff(why) => wait(Reason::QdrantRestartBackoff(why.clone())),
         QdrantProcess::Stopped => rejoin_through_member(settings, memory, observation, &formed),
     };
     let why = "the Raft state on this disk was reset in order to rejoin".to_owned();
-    if memory.not_a_member_for >= settings.loss_timeout
+    if memory.not_a_member_for >= settings.generation_loss_timeout
         && matches!(
             decision.reason,
             Reason::NextGenerationUnreachable(_) | Reason::NoLeader
@@ -112,10 +115,10 @@ pub(crate) fn decide(
         let (generation, why) = (label.generation.clone(), why.clone());
         decision
             .alarms
-            .push(Alarm::SurvivorsWait { generation, why });
+            .push(Alarm::RejoinAwaitsLeader { generation, why });
     }
-    decision.recovery.cannot_claim = Some(why);
-    decision.state(NodeState::HoldsData)
+    decision.recovery_status.cannot_claim_reason = Some(why);
+    decision.with_state(NodeState::HoldsData)
 }
 
 /// The members whose replicas may replace the local ones; `None` until the set has been stable for two heartbeats.
@@ -134,12 +137,14 @@ fn settled(
         .filter_map(|report| report.peer_id)
         .filter(|peer| newer(formed, *peer, us))
         .collect();
-    let stable_for = settings.heartbeat * 2;
-    let lasted = match memory.stable_members.as_ref() {
-        Some((before, lasted)) if *before == now => count(*lasted, memory.timer_step, stable_for),
+    let stable_for = settings.heartbeat_interval * 2;
+    let lasted = match memory.stable_members_after_rejoin.as_ref() {
+        Some((before, lasted)) if *before == now => {
+            advance_capped(*lasted, memory.timer_step, stable_for)
+        }
         _ => Duration::ZERO,
     };
-    memory.stable_members = Some((now.clone(), lasted));
+    memory.stable_members_after_rejoin = Some((now.clone(), lasted));
     (lasted >= stable_for).then_some(now)
 }
 
@@ -152,12 +157,14 @@ fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity)
 /// Whether `peer` stopped later than `us`, and so has every write that `us` has. If both have stale data, neither is
 /// known to be newer.
 fn newer(formed: &ClusterIdentity, peer: PeerId, us: PeerId) -> bool {
-    let behind = |peer| formed.stale_peers.contains(&peer);
+    let behind = |peer| formed.outdated_survivors.contains(&peer);
     match (behind(peer), behind(us)) {
         (true, _) => false,
         (false, true) => true,
         (false, false) => {
-            peer == formed.bootstrapper || peer < us || !formed.survivors.contains(&peer)
+            peer == formed.bootstrapper
+                || peer < us
+                || !formed.quorum_loss_survivors.contains(&peer)
         }
     }
 }
@@ -173,30 +180,40 @@ fn rejoin_through_member(
             .disk
             .label
             .as_ref()
-            .is_some_and(|s| s.rejoin.is_some())
+            .is_some_and(|s| s.pending_rejoin.is_some())
     {
-        return Decision::wait(Phase::RecoveringQuorum, Reason::BackingOff(why.clone()));
+        return Decision::wait(
+            Phase::RecoveringQuorum,
+            Reason::QdrantRestartBackoff(why.clone()),
+        );
     }
     if let Some(decision) = wait_for_other_claim(settings, observation) {
         return decision;
     }
     if let Some(task) = survivor_before_us(settings, memory, observation, formed) {
-        return Decision::wait(Phase::RecoveringQuorum, Reason::SurvivorsFirst(task));
+        return Decision::wait(
+            Phase::RecoveringQuorum,
+            Reason::OtherSurvivorRejoinsFirst(task),
+        );
     }
     match newcomer::join_target(settings, observation, Some(&formed.generation)) {
-        JoinTarget::Conflict(alarm) => {
-            Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
+        JoinTarget::ClusterIdentityConflict(alarm) => {
+            Decision::wait(Phase::NeedsOperator, Reason::SeeAlarm).with_alarm(alarm)
         }
-        JoinTarget::NoMember => Decision::wait(
+        JoinTarget::NoMemberReachable => Decision::wait(
             Phase::RecoveringQuorum,
             Reason::NextGenerationUnreachable(formed.generation.clone()),
         ),
-        JoinTarget::Join(confirmed) => {
-            match newcomer::member_to_join(memory, settings, observation, confirmed) {
+        JoinTarget::Joinable(confirmed) => {
+            match newcomer::member_to_join_through(memory, settings, observation, confirmed) {
                 None => Decision::wait(Phase::RecoveringQuorum, Reason::NoLeader),
                 Some((via, uri, formed)) => {
                     let action = Action::StartRejoin { formed, via, uri };
-                    Decision::act(Phase::RecoveringQuorum, action, Reason::JoinThrough(via))
+                    Decision::act(
+                        Phase::RecoveringQuorum,
+                        action,
+                        Reason::JoiningThroughMember(via),
+                    )
                 }
             }
         }
@@ -206,10 +223,11 @@ fn rejoin_through_member(
 /// Waits if another survivor has claimed the following generation and lists this peer in it.
 fn wait_for_other_claim(settings: &Settings, observation: &Observation) -> Option<Decision> {
     let label = observation.disk.label.as_ref()?;
-    let (task, claim_details) = may_claim::claim_for_us(settings, observation, label)?;
-    let reason = Reason::StoppedForClaim(task, claim_details.claim.number);
+    let (task, claim_details) = may_claim::open_claim_listing_us(settings, observation, label)?;
+    let reason = Reason::StoppedForQuorumRecovery(task, claim_details.claimed_generation.number);
     let mut decision = Decision::wait(Phase::RecoveringQuorum, reason);
-    decision.recovery.stopped_for_claim = Some(claim_details.claim.token);
+    decision.recovery_status.stopped_for_recovery_claim =
+        Some(claim_details.claimed_generation.claim_token);
     Some(decision)
 }
 
@@ -223,25 +241,25 @@ fn survivor_before_us(
     formed: &ClusterIdentity,
 ) -> Option<TaskId> {
     let us = observation.disk.peer_id?;
-    let turn = |peer: PeerId| (formed.stale_peers.contains(&peer), peer);
+    let turn = |peer: PeerId| (formed.outdated_survivors.contains(&peer), peer);
     let before = node_reports(observation).find(|report| {
         report.service == settings.service
             && report.state == NodeState::HoldsData
             && report.peer_id.is_some_and(|peer| {
                 peer != formed.bootstrapper
-                    && formed.survivors.contains(&peer)
+                    && formed.quorum_loss_survivors.contains(&peer)
                     && turn(peer) < turn(us)
             })
     });
     memory.rejoin_queued_for = match before {
-        Some(_) => count(
+        Some(_) => advance_capped(
             memory.rejoin_queued_for,
             memory.timer_step,
-            settings.loss_timeout,
+            settings.generation_loss_timeout,
         ),
         None => Duration::ZERO,
     };
     before
-        .filter(|_| memory.rejoin_queued_for < settings.loss_timeout)
+        .filter(|_| memory.rejoin_queued_for < settings.generation_loss_timeout)
         .map(|report| report.task.clone())
 }

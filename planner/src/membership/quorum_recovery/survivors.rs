@@ -17,14 +17,14 @@ use crate::settings::Settings;
 /// peers. While the task waits to rejoin, it comes from the generation's record.
 pub(crate) struct SurvivorView<'a> {
     pub(crate) generation: &'a GenerationId,
-    pub(crate) peer: PeerId,
+    pub(crate) local_peer: PeerId,
     /// All peers of the generation, including this one.
     pub(crate) all_peers: BTreeSet<PeerId>,
     /// The subset of `listed` that are voters.
     pub(crate) voters: BTreeSet<PeerId>,
     pub(crate) commit_index: u64,
     /// The survivors listed in this task's open claim. They are known to have no quorum and need not stay reachable.
-    pub(crate) claimed_survivors: Option<&'a BTreeMap<PeerId, TaskId>>,
+    pub(crate) survivors_in_own_claim: Option<&'a BTreeMap<PeerId, TaskId>>,
     /// Whether this peer could still vote in the generation.
     pub(crate) can_vote: bool,
     /// Whether this peer's Raft state was reset for a claim.
@@ -42,42 +42,44 @@ type Rank = (bool, Option<u64>, bool, Reverse<PeerId>);
 
 impl<'a> SurvivorView<'a> {
     pub(crate) fn of(settings: &Settings, observation: &'a Observation) -> Result<Self, Obstacle> {
-        let member = |label: &&DataLabel| label.stage == Stage::Member;
-        let (Some(label), Some(peer)) = (
+        let member = |label: &&DataLabel| label.membership_stage == Stage::Member;
+        let (Some(label), Some(local_peer)) = (
             observation.disk.label.as_ref().filter(member),
             observation.disk.peer_id,
         ) else {
             return Err("this task is not a member".into());
         };
         if let Some(formed) = generation_to_rejoin(settings, observation, label) {
-            return Self::outside(observation, label, peer, formed);
+            return Self::outside(observation, label, local_peer, formed);
         }
         if let Some(mark) = &label.recovery_claim {
-            return Ok(Self::marked(observation, label, peer, mark));
+            return Ok(Self::marked(observation, label, local_peer, mark));
         }
         match &observation.qdrant_process {
-            QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.peers.contains(&peer) => {
+            QdrantProcess::Running(Observed::Known(qdrant))
+                if qdrant.peers.contains(&local_peer) =>
+            {
                 let voters = observation.disk.voters.intersection(&qdrant.peers);
                 let voters: BTreeSet<PeerId> = voters.copied().collect();
                 Ok(Self {
                     generation: &label.generation,
-                    peer,
+                    local_peer,
                     all_peers: qdrant.peers.clone(),
                     // Unless the voters on disk include this peer, assume that all peers vote.
-                    voters: match voters.contains(&peer) {
+                    voters: match voters.contains(&local_peer) {
                         true => voters,
                         false => qdrant.peers.clone(),
                     },
                     commit_index: qdrant.commit_index,
-                    claimed_survivors: None,
+                    survivors_in_own_claim: None,
                     can_vote: true,
                     raft_was_reset: false,
                     has_joined: true,
-                    inherited: label.survivors.clone(),
+                    inherited: label.quorum_loss_survivors.clone(),
                 })
             }
-            _ if observation.disk.has_moved(settings.address) => {
-                Self::moved(observation, label, peer)
+            _ if observation.disk.has_address_changed(settings.address) => {
+                Self::moved(observation, label, local_peer)
             }
             _ => Err("the local Qdrant does not report its peers".into()),
         }
@@ -87,7 +89,7 @@ impl<'a> SurvivorView<'a> {
     fn moved(
         observation: &Observation,
         label: &'a DataLabel,
-        peer: PeerId,
+        local_peer: PeerId,
     ) -> Result<Self, Obstacle> {
         let disk = &observation.disk;
         if let Some(damage) = &disk.raft_damage {
@@ -95,17 +97,17 @@ impl<'a> SurvivorView<'a> {
         }
         Ok(Self {
             generation: &label.generation,
-            peer,
-            all_peers: disk.voters.iter().copied().chain([peer]).collect(),
+            local_peer,
+            all_peers: disk.voters.iter().copied().chain([local_peer]).collect(),
             voters: disk.voters.clone(),
             commit_index: disk
                 .commit_index
                 .ok_or("no Raft commit index was found on this disk")?,
-            claimed_survivors: None,
+            survivors_in_own_claim: None,
             can_vote: false,
             raft_was_reset: false,
             has_joined: true,
-            inherited: label.survivors.clone(),
+            inherited: label.quorum_loss_survivors.clone(),
         })
     }
 
@@ -113,25 +115,28 @@ impl<'a> SurvivorView<'a> {
     fn marked(
         observation: &Observation,
         label: &'a DataLabel,
-        peer: PeerId,
+        local_peer: PeerId,
         mark: &'a OwnRecoveryClaim,
     ) -> Self {
         let open = observation.store.known().is_none_or(|store| {
-            let stored = store.generations.get(&mark.claim.number);
+            let stored = store.generations.get(&mark.claimed_generation.number);
             stored.is_none_or(|stored| {
-                stored.claim.token == mark.claim.token && stored.outcome.is_none()
+                stored.claim.token == mark.claimed_generation.claim_token
+                    && stored.outcome.is_none()
             })
         });
         let survivors = || mark.survivors.keys().copied();
-        let all_peers: BTreeSet<PeerId> = survivors().chain(mark.missing.iter().copied()).collect();
-        let has_joined = label.generation == mark.previous;
+        let all_peers: BTreeSet<PeerId> = survivors()
+            .chain(mark.unreachable_peers.iter().copied())
+            .collect();
+        let has_joined = label.generation == mark.previous_generation;
         Self {
-            generation: &mark.previous,
-            peer,
+            generation: &mark.previous_generation,
+            local_peer,
             voters: all_peers.clone(),
             all_peers,
-            commit_index: mark.commit_index,
-            claimed_survivors: open.then_some(&mark.survivors),
+            commit_index: mark.commit_index_before_reset,
+            survivors_in_own_claim: open.then_some(&mark.survivors),
             can_vote: !mark.raft_was_reset && has_joined,
             raft_was_reset: mark.raft_was_reset,
             has_joined,
@@ -144,7 +149,7 @@ impl<'a> SurvivorView<'a> {
     fn outside(
         observation: &Observation,
         label: &DataLabel,
-        peer: PeerId,
+        local_peer: PeerId,
         formed: &'a ClusterIdentity,
     ) -> Result<Self, Obstacle> {
         if matches!(observation.qdrant_process, QdrantProcess::Running(_)) {
@@ -152,19 +157,19 @@ impl<'a> SurvivorView<'a> {
         }
         let mark = label.recovery_claim.as_ref();
         let commit = mark
-            .map(|mark| mark.commit_index)
+            .map(|mark| mark.commit_index_before_reset)
             .or(observation.disk.commit_index);
         Ok(Self {
             generation: &formed.generation,
-            peer,
-            all_peers: formed.survivors.clone(),
-            voters: formed.survivors.clone(),
+            local_peer,
+            all_peers: formed.quorum_loss_survivors.clone(),
+            voters: formed.quorum_loss_survivors.clone(),
             commit_index: commit.ok_or("no Raft commit index was found on this disk")?,
-            claimed_survivors: None,
+            survivors_in_own_claim: None,
             can_vote: false,
             raft_was_reset: mark.is_some_and(|mark| mark.raft_was_reset),
             has_joined: false,
-            inherited: formed.survivors.clone(),
+            inherited: formed.quorum_loss_survivors.clone(),
         })
     }
 
@@ -180,7 +185,7 @@ impl<'a> SurvivorView<'a> {
         let is_inherited = task_generation.number <= self.generation.number
             && self.inherited.contains(&peer)
             && report.state == NodeState::HoldsData;
-        report.service == settings.service && peer != self.peer && (same || is_inherited)
+        report.service == settings.service && peer != self.local_peer && (same || is_inherited)
     }
 
     pub(crate) fn survivors<'s>(
@@ -194,10 +199,13 @@ impl<'a> SurvivorView<'a> {
             .collect()
     }
 
-    pub(crate) fn missing(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> BTreeSet<PeerId> {
-        let dead = |peer: &&PeerId| match self.claimed_survivors {
+    pub(crate) fn missing_peers(
+        &self,
+        survivors: &BTreeMap<PeerId, &NodeReport>,
+    ) -> BTreeSet<PeerId> {
+        let dead = |peer: &&PeerId| match self.survivors_in_own_claim {
             Some(named) => !named.contains_key(*peer),
-            None => **peer != self.peer && !survivors.contains_key(*peer),
+            None => **peer != self.local_peer && !survivors.contains_key(*peer),
         };
         self.all_peers.iter().filter(dead).copied().collect()
     }
@@ -232,7 +240,7 @@ impl<'a> SurvivorView<'a> {
     }
 
     /// The survivors that take priority over this task in claiming, including any that report no commit index.
-    pub(crate) fn with_higher_priority<'s>(
+    pub(crate) fn higher_priority_survivors<'s>(
         &self,
         survivors: &BTreeMap<PeerId, &'s NodeReport>,
     ) -> Vec<&'s NodeReport> {
@@ -240,7 +248,7 @@ impl<'a> SurvivorView<'a> {
             self.has_joined,
             Some(self.commit_index),
             !self.raft_was_reset,
-            Reverse(self.peer),
+            Reverse(self.local_peer),
         );
         let before = |(peer, report): &(&PeerId, &&NodeReport)| {
             report.details.commit_index.is_none() || self.rank(**peer, report) > ours
@@ -251,7 +259,7 @@ impl<'a> SurvivorView<'a> {
 
     /// The survivors whose data may be stale, because an earlier claim reset their Raft state or because they had not
     /// yet joined the generation.
-    pub(crate) fn stale_survivors(
+    pub(crate) fn outdated_survivors(
         &self,
         survivors: &BTreeMap<PeerId, &NodeReport>,
     ) -> BTreeSet<PeerId> {
@@ -266,7 +274,7 @@ impl<'a> SurvivorView<'a> {
             )
             .then_some(*peer)
         });
-        let ours = is_stale(self.raft_was_reset, self.has_joined).then_some(self.peer);
+        let ours = is_stale(self.raft_was_reset, self.has_joined).then_some(self.local_peer);
         others.chain(ours).collect()
     }
 }
@@ -277,24 +285,27 @@ pub(crate) fn generation_to_rejoin<'a>(
     observation: &'a Observation,
     label: &DataLabel,
 ) -> Option<&'a ClusterIdentity> {
-    let formed = our_store(settings, observation, label)?.formed()?;
-    let claimed = label
-        .recovery_claim
-        .as_ref()
-        .is_some_and(|mark| mark.claim == formed.generation || mark.previous == formed.generation);
+    let formed = our_store(settings, observation, label)?.current_cluster_identity()?;
+    let claimed = label.recovery_claim.as_ref().is_some_and(|mark| {
+        mark.claimed_generation == formed.generation
+            || mark.previous_generation == formed.generation
+    });
     let later = formed.generation.number > label.generation.number;
-    (later && !claimed && label.rejoin.is_none() && evidence::is_survivor(formed, observation))
-        .then_some(formed)
+    (later
+        && !claimed
+        && label.pending_rejoin.is_none()
+        && evidence::is_survivor(formed, observation))
+    .then_some(formed)
 }
 
 pub(crate) fn reports_by_address(
     observation: &Observation,
 ) -> impl Iterator<Item = (&IpAddr, &NodeReport)> {
     observation
-        .peers
+        .probes
         .iter()
         .filter_map(|(address, probe)| match probe {
-            Probe::Task { report, .. } => Some((address, report.as_ref())),
+            Probe::Reported { report, .. } => Some((address, report.as_ref())),
             _ => None,
         })
 }

@@ -5,57 +5,60 @@
 use std::collections::BTreeSet;
 
 use crate::names::{CollectionName, ShardId};
-use crate::records::backup::ids::CollectionIndex;
+use crate::records::backup::ids::CollectionDirectoryIndex;
 use crate::records::backup::layout;
 use crate::records::backup::refusal::{CollectionFault, RecordFault};
 use crate::records::backup::{
-    BackupManifest, BackupOrigin, BackupScope, CollectionDescription, CollectionEntry, Requester,
-    Sharding, storage_matches_format,
+    BackupManifest, BackupScope, BackupTrigger, CollectionDescription, ManifestCollection,
+    Requester, Sharding, storage_matches_format,
 };
 
 pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
     let entries = &manifest.collections;
-    let named = entries
-        .iter()
-        .map(|entry| (entry.index, &entry.name, entry.description.as_ref()));
+    let named = entries.iter().map(|entry| {
+        (
+            entry.directory_index,
+            &entry.name,
+            entry.description.as_ref(),
+        )
+    });
     check_names(&manifest.scope, named)?;
-    check_requester(manifest.origin, manifest.requester.as_ref())?;
+    check_requester(manifest.trigger, manifest.requester.as_ref())?;
     let mut files = BTreeSet::new();
     for entry in entries {
         if manifest.deleted_collections.contains_key(&entry.name) {
-            return Err(RecordFault::Deleted(entry.name.clone()));
+            return Err(RecordFault::CollectionPresentAndDeleted(entry.name.clone()));
         }
         for file in &entry.files {
-            let wanted = layout::shard_file_path(entry.index, file.shard, file.peer);
-            if file.path != wanted {
+            let desired =
+                layout::shard_file_path(entry.directory_index, file.shard, file.source_peer);
+            if file.path != desired {
                 let found = file.path.clone();
-                return Err(RecordFault::Path {
-                    found,
-                    desired: wanted,
-                });
+                return Err(RecordFault::WrongShardFilePath { found, desired });
             }
             if !files.insert(&file.path) {
-                return Err(RecordFault::DuplicateFile(wanted));
+                return Err(RecordFault::DuplicateFile(desired));
             }
-            if !storage_matches_format(manifest.format, file.sha256, file.tree) {
-                return Err(RecordFault::WrongStorage(wanted));
+            if !storage_matches_format(manifest.format, file.sha256, file.restic_tree_id) {
+                return Err(RecordFault::FileStorageContradictsFormat(desired));
             }
             if file.bytes == 0 {
-                return Err(RecordFault::NoBytes(wanted));
+                return Err(RecordFault::EmptyShardFile(desired));
             }
         }
-        account(entry).map_err(|fault| RecordFault::Collection(entry.name.clone(), fault))?;
+        account(entry)
+            .map_err(|fault| RecordFault::InvalidCollection(entry.name.clone(), fault))?;
     }
     Ok(())
 }
 
 /// Checks that a requester is recorded only for a manual backup.
 pub(super) fn check_requester(
-    origin: BackupOrigin,
+    origin: BackupTrigger,
     requested: Option<&Requester>,
 ) -> Result<(), RecordFault> {
     match requested {
-        Some(_) if origin != BackupOrigin::Manual => Err(RecordFault::UnexpectedRequester),
+        Some(_) if origin != BackupTrigger::Manual => Err(RecordFault::RequesterOnAutomaticBackup),
         _ => Ok(()),
     }
 }
@@ -65,7 +68,7 @@ pub(super) fn check_names<'a>(
     scope: &BackupScope,
     collections: impl Iterator<
         Item = (
-            CollectionIndex,
+            CollectionDirectoryIndex,
             &'a CollectionName,
             Option<&'a CollectionDescription>,
         ),
@@ -74,45 +77,49 @@ pub(super) fn check_names<'a>(
     let (mut indexes, mut names, mut aliases) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (index, name, description) in collections {
         if !indexes.insert(index) {
-            return Err(RecordFault::SameIndex(index));
+            return Err(RecordFault::DuplicateCollectionIndex(index));
         }
         if !names.insert(name) {
-            return Err(RecordFault::SameName(name.clone()));
+            return Err(RecordFault::DuplicateCollectionName(name.clone()));
         }
         let of = description.into_iter().flat_map(|present| &present.aliases);
         for alias in of {
             if !aliases.insert(alias) {
-                return Err(RecordFault::SameAlias(alias.clone()));
+                return Err(RecordFault::DuplicateAlias(alias.clone()));
             }
         }
     }
     match scope {
-        _ if names.is_empty() => Err(RecordFault::Empty),
-        BackupScope::One(name) if names != BTreeSet::from([name]) => Err(RecordFault::Scope),
-        BackupScope::One(_) | BackupScope::All => Ok(()),
+        _ if names.is_empty() => Err(RecordFault::NoCollections),
+        BackupScope::OneCollection(name) if names != BTreeSet::from([name]) => {
+            Err(RecordFault::CollectionsOutsideScope)
+        }
+        BackupScope::OneCollection(_) | BackupScope::AllCollections => Ok(()),
     }
 }
 
 /// Checks that every shard either has exactly one file or is listed as missing.
-fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
-    if entry.complete != entry.missing.is_empty() {
-        return Err(CollectionFault::Contradiction);
+fn account(entry: &ManifestCollection) -> Result<(), CollectionFault> {
+    if entry.has_all_shards != entry.missing_data.is_empty() {
+        return Err(CollectionFault::InconsistentCompleteFlag);
     }
     let mut present = BTreeSet::new();
     for file in &entry.files {
         if !present.insert(file.shard) {
-            return Err(CollectionFault::SecondFile(file.shard));
+            return Err(CollectionFault::MultipleFilesForShard(file.shard));
         }
     }
-    let missing: BTreeSet<_> = entry.missing.iter().filter_map(|m| m.shard).collect();
+    let missing: BTreeSet<_> = entry.missing_data.iter().filter_map(|m| m.shard).collect();
     if let Some(both) = present.intersection(&missing).next() {
-        return Err(CollectionFault::PresentAndMissing(*both));
+        return Err(CollectionFault::ShardBothPresentAndMissing(*both));
     }
     let Some(description) = &entry.description else {
-        let nothing = !entry.complete && present.is_empty();
-        return nothing.then_some(()).ok_or(CollectionFault::Undescribed);
+        let nothing = !entry.has_all_shards && present.is_empty();
+        return nothing
+            .then_some(())
+            .ok_or(CollectionFault::MissingDescription);
     };
-    let all = check_shards(description).ok_or(CollectionFault::ShardKeysMismatch)?;
+    let all = validated_shard_ids(description).ok_or(CollectionFault::ShardKeysMismatch)?;
     let named = present.union(&missing);
     if let Some(unknown) = named.copied().find(|shard| !all.contains(shard)) {
         return Err(CollectionFault::UnknownShard(unknown));
@@ -123,26 +130,30 @@ fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
         .find(|shard| !missing.contains(shard));
     match absent {
         None => Ok(()),
-        Some(shard) if entry.complete => Err(CollectionFault::CompleteWithoutShard(shard)),
+        Some(shard) if entry.has_all_shards => {
+            Err(CollectionFault::MarkedCompleteButShardMissing(shard))
+        }
         // A reason given for the whole collection accounts for all of its shards.
-        Some(_) if entry.missing.iter().any(|m| m.shard.is_none()) => Ok(()),
-        Some(shard) => Err(CollectionFault::Unaccounted(shard)),
+        Some(_) if entry.missing_data.iter().any(|m| m.shard.is_none()) => Ok(()),
+        Some(shard) => Err(CollectionFault::ShardNeitherPresentNorMissing(shard)),
     }
 }
 
 /// The ids of a collection's shards: consecutive from 0, or arbitrary with custom shard keys. `None` if the keys do not
 /// match the shard count.
-pub(crate) fn check_shards(description: &CollectionDescription) -> Option<BTreeSet<ShardId>> {
+pub(crate) fn validated_shard_ids(
+    description: &CollectionDescription,
+) -> Option<BTreeSet<ShardId>> {
     match description.sharding {
         Sharding::Auto => {
             // Reject absurd shard counts, which would take a long time to enumerate.
-            let sane =
-                (1..=1 << 20).contains(&description.shards) && description.shard_keys.is_empty();
-            sane.then(|| (0..description.shards).map(ShardId).collect())
+            let sane = (1..=1 << 20).contains(&description.shard_count)
+                && description.shard_keys.is_empty();
+            sane.then(|| (0..description.shard_count).map(ShardId).collect())
         }
         Sharding::Custom => {
             let keys: BTreeSet<_> = description.shard_keys.keys().copied().collect();
-            (u32::try_from(keys.len()) == Ok(description.shards)).then_some(keys)
+            (u32::try_from(keys.len()) == Ok(description.shard_count)).then_some(keys)
         }
     }
 }

@@ -7,7 +7,7 @@ pub use checksum::{Malformed, Sha256};
 use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::time::{Civil, Utc};
+use crate::time::{CalendarDateTime, Utc};
 
 /// A backup's id: the UTC time for which it was planned, as `YYYYMMDDTHHMMSSZ`. Ids sort chronologically.
 ///
@@ -18,7 +18,7 @@ pub struct BackupId(Utc);
 
 impl BackupId {
     /// The id of a backup planned for `time`.
-    pub fn at(time: Utc) -> Self {
+    pub fn from_time(time: Utc) -> Self {
         Self(time)
     }
 
@@ -29,8 +29,8 @@ impl BackupId {
 }
 
 /// The ISO 8601 basic format. It has no colons, which some file systems and shells do not accept.
-fn basic(civil: Civil) -> String {
-    let Civil {
+fn basic(civil: CalendarDateTime) -> String {
+    let CalendarDateTime {
         year,
         month,
         day,
@@ -43,7 +43,7 @@ fn basic(civil: Civil) -> String {
 
 impl fmt::Display for BackupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&basic(self.0.civil()))
+        f.write_str(&basic(self.0.to_calendar()))
     }
 }
 
@@ -64,7 +64,7 @@ impl FromStr for BackupId {
 )]
 #[display("c{_0:03}")]
 #[serde(transparent)]
-pub struct CollectionIndex(pub u32);
+pub struct CollectionDirectoryIndex(pub u32);
 
 impl Serialize for BackupId {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

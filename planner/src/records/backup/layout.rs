@@ -8,23 +8,23 @@ use core::str::FromStr;
 use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::records::backup::VerificationLevel;
-use crate::records::backup::ids::{BackupId, CollectionIndex};
+use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::time::Utc;
 
 /// The directory in the store that has one subdirectory for each backup. Its name is part of the store format.
 pub const BACKUPS_FOLDER: &str = "sets";
 /// The file name of a backup's plan. The controller creates it exclusively, before any other file.
-pub const PLAN: &str = "plan.json";
+pub const PLAN_FILE: &str = "plan.json";
 /// The file name of a backup's manifest. The controller creates it exclusively, after all shards are done.
-pub const MANIFEST: &str = "manifest.json";
+pub const MANIFEST_FILE: &str = "manifest.json";
 /// The name of the file that marks a backup as being deleted. It takes precedence over all other records.
-pub const TOMBSTONE: &str = "tombstone.json";
+pub const TOMBSTONE_FILE: &str = "tombstone.json";
 /// The name of the file that protects a backup from deletion.
-pub const PIN: &str = "pin.json";
+pub const PIN_FILE: &str = "pin.json";
 /// The directory of the per-shard result records.
 const PARTS: &str = "parts";
 /// The directory of the verification records.
-pub const VERIFICATIONS: &str = "proofs";
+pub const VERIFICATIONS_FOLDER: &str = "proofs";
 
 /// The path of a backup's directory in the store.
 pub fn backup_folder(backup: BackupId) -> String {
@@ -32,47 +32,58 @@ pub fn backup_folder(backup: BackupId) -> String {
 }
 
 /// The path of a shard snapshot, relative to its backup.
-pub fn shard_file_path(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
+pub fn shard_file_path(
+    collection: CollectionDirectoryIndex,
+    shard: ShardId,
+    peer: PeerId,
+) -> String {
     format!("{collection}/s{shard}-{peer}.shard")
 }
 
 /// The path of a shard's result record, relative to its backup.
-pub fn upload_result_path(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
+pub fn upload_result_path(
+    collection: CollectionDirectoryIndex,
+    shard: ShardId,
+    peer: PeerId,
+) -> String {
     format!("{PARTS}/{collection}-s{shard}-{peer}.json")
 }
 
 /// The path of a verification record, relative to its backup.
 pub(crate) fn verification_path(level: VerificationLevel, at: Utc) -> String {
-    format!("{VERIFICATIONS}/{level}-{}.json", BackupId::at(at))
+    format!(
+        "{VERIFICATIONS_FOLDER}/{level}-{}.json",
+        BackupId::from_time(at)
+    )
 }
 
 /// A file that a backup's directory may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum BackupEntry {
-    /// The backup's plan, [`PLAN`].
+pub enum BackupFolderEntry {
+    /// The backup's plan, [`PLAN_FILE`].
     Plan,
-    /// The backup's manifest, [`MANIFEST`].
+    /// The backup's manifest, [`MANIFEST_FILE`].
     Manifest,
-    /// The marker of a deletion in progress, [`TOMBSTONE`].
+    /// The marker of a deletion in progress, [`TOMBSTONE_FILE`].
     Tombstone,
-    /// The marker that prevents deletion, [`PIN`].
+    /// The marker that prevents deletion, [`PIN_FILE`].
     Pin,
     /// A shard snapshot, at the path that [`shard_file_path`] builds.
-    ShardFile(CollectionIndex, ShardId, PeerId),
+    ShardFile(CollectionDirectoryIndex, ShardId, PeerId),
     /// The result record of one shard's upload, at the path that [`upload_result_path`] builds.
-    UploadResult(CollectionIndex, ShardId, PeerId),
+    UploadResult(CollectionDirectoryIndex, ShardId, PeerId),
     /// The record of a verification with this level and time.
     Verification(VerificationLevel, Utc),
 }
 
-impl BackupEntry {
+impl BackupFolderEntry {
     /// The path relative to the backup's directory.
     pub fn path(self) -> String {
         match self {
-            Self::Plan => PLAN.to_owned(),
-            Self::Manifest => MANIFEST.to_owned(),
-            Self::Tombstone => TOMBSTONE.to_owned(),
-            Self::Pin => PIN.to_owned(),
+            Self::Plan => PLAN_FILE.to_owned(),
+            Self::Manifest => MANIFEST_FILE.to_owned(),
+            Self::Tombstone => TOMBSTONE_FILE.to_owned(),
+            Self::Pin => PIN_FILE.to_owned(),
             Self::ShardFile(collection, shard, peer) => shard_file_path(collection, shard, peer),
             Self::UploadResult(collection, shard, peer) => {
                 upload_result_path(collection, shard, peer)
@@ -82,22 +93,22 @@ impl BackupEntry {
     }
 
     /// Classifies a path in a backup. Returns `None` for an unrecognized file, which is left alone.
-    pub fn of(path: &str) -> Option<Self> {
+    pub fn from_path(path: &str) -> Option<Self> {
         let entry = match path {
-            PLAN => Self::Plan,
-            MANIFEST => Self::Manifest,
-            TOMBSTONE => Self::Tombstone,
-            PIN => Self::Pin,
+            PLAN_FILE => Self::Plan,
+            MANIFEST_FILE => Self::Manifest,
+            TOMBSTONE_FILE => Self::Tombstone,
+            PIN_FILE => Self::Pin,
             _ => match path.split_once('/')? {
                 (PARTS, name) => {
                     let (collection, shard) = name.strip_suffix(".json")?.split_once('-')?;
                     let (shard, peer) = shard_and_peer(shard)?;
                     Self::UploadResult(index(collection)?, shard, peer)
                 }
-                (VERIFICATIONS, name) => {
+                (VERIFICATIONS_FOLDER, name) => {
                     let (level, at) = name.strip_suffix(".json")?.split_once('-')?;
                     let at: BackupId = at.parse().ok()?;
-                    Self::Verification(VerificationLevel::named(level)?, at.time())
+                    Self::Verification(VerificationLevel::from_name(level)?, at.time())
                 }
                 (collection, name) => {
                     let (shard, peer) = shard_and_peer(name.strip_suffix(".shard")?)?;
@@ -110,8 +121,8 @@ impl BackupEntry {
     }
 }
 
-fn index(text: &str) -> Option<CollectionIndex> {
-    number(text.strip_prefix('c')?).map(CollectionIndex)
+fn index(text: &str) -> Option<CollectionDirectoryIndex> {
+    number(text.strip_prefix('c')?).map(CollectionDirectoryIndex)
 }
 
 fn shard_and_peer(text: &str) -> Option<(ShardId, PeerId)> {

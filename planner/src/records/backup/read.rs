@@ -7,10 +7,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::layout::{self, BackupEntry};
-use crate::records::backup::refusal::{RecordFault, RecordRefusal};
+use crate::records::backup::layout::{self, BackupFolderEntry};
+use crate::records::backup::refusal::{RecordFault, RejectedRecord};
 use crate::records::backup::{
-    BackupManifest, BackupPlan, PartRecord, Pin, REPOSITORY_FORMAT, Tombstone, VerificationRecord,
+    BackupManifest, BackupPlan, Pin, RESTIC_BACKUP_RECORD_FORMAT, Tombstone, UploadResultRecord,
+    VerificationRecord,
 };
 use crate::records::backup::{check_manifest, check_plan};
 
@@ -33,8 +34,8 @@ pub trait Record: DeserializeOwned {
 ///
 /// # Errors
 /// Fails if the record is malformed, inconsistent, misplaced or in a newer format.
-pub fn read<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, RecordRefusal> {
-    read_at(folder, path, bytes).map_err(|fault| RecordRefusal {
+pub fn read<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, RejectedRecord> {
+    read_at(folder, path, bytes).map_err(|fault| RejectedRecord {
         folder: folder.to_owned(),
         path: path.to_owned(),
         fault,
@@ -42,9 +43,11 @@ pub fn read<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Reco
 }
 
 fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, RecordFault> {
-    let backup: BackupId = folder.parse().map_err(|_| RecordFault::Folder)?;
-    let entry = BackupEntry::of(path).ok_or(RecordFault::NotARecordPath)?;
-    if matches!(entry, BackupEntry::ShardFile(..)) {
+    let backup: BackupId = folder
+        .parse()
+        .map_err(|_| RecordFault::FolderNameNotBackupId)?;
+    let entry = BackupFolderEntry::from_path(path).ok_or(RecordFault::NotARecordPath)?;
+    if matches!(entry, BackupFolderEntry::ShardFile(..)) {
         return Err(RecordFault::NotARecordPath);
     }
     let value: Value = serde_json::from_slice(bytes).map_err(|why| match why.is_eof() {
@@ -52,8 +55,8 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
         false => RecordFault::NotJson(why.to_string()),
     })?;
     let format = value.get("format").and_then(Value::as_u64);
-    match format.ok_or(RecordFault::NoFormat)? {
-        format if format > u64::from(REPOSITORY_FORMAT) => {
+    match format.ok_or(RecordFault::MissingFormatField)? {
+        format if format > u64::from(RESTIC_BACKUP_RECORD_FORMAT) => {
             return Err(RecordFault::NewerFormat(format));
         }
         0 => {
@@ -67,7 +70,7 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
     let record: R =
         serde_json::from_slice(bytes).map_err(|why| RecordFault::InvalidField(why.to_string()))?;
     if record.backup() != backup {
-        return Err(RecordFault::OtherBackup(record.backup()));
+        return Err(RecordFault::BackupIdMismatch(record.backup()));
     }
     if record.place() != path {
         return Err(RecordFault::WrongLocation(record.place()));
@@ -101,23 +104,27 @@ fn no_checks<R>(_: &R) -> Result<(), RecordFault> {
 
 record!(
     BackupPlan,
-    |_this| layout::PLAN.to_owned(),
+    |_this| layout::PLAN_FILE.to_owned(),
     check_plan::check
 );
 record!(
-    PartRecord,
-    |this| layout::upload_result_path(this.index, this.shard, this.holder.peer),
-    check_plan::check_part
+    UploadResultRecord,
+    |this| layout::upload_result_path(this.collection_index, this.shard, this.source_node.peer),
+    check_plan::check_upload_result
 );
 record!(
     BackupManifest,
-    |_this| layout::MANIFEST.to_owned(),
+    |_this| layout::MANIFEST_FILE.to_owned(),
     check_manifest::check
 );
 record!(
     VerificationRecord,
-    |this| layout::verification_path(this.level, this.at),
+    |this| layout::verification_path(this.level, this.finished_at),
     no_checks
 );
-record!(Tombstone, |_this| layout::TOMBSTONE.to_owned(), no_checks);
-record!(Pin, |_this| layout::PIN.to_owned(), no_checks);
+record!(
+    Tombstone,
+    |_this| layout::TOMBSTONE_FILE.to_owned(),
+    no_checks
+);
+record!(Pin, |_this| layout::PIN_FILE.to_owned(), no_checks);

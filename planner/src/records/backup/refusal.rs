@@ -5,12 +5,12 @@ use core::fmt;
 use derive_more::Display;
 
 use crate::names::{CollectionName, ShardId};
-use crate::records::backup::REPOSITORY_FORMAT;
-use crate::records::backup::ids::{BackupId, CollectionIndex};
+use crate::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
+use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 
 /// A rejected record, with its location and fault. A backup whose manifest is rejected is neither used nor deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordRefusal {
+pub struct RejectedRecord {
     /// The name of the backup's directory in the store.
     pub folder: String,
     /// The record's path within the backup's directory.
@@ -22,9 +22,8 @@ pub struct RecordRefusal {
 /// What is wrong with a record.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RecordFault {
-    /// The directory name is not a backup id.
     #[display("the directory name is not a backup ID such as 20260228T091500Z")]
-    Folder,
+    FolderNameNotBackupId,
     #[display("this file is not part of the backup format")]
     NotARecordPath,
     /// The file has this many bytes, more than any valid record.
@@ -33,15 +32,13 @@ pub enum RecordFault {
     /// The JSON ends prematurely.
     #[display("the backup record is truncated")]
     Truncated,
-    /// The file is not valid JSON.
     #[display("the backup record is not valid JSON: {_0}")]
     NotJson(String),
-    /// The `format` field is missing.
     #[display("the backup record has no format number")]
-    NoFormat,
+    MissingFormatField,
     /// The format is newer than this version supports.
     #[display(
-        "the backup record has format {_0}, but this version reads only up to format {REPOSITORY_FORMAT}"
+        "the backup record has format {_0}, but this version reads only up to format {RESTIC_BACKUP_RECORD_FORMAT}"
     )]
     NewerFormat(u64),
     /// A field is missing, unknown, malformed or of the wrong type.
@@ -49,37 +46,35 @@ pub enum RecordFault {
     InvalidField(String),
     /// The backup id in the record differs from the name of its directory.
     #[display("the file belongs to backup {_0}")]
-    OtherBackup(BackupId),
+    BackupIdMismatch(BackupId),
     /// The record is stored at the wrong path. Holds the path that matches its contents.
     #[display("the backup record should be stored at {_0}")]
     WrongLocation(String),
-    /// The list of collections is empty.
     #[display("the backup lists no collections")]
-    Empty,
+    NoCollections,
     /// The file has a restic tree where the format requires a file hash, or the reverse.
     #[display("the storage type of file {_0} does not match the backup's format")]
-    WrongStorage(String),
+    FileStorageContradictsFormat(String),
     /// The scope is one collection, but the record lists others.
     #[display("the backup covers one collection but lists others")]
-    Scope,
+    CollectionsOutsideScope,
     /// The record names a requester, but the backup is not manual.
     #[display("the backup names a requester but is not a manual backup")]
-    UnexpectedRequester,
+    RequesterOnAutomaticBackup,
     /// Two collections share this directory.
     #[display("two collections share the directory {_0}")]
-    SameIndex(CollectionIndex),
+    DuplicateCollectionIndex(CollectionDirectoryIndex),
     /// Two collections have this name.
     #[display("collection {_0} is listed twice")]
-    SameName(CollectionName),
+    DuplicateCollectionName(CollectionName),
     /// Two collections have this alias.
     #[display("two collections have the alias {_0}")]
-    SameAlias(String),
-    /// A collection is listed as both present and deleted.
+    DuplicateAlias(String),
     #[display("collection {_0} is listed as both present and deleted")]
-    Deleted(CollectionName),
+    CollectionPresentAndDeleted(CollectionName),
     /// A file's path differs from the one that the backup's directory structure requires.
     #[display("the backup lists the file `{found}`, but the path must be {desired}")]
-    Path {
+    WrongShardFilePath {
         /// The path in the record.
         found: String,
         /// The expected path.
@@ -88,49 +83,46 @@ pub enum RecordFault {
     /// A file is listed more than once.
     #[display("the backup lists the file `{_0}` twice")]
     DuplicateFile(String),
-    /// A file has a size of zero.
     #[display("the file {_0} is empty")]
-    NoBytes(String),
-    /// Something is wrong with one collection.
+    EmptyShardFile(String),
     #[display("collection {_0}: {_1}")]
-    Collection(CollectionName, CollectionFault),
+    InvalidCollection(CollectionName, CollectionFault),
 }
 
 /// What is wrong with a collection in a record.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum CollectionFault {
-    /// A shard has more than one file.
     #[display("shard {_0} has two files")]
-    SecondFile(ShardId),
+    MultipleFilesForShard(ShardId),
     /// The record lists a shard that the collection does not have.
     #[display("the backup lists shard {_0}, which the collection does not have")]
     UnknownShard(ShardId),
     /// The collection is marked complete, but this shard has no file.
     #[display("it is marked complete but shard {_0} is missing")]
-    CompleteWithoutShard(ShardId),
+    MarkedCompleteButShardMissing(ShardId),
     /// The collection is marked complete but lists something as missing, or the reverse.
     #[display("its completeness flag contradicts its list of missing shards")]
-    Contradiction,
+    InconsistentCompleteFlag,
     /// A shard has no file and is not listed as missing.
     #[display("shard {_0} is neither present nor listed as missing")]
-    Unaccounted(ShardId),
+    ShardNeitherPresentNorMissing(ShardId),
     /// A shard has a file and is also listed as missing.
     #[display("shard {_0} is both present and listed as missing")]
-    PresentAndMissing(ShardId),
+    ShardBothPresentAndMissing(ShardId),
     /// The collection has shards or files but no description.
     #[display("its configuration is not recorded")]
-    Undescribed,
+    MissingDescription,
     /// The shard keys do not match the sharding method and shard count.
     #[display("its shard keys do not match its shards")]
     ShardKeysMismatch,
 }
 
-impl RecordRefusal {
+impl RejectedRecord {
     /// The suggested action for the operator.
     fn advice(&self) -> &'static str {
         match &self.fault {
             RecordFault::NewerFormat(_) => "use a newer image",
-            RecordFault::Folder | RecordFault::NotARecordPath => {
+            RecordFault::FolderNameNotBackupId | RecordFault::NotARecordPath => {
                 "the file is left alone; move it elsewhere if it is yours"
             }
             _ => {
@@ -140,7 +132,7 @@ impl RecordRefusal {
     }
 }
 
-impl fmt::Display for RecordRefusal {
+impl fmt::Display for RejectedRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             folder,
@@ -156,4 +148,4 @@ impl fmt::Display for RecordRefusal {
     }
 }
 
-impl core::error::Error for RecordRefusal {}
+impl core::error::Error for RejectedRecord {}

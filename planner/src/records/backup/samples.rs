@@ -8,65 +8,62 @@ use crate::records::backup::ids::Sha256;
 /// The samples stored in a shard's result record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Samples {
+pub struct VerificationSamples {
     /// Points that were identical before and after the snapshot.
-    pub points: Vec<Sample>,
+    pub points: Vec<SampledPointFingerprint>,
     /// Exact searches restricted to the sample points.
-    pub searches: Vec<Search>,
+    pub searches: Vec<SampledSearch>,
     /// A checksum of both lists, so that corrupt samples cannot make a valid snapshot fail verification.
     #[serde(rename = "sum")]
     pub checksum: Sha256,
 }
 
-/// The id of a point.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum SampleId {
-    /// A numeric point id.
+pub enum SampledPointId {
     #[display("{_0}")]
     Number(u64),
-    /// A point id that is a UUID.
     #[display("{_0}")]
     Uuid(String),
 }
 
-/// The fingerprint of one sample point.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Sample {
-    /// The point's id.
-    pub id: SampleId,
-    /// The hash of the point's payload.
-    pub payload: Sha256,
-    /// The hash of the point's vectors.
-    pub vectors: Sha256,
+pub struct SampledPointFingerprint {
+    pub id: SampledPointId,
+    #[serde(rename = "payload")]
+    pub payload_hash: Sha256,
+    #[serde(rename = "vectors")]
+    pub vectors_hash: Sha256,
 }
 
 /// A sample search and its results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Search {
+pub struct SampledSearch {
     /// The vector name; empty for the default vector.
-    pub vector: String,
+    #[serde(rename = "vector")]
+    pub vector_name: String,
     /// The point whose vector was the query.
-    pub by: SampleId,
+    #[serde(rename = "by")]
+    pub query_point: SampledPointId,
     /// The results, sorted by id.
-    pub found: Vec<FoundPoint>,
+    #[serde(rename = "found")]
+    pub hits: Vec<SearchHit>,
 }
 
 /// One result of a sample search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FoundPoint {
-    /// The point's id.
-    pub id: SampleId,
+pub struct SearchHit {
+    pub id: SampledPointId,
     /// The point's similarity to the query.
-    pub score: Score,
+    pub score: SimilarityScore,
 }
 
 /// A search score. It can implement `Eq` because JSON cannot represent NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Score(pub f64);
+pub struct SimilarityScore(pub f64);
 
-impl Eq for Score {}
+impl Eq for SimilarityScore {}

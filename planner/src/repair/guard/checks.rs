@@ -9,9 +9,9 @@ use crate::repair::refusal::Refusal;
 /// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is
 /// allowed to stop.
 pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
-    let leaving = view.service.orders.drain.as_ref();
+    let leaving = view.service.admission_and_drain.drain.as_ref();
     let released = leaving
-        .filter(|order| order.released)
+        .filter(|order| order.is_drained)
         .map(|order| order.peer);
     let active = shard
         .replicas
@@ -24,20 +24,23 @@ pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
 }
 
 /// Whether a live peer that satisfies the predicate has an Active replica that can replace the one on `without`.
-pub(crate) fn has_replacement_on(
+pub(crate) fn has_replacement_replica_on(
     view: &ClusterView,
     shard: &Shard,
     without: PeerId,
     holds: impl Fn(&Peer) -> bool,
 ) -> bool {
-    let active = replacement_peers(shard, without);
+    let active = peers_with_replacement_replica(shard, without);
     let mut holders = active.filter_map(|peer| view.peers.get(&peer));
     holders.any(|member| member.liveness == Liveness::Alive && holds(member))
 }
 
 /// The peers with an Active replica that can replace the one on peer `without`. A replica that is missing data only
 /// qualifies if the evidence against the one on `without` is at least as strong.
-pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
+pub(crate) fn peers_with_replacement_replica(
+    shard: &Shard,
+    without: PeerId,
+) -> impl Iterator<Item = PeerId> {
     let own = shard.replicas.get(&without).and_then(|it| it.missing_data);
     let qualifies = move |(peer, replica): &(&PeerId, &Replica)| {
         **peer != without && replica.is_active() && replica.missing_data <= own
@@ -53,9 +56,15 @@ pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator
 ///
 /// An inactive replica needs only one replacement, and then marked replicas count too: they cannot be compared
 /// until it is gone.
-pub(crate) fn remaining_after_drain(view: &ClusterView, shard: &Shard, from: PeerId) -> usize {
-    let stays = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_eligible);
-    let replacements = replacement_peers(shard, from).filter(stays).count();
+pub(crate) fn replicas_left_after_drain(view: &ClusterView, shard: &Shard, from: PeerId) -> usize {
+    let stays = |peer: &PeerId| {
+        view.peers
+            .get(peer)
+            .is_some_and(Peer::is_eligible_for_replicas)
+    };
+    let replacements = peers_with_replacement_replica(shard, from)
+        .filter(stays)
+        .count();
     if replacements == 0 || shard.replicas.get(&from).is_some_and(Replica::is_active) {
         return replacements;
     }
@@ -66,18 +75,18 @@ pub(crate) fn remaining_after_drain(view: &ClusterView, shard: &Shard, from: Pee
 }
 
 /// The collection, if it could be read and is not being restored or resharded.
-pub(super) fn changeable_collection<'a>(
+pub(super) fn collection_if_not_busy<'a>(
     view: &'a ClusterView,
     name: &CollectionName,
 ) -> Result<&'a Collection, Refusal> {
     match view.collection(name) {
-        Some(collection) if collection.busy_with.is_some() => {
+        Some(collection) if collection.running_operation.is_some() => {
             Err(Refusal::CollectionBusy(name.clone()))
         }
         Some(collection) => Ok(collection),
         None => Err(match view.first_read_error() {
-            Some((None, why)) => Refusal::Unreadable(None, why.to_owned()),
-            _ => Refusal::Unreadable(
+            Some((None, why)) => Refusal::CollectionUnreadable(None, why.to_owned()),
+            _ => Refusal::CollectionUnreadable(
                 Some(name.clone()),
                 "it is missing from the latest view of the cluster".to_owned(),
             ),
@@ -96,8 +105,10 @@ pub(super) fn known_shard<'a>(
 pub(super) fn refusal_for_live_peer(view: &ClusterView, peer: PeerId) -> Refusal {
     match view.liveness(peer) {
         None => Refusal::NoSuchPeer(peer),
-        Some(Liveness::Hung { .. }) => Refusal::Hung(peer),
-        Some(Liveness::Unsure { why, .. }) => Refusal::Unsure(peer, why.clone()),
+        Some(Liveness::Hung { .. }) => Refusal::PeerHungNotDead(peer),
+        Some(Liveness::SuspectedDead { why, .. }) => {
+            Refusal::PeerNotConfirmedDead(peer, why.clone())
+        }
         Some(Liveness::Alive | Liveness::Dead { .. }) => Refusal::PeerAlive(peer),
     }
 }

@@ -10,25 +10,26 @@ mod peers;
 mod replicas;
 mod rewrite;
 
-pub use rewrite::may_rewrite;
+pub use rewrite::may_overwrite_points;
 
 pub(crate) use checks::{
-    has_healthy_replica, has_replacement_on, remaining_after_drain, replacement_peers,
+    has_healthy_replica, has_replacement_replica_on, peers_with_replacement_replica,
+    replicas_left_after_drain,
 };
-pub(crate) use drain::{blocks_deployment, obsolete_drain};
-pub(crate) use fit::strands_others;
+pub(crate) use drain::{blocks_deployment, reason_to_cancel_drain};
+pub(crate) use fit::crowds_out_other_replicas;
 pub(crate) use orders::{
-    awaits_admission, established_peer_count, may_quarantine, requests_quarantine,
+    awaits_admission, count_peers_with_data_or_ready, may_quarantine, requests_quarantine,
 };
-pub(crate) use peers::{is_permanently_lost, shards_on};
-pub(crate) use replicas::{is_peer_gone, should_abort};
+pub(crate) use peers::{ensure_shard_permanently_lost, shards_on};
+pub(crate) use replicas::{is_peer_gone, should_abort_transfer};
 
 use crate::observed::Observed;
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::refusal::Refusal;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::workload::Workload;
+use crate::repair::workload::TransferLoad;
 
 /// Checks that this action is safe in the current cluster state.
 ///
@@ -41,10 +42,10 @@ pub fn may_act(
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
     // With a stale view, the peer that holds the other replica may have died or started shutting down since.
-    if action.is_irreversible() && view.age > settings.max_view_age {
-        return Err(Refusal::ViewStale(view.age));
+    if action.is_irreversible() && view.peer_status_age > settings.max_peer_status_age {
+        return Err(Refusal::PeerStatusTooOld(view.peer_status_age));
     }
-    may_act_without_gate(settings, view, &Workload::of(view), action)
+    check_action_precondition(settings, view, &TransferLoad::of(view), action)
 }
 
 /// Checks that changes are allowed at all: the controller is not paused and Raft is committing.
@@ -54,30 +55,30 @@ pub fn may_act(
 pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
     if let Some(pause) = &view.paused {
         return Err(Refusal::Paused {
-            owner: pause.owner.clone(),
+            owner: pause.requested_by.clone(),
             reason: pause.reason.clone(),
         });
     }
     match &view.can_commit {
         Observed::Known(true) => Ok(()),
-        Observed::Known(false) => Err(Refusal::NotCommitting),
-        Observed::Unknown(why) => Err(Refusal::CommitUnknown(why.clone())),
+        Observed::Known(false) => Err(Refusal::RaftNotCommitting),
+        Observed::Unknown(why) => Err(Refusal::RaftCommitStatusUnknown(why.clone())),
     }
 }
 
 /// Checks only the action's own precondition, so that the plan can show the withheld action while changes are blocked.
-pub(crate) fn may_act_without_gate(
+pub(crate) fn check_action_precondition(
     settings: &ControllerSettings,
     view: &ClusterView,
-    workload: &Workload,
+    workload: &TransferLoad,
     action: &RepairAction,
 ) -> Result<(), Refusal> {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {
-            replicas::may_abort(settings, view, shard, *from, *to)
+            replicas::may_abort_transfer(settings, view, shard, *from, *to)
         }
-        RepairAction::RestartTransfer { shard, from, to } => {
-            replicas::may_restart(view, shard, *from, *to)
+        RepairAction::RestartTransferAsStream { shard, from, to } => {
+            replicas::may_restart_transfer(view, shard, *from, *to)
         }
         RepairAction::DropReplica { shard, peer } => {
             replicas::may_drop(settings, view, shard, *peer)
@@ -89,21 +90,27 @@ pub(crate) fn may_act_without_gate(
             replicas::may_move(settings, view, workload, shard, *from, *to)
         }
         RepairAction::RaiseReplicationFactor { collection, factor } => {
-            replicas::may_raise_factor(view, collection, *factor)
+            replicas::may_raise_replication_factor(view, collection, *factor)
         }
         RepairAction::Admit(grant) => orders::may_admit(view, &workload.capacities, grant),
-        RepairAction::WithdrawAdmission(grant) => orders::may_withdraw(view, grant),
+        RepairAction::WithdrawAdmission(grant) => orders::may_withdraw_admission(view, grant),
         RepairAction::Drain(leaving) => drain::may_drain(view, &workload.capacities, leaving),
         RepairAction::LetEcsStop(leaving) => drain::may_let_ecs_stop(view, leaving),
-        RepairAction::RevokeRelease(leaving) => drain::may_revoke_release(view, leaving),
-        RepairAction::EndDrain(leaving) => drain::may_end_drain(view, leaving),
-        RepairAction::RecordLoss { peer, shards } => {
-            peers::may_record_loss(settings, view, *peer, shards)
+        RepairAction::ReprotectDrainedTask(leaving) => {
+            drain::may_reprotect_drained_task(view, leaving)
         }
-        RepairAction::RemovePeer { peer } => peers::may_remove(view, *peer),
-        RepairAction::RemoveLostPeer { peer } => peers::may_remove_lost(settings, view, *peer),
-        RepairAction::ForgetUnlisted { peer } => peers::may_forget_unlisted(settings, view, *peer),
-        RepairAction::RemoveLearner { peer } => peers::may_remove_learner(view, *peer),
-        RepairAction::RemoveStoppingPeer { peer } => peers::may_release(view, *peer),
+        RepairAction::EndDrain(leaving) => drain::may_end_drain(view, leaving),
+        RepairAction::RecordLostShards { peer, shards } => {
+            peers::may_record_lost_shards(settings, view, *peer, shards)
+        }
+        RepairAction::RemoveDeadPeer { peer } => peers::may_remove_dead_voter(view, *peer),
+        RepairAction::RemovePeerWithLostShards { peer } => {
+            peers::may_remove_with_lost_shards(settings, view, *peer)
+        }
+        RepairAction::RemoveReplicasOutsideRaft { peer } => {
+            peers::may_remove_replicas_outside_raft(settings, view, *peer)
+        }
+        RepairAction::RemoveDeadLearner { peer } => peers::may_remove_learner(view, *peer),
+        RepairAction::RemoveStoppingPeer { peer } => peers::may_remove_stopping_peer(view, *peer),
     }
 }

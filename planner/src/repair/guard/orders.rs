@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use crate::ids::{PeerId, TaskId};
 use crate::records::{Admission, AdmissionKind, NodeState};
-use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
-use crate::repair::guard::checks::has_replacement_on;
-use crate::repair::guard::fit::replicas_fit;
+use crate::repair::cluster_view::{ClusterView, NonMemberTask, Peer};
+use crate::repair::guard::checks::has_replacement_replica_on;
+use crate::repair::guard::fit::ensure_replicas_fit_elsewhere;
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::peer_capacity::PeerCapacities;
@@ -19,8 +19,8 @@ pub(super) fn may_admit(
     capacities: &PeerCapacities,
     grant: &Admission,
 ) -> Result<(), Refusal> {
-    ensure_orders_readable(view)?;
-    if let Some(out) = &view.service.orders.admission {
+    ensure_admission_and_drain_known(view)?;
+    if let Some(out) = &view.service.admission_and_drain.admission {
         return Err(Refusal::AdmissionOutstanding(out.clone()));
     }
     match grant.kind {
@@ -31,17 +31,17 @@ pub(super) fn may_admit(
 }
 
 /// Revoking a permission is always safe: the task only waits longer.
-pub(super) fn may_withdraw(view: &ClusterView, grant: &Admission) -> Result<(), Refusal> {
-    ensure_orders_readable(view)?;
-    match view.service.orders.admission.as_ref() == Some(grant) {
+pub(super) fn may_withdraw_admission(view: &ClusterView, grant: &Admission) -> Result<(), Refusal> {
+    ensure_admission_and_drain_known(view)?;
+    match view.service.admission_and_drain.admission.as_ref() == Some(grant) {
         true => Ok(()),
-        false => Err(Refusal::NotAdmitted),
+        false => Err(Refusal::NoAdmissionToWithdraw),
     }
 }
 
-pub(super) fn ensure_orders_readable(view: &ClusterView) -> Result<(), Refusal> {
-    match &view.service.orders_unreadable {
-        Some(why) => Err(Refusal::OrdersUnreadable(why.clone())),
+pub(super) fn ensure_admission_and_drain_known(view: &ClusterView) -> Result<(), Refusal> {
+    match &view.service.admission_and_drain_error {
+        Some(why) => Err(Refusal::AdmissionAndDrainUnreadable(why.clone())),
         None => Ok(()),
     }
 }
@@ -49,19 +49,19 @@ pub(super) fn ensure_orders_readable(view: &ClusterView) -> Result<(), Refusal> 
 /// A task may join if the peers that hold data or are ready would keep a majority even if all other peers, including
 /// the new one, failed. A single-peer cluster may always admit a second peer.
 fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
-    let leaves = view.service.orders.drain.as_ref();
+    let leaves = view.service.admission_and_drain.drain.as_ref();
     let waits = view
         .service
-        .waiting_tasks
+        .non_member_tasks
         .get(task)
         .is_some_and(awaits_admission);
     if !waits || leaves.is_some_and(|leaving| leaving.task == *task) {
-        return Err(Refusal::NotWaiting(task.clone()));
+        return Err(Refusal::NotAwaitingAdmission(task.clone()));
     }
-    let (settled, listed) = established_peer_count(view);
+    let (settled, listed) = count_peers_with_data_or_ready(view);
     match listed <= 1 || 2 * settled > listed + 1 {
         true => Ok(()),
-        false => Err(Refusal::Dataless { settled, listed }),
+        false => Err(Refusal::JoinWouldRiskQuorum { settled, listed }),
     }
 }
 
@@ -72,18 +72,22 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
     let mut peers = view.peers.iter();
     let found =
         peers.find(|(_, peer)| requests_quarantine(peer) && peer.task.as_ref() == Some(task));
-    let (peer, _) = found.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
+    let (peer, _) = found.ok_or_else(|| Refusal::NotAwaitingAdmission(task.clone()))?;
     no_conflicting_operation(view, *peer)?;
     // One quarantine at a time: an unreachable or dead peer may have quarantined its data, and must leave Raft first.
-    let away =
-        |liveness: &Liveness| matches!(liveness, Liveness::Dead { .. } | Liveness::Unsure { .. });
+    let away = |liveness: &Liveness| {
+        matches!(
+            liveness,
+            Liveness::Dead { .. } | Liveness::SuspectedDead { .. }
+        )
+    };
     let mut others = view.peers.iter().filter(|(other, _)| *other != peer);
     if let Some((other, _)) = others.find(|(_, member)| away(&member.liveness)) {
-        return Err(Refusal::StillListed(*other));
+        return Err(Refusal::UnreachablePeerStillInRaft(*other));
     }
     for shard in shards_on(view, *peer) {
         let replicas = view.shard(&shard).ok_or(Refusal::NotFound)?;
-        if !has_replacement_on(view, replicas, *peer, Peer::is_eligible) {
+        if !has_replacement_replica_on(view, replicas, *peer, Peer::is_eligible_for_replicas) {
             return Err(Refusal::LastReplica(shard));
         }
     }
@@ -93,17 +97,17 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
 /// Whether this peer's task is waiting for permission to quarantine its data.
 pub(crate) fn requests_quarantine(peer: &Peer) -> bool {
     matches!(peer.liveness, Liveness::Hung { .. })
-        && peer.details.recovery.cannot_run.is_some()
+        && peer.details.recovery.qdrant_cannot_run_reason.is_some()
         && !peer.details.is_stopping
 }
 
 /// Whether this task is waiting for permission to join.
-pub(crate) fn awaits_admission(task: &WaitingTask) -> bool {
+pub(crate) fn awaits_admission(task: &NonMemberTask) -> bool {
     matches!(task.state, NodeState::Empty | NodeState::Joining) && !task.details.is_stopping
 }
 
 /// The number of peers that hold data or are ready, and the total number of Raft members.
-pub(crate) fn established_peer_count(view: &ClusterView) -> (usize, usize) {
+pub(crate) fn count_peers_with_data_or_ready(view: &ClusterView) -> (usize, usize) {
     let shards = view
         .readable_collections()
         .flat_map(|(_, c)| c.shards.values());
@@ -115,7 +119,7 @@ pub(crate) fn established_peer_count(view: &ClusterView) -> (usize, usize) {
     });
     let holders: BTreeSet<PeerId> = active.map(|(peer, _)| *peer).collect();
     let peers = view.peers.iter();
-    let settled = peers.filter(|(id, peer)| peer.is_settled(holders.contains(id)));
+    let settled = peers.filter(|(id, peer)| peer.is_alive_with_data_or_ready(holders.contains(id)));
     (settled.count(), view.peers.len())
 }
 
@@ -126,24 +130,21 @@ fn may_become_ready(
     capacities: &PeerCapacities,
     task: &TaskId,
 ) -> Result<(), Refusal> {
-    let waits = |peer: &Peer| peer.is_eligible() && !peer.details.ready;
-    let found = view.peer_of(task).map(|(_, peer)| peer);
+    let waits = |peer: &Peer| peer.is_eligible_for_replicas() && !peer.details.is_admitted_to_serve;
+    let found = view.live_peer_of_task(task).map(|(_, peer)| peer);
     let Some(peer) = found.filter(|peer| waits(peer)) else {
-        return Err(Refusal::NotWaiting(task.clone()));
+        return Err(Refusal::NotAwaitingAdmission(task.clone()));
     };
-    let ready = view.ready_tasks();
+    let ready = view.ready_task_count();
     if let Some((peer, replicas)) = only_one_holds(view, task) {
         return Err(Refusal::HoldsReplicas(peer, replicas));
     }
-    match view.enforced_task_count() {
-        Some(wanted) if ready > wanted => Err(Refusal::EnoughReady {
-            ready,
-            desired: wanted,
-        }),
-        Some(wanted) if ready == wanted && stopped_first(view, peer) => {
-            Err(Refusal::StoppedFirst(task.clone()))
+    match view.reliable_desired_task_count() {
+        Some(desired) if ready > desired => Err(Refusal::TooManyReadyTasks { ready, desired }),
+        Some(desired) if ready == desired && stopped_first(view, peer) => {
+            Err(Refusal::EcsWouldStopTaskOnceReady(task.clone()))
         }
-        Some(wanted) if ready == wanted => unprotected_replicas_fit(view, capacities),
+        Some(desired) if ready == desired => unprotected_replicas_fit(view, capacities),
         _ => Ok(()),
     }
 }
@@ -156,29 +157,31 @@ fn unprotected_replicas_fit(
 ) -> Result<(), Refusal> {
     let peers = view.peers.iter();
     let mut exposed = peers.filter(|(id, peer)| {
-        let outdated = view.service.is_outdated(&peer.details) == Some(true);
-        outdated && view.is_alive(**id) && !peer.is_protected()
+        let outdated = view.service.is_task_outdated(&peer.details) == Some(true);
+        outdated && view.is_alive(**id) && !peer.has_task_protection()
     });
-    exposed.try_for_each(|(id, _)| match replicas_fit(view, capacities, *id) {
-        Err(why @ Refusal::DoesNotFit(..)) => Err(why),
-        _ => Ok(()),
-    })
+    exposed.try_for_each(
+        |(id, _)| match ensure_replicas_fit_elsewhere(view, capacities, *id) {
+            Err(why @ Refusal::RemainingPeersLackCapacity(..)) => Err(why),
+            _ => Ok(()),
+        },
+    )
 }
 
 /// In a single-task service, returns the other peer that still holds replicas, with its replica count. ECS stops that
 /// peer as soon as the new task is ready, so those replicas would be lost. If neither task is ready, the one with more
 /// replicas goes first to avoid a deadlock.
 fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usize)> {
-    if view.enforced_task_count() != Some(1) {
+    if view.reliable_desired_task_count() != Some(1) {
         return None;
     }
-    let us = view.peer_of(newcomer).map(|(id, _)| id)?;
+    let us = view.live_peer_of_task(newcomer).map(|(id, _)| id)?;
     let ours = shards_on(view, us).count();
     let mut others = view.peers.iter().filter(|(id, _)| **id != us);
     others.find_map(|(id, peer)| {
         let held = shards_on(view, *id).count();
         let before_us = (held, Reverse(*id)) > (ours, Reverse(us));
-        (held > 0 && (peer.details.ready || before_us)).then_some((*id, held))
+        (held > 0 && (peer.details.is_admitted_to_serve || before_us)).then_some((*id, held))
     })
 }
 
@@ -191,14 +194,14 @@ fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
         return false;
     }
     let mut peers = view.peers.values();
-    let old = peers.any(|peer| service.is_outdated(&peer.details) == Some(true));
+    let old = peers.any(|peer| service.is_task_outdated(&peer.details) == Some(true));
     // If no task uses task protection, only readiness limits how fast ECS replaces tasks.
-    let protects = view.peers.values().any(Peer::is_protected);
-    let safe = peer.is_protected()
+    let protects = view.peers.values().any(Peer::has_task_protection);
+    let safe = peer.has_task_protection()
         && service
-            .orders
+            .admission_and_drain
             .drain
             .as_ref()
-            .is_some_and(|order| order.released);
+            .is_some_and(|order| order.is_drained);
     protects && !old && !safe
 }

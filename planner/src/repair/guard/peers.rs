@@ -7,51 +7,51 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::checks::{
-    changeable_collection, has_healthy_replica, known_shard, refusal_for_live_peer,
+    collection_if_not_busy, has_healthy_replica, known_shard, refusal_for_live_peer,
 };
 use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
-use crate::repair::refusal::transfer_refusal;
+use crate::repair::refusal::transfer_in_progress_refusal;
 use crate::repair::settings::ControllerSettings;
 
 /// A voter may be removed without `force` if it is dead and holds no replicas. Every collection must have been read
 /// to establish that.
-pub(super) fn may_remove(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+pub(super) fn may_remove_dead_voter(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if !dead(view, peer)?.voter {
-        return Err(Refusal::WrongRole(peer));
+        return Err(Refusal::WrongRaftRole(peer));
     }
-    has_no_replicas(view, peer)?;
+    ensure_no_replicas(view, peer)?;
     enough_voters(view, peer)
 }
 
 /// A learner may be removed if it is dead and holds no replicas. It does not affect the quorum.
 pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if dead(view, peer)?.voter {
-        return Err(Refusal::WrongRole(peer));
+        return Err(Refusal::WrongRaftRole(peer));
     }
-    has_no_replicas(view, peer)
+    ensure_no_replicas(view, peer)
 }
 
 /// A live peer that is shutting down may be removed once it holds no replicas and has finished serving clients. An
 /// eligible peer must remain, and the remaining voters must have a quorum.
-pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+pub(super) fn may_remove_stopping_peer(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
     if !member.details.is_stopping {
         return Err(Refusal::NotStopping(peer));
     }
-    if member.details.is_lingering == Some(true) {
+    if member.details.is_serving_while_stopping == Some(true) {
         return Err(Refusal::StillServingClients(peer));
     }
     if member.liveness != Liveness::Alive {
         return Err(refusal_for_live_peer(view, peer));
     }
-    has_no_replicas(view, peer)?;
+    ensure_no_replicas(view, peer)?;
     enough_voters(view, peer)?;
     let voters = || view.peers.iter().filter(|(id, p)| **id != peer && p.voter);
     let alive = voters()
         .filter(|(_, p)| p.liveness == Liveness::Alive)
         .count();
-    let any_eligible = voters().any(|(_, p)| p.is_eligible());
+    let any_eligible = voters().any(|(_, p)| p.is_eligible_for_replicas());
     match any_eligible && alive * 2 > voters().count() {
         true => Ok(()),
         false => Err(Refusal::TooFewVoters),
@@ -59,7 +59,7 @@ pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
 }
 
 /// Shards may be recorded as lost once every peer with an Active replica has been dead for `lost_copy_timeout`.
-pub(super) fn may_record_loss(
+pub(super) fn may_record_lost_shards(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
@@ -70,12 +70,12 @@ pub(super) fn may_record_loss(
     }
     shards
         .iter()
-        .try_for_each(|shard| is_permanently_lost(settings, view, shard, peer))
+        .try_for_each(|shard| ensure_shard_permanently_lost(settings, view, shard, peer))
 }
 
 /// A dead peer may be removed together with its replicas if each shard is still permanently lost and is recorded as
 /// lost.
-pub(super) fn may_remove_lost(
+pub(super) fn may_remove_with_lost_shards(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
@@ -84,7 +84,7 @@ pub(super) fn may_remove_lost(
     no_conflicting_operation(view, peer)?;
     enough_voters(view, peer)?;
     for shard in shards_on(view, peer) {
-        is_permanently_lost(settings, view, &shard, peer)?;
+        ensure_shard_permanently_lost(settings, view, &shard, peer)?;
         if !view.lost_shards.contains(&shard) {
             return Err(Refusal::LossNotRecorded(shard));
         }
@@ -94,7 +94,7 @@ pub(super) fn may_remove_lost(
 
 /// The replicas of a former Raft member may be removed if each shard has a healthy replica elsewhere or is recorded
 /// as permanently lost. The peer must not be a survivor of a quorum recovery that is still expected to rejoin.
-pub(super) fn may_forget_unlisted(
+pub(super) fn may_remove_replicas_outside_raft(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
@@ -117,7 +117,7 @@ pub(super) fn may_forget_unlisted(
         if has_healthy_replica(view, replica_set) {
             return Ok(());
         }
-        is_permanently_lost(settings, view, &shard, peer)?;
+        ensure_shard_permanently_lost(settings, view, &shard, peer)?;
         match view.lost_shards.contains(&shard) {
             true => Ok(()),
             false => Err(Refusal::LossNotRecorded(shard)),
@@ -132,10 +132,14 @@ pub(crate) fn remaining_rejoin_wait(
     view: &ClusterView,
     peer: PeerId,
 ) -> Duration {
-    let lasted = view.service.holders_outside_raft.get(&peer).copied();
-    let timeout = match view.service.survivors.contains(&peer) {
+    let lasted = view
+        .service
+        .replica_holders_outside_raft
+        .get(&peer)
+        .copied();
+    let timeout = match view.service.quorum_recovery_survivors.contains(&peer) {
         true => settings.lost_replica_timeout,
-        false => settings.unlisted_timeout,
+        false => settings.outside_raft_grace_period,
     };
     timeout.saturating_sub(lasted.unwrap_or_default())
 }
@@ -143,13 +147,13 @@ pub(crate) fn remaining_rejoin_wait(
 /// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
 /// disk may still hold the data, so the same timeout applies.
-pub(crate) fn is_permanently_lost(
+pub(crate) fn ensure_shard_permanently_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
     peer: PeerId,
 ) -> Result<(), Refusal> {
-    let replica_set = known_shard(changeable_collection(view, &shard.collection)?, shard)?;
+    let replica_set = known_shard(collection_if_not_busy(view, &shard.collection)?, shard)?;
     if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotFound);
     }
@@ -166,7 +170,11 @@ pub(crate) fn is_permanently_lost(
                 }
             }
             None => {
-                let lasted = view.service.holders_outside_raft.get(&holder).copied();
+                let lasted = view
+                    .service
+                    .replica_holders_outside_raft
+                    .get(&holder)
+                    .copied();
                 let left = settings
                     .lost_replica_timeout
                     .saturating_sub(lasted.unwrap_or_default());
@@ -189,7 +197,7 @@ fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     }
 }
 
-pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+pub(super) fn ensure_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     no_conflicting_operation(view, peer)?;
     match shards_on(view, peer).count() {
         0 => Ok(()),
@@ -201,15 +209,15 @@ pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Re
 /// involves this peer.
 pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if let Some((name, why)) = view.first_read_error() {
-        return Err(Refusal::Unreadable(name.cloned(), why.to_owned()));
+        return Err(Refusal::CollectionUnreadable(name.cloned(), why.to_owned()));
     }
     for (name, collection) in view.readable_collections() {
-        if collection.busy_with.is_some() {
+        if collection.running_operation.is_some() {
             return Err(Refusal::CollectionBusy(name.clone()));
         }
         let mut transfers = collection.transfers.iter();
         if let Some(transfer) = transfers.find(|t| t.from == peer || t.to == peer) {
-            return Err(transfer_refusal(name, transfer));
+            return Err(transfer_in_progress_refusal(name, transfer));
         }
     }
     Ok(())

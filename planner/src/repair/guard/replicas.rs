@@ -8,25 +8,26 @@ use crate::repair::cluster_view::{
     ClusterView, Collection, ExtraReplicaCount, Peer, Replica, Shard, Transfer,
 };
 use crate::repair::guard::checks::{
-    changeable_collection, has_healthy_replica, has_replacement_on, known_shard,
-    refusal_for_live_peer, remaining_after_drain,
+    collection_if_not_busy, has_healthy_replica, has_replacement_replica_on, known_shard,
+    refusal_for_live_peer, replicas_left_after_drain,
 };
-use crate::repair::guard::drain::is_protected_target;
+use crate::repair::guard::drain::target_has_enough_protection;
 use crate::repair::guard::peers::remaining_rejoin_wait;
 use crate::repair::liveness::Liveness;
-use crate::repair::peer_capacity::{PeerCapacity, Reserve, Size};
+use crate::repair::peer_capacity::{Headroom, PeerCapacity, ReplicaFootprint};
 use crate::repair::refusal::Refusal;
-use crate::repair::refusal::transfer_refusal;
+use crate::repair::refusal::transfer_in_progress_refusal;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{
-    ShardHealth, desired_replicas, drain_factor, min_remaining_replicas, replicas_per_zone,
+    ShardHealth, desired_replicas, min_remaining_replicas, replicas_per_zone,
+    replication_factor_for_drain,
 };
 use crate::repair::transfer_limits::Priority;
 use crate::repair::transfer_method::is_snapshot_to_older_version;
-use crate::repair::workload::Workload;
+use crate::repair::workload::TransferLoad;
 
 /// A transfer may only be aborted if it cannot finish or is no longer useful.
-pub(super) fn may_abort(
+pub(super) fn may_abort_transfer(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
@@ -34,14 +35,14 @@ pub(super) fn may_abort(
     to: PeerId,
 ) -> Result<(), Refusal> {
     let transfer = known_transfer(view, shard, from, to)?;
-    match should_abort(settings, view, &shard.collection, transfer) {
+    match should_abort_transfer(settings, view, &shard.collection, transfer) {
         true => Ok(()),
         false => Err(Refusal::TransferHealthy),
     }
 }
 
 /// A transfer may only be restarted with `stream_records` if it sends a snapshot to an older Qdrant version.
-pub(super) fn may_restart(
+pub(super) fn may_restart_transfer(
     view: &ClusterView,
     shard: &ShardRef,
     from: PeerId,
@@ -59,7 +60,7 @@ fn known_transfer<'a>(
     from: PeerId,
     to: PeerId,
 ) -> Result<&'a Transfer, Refusal> {
-    let mut transfers = changeable_collection(view, &shard.collection)?
+    let mut transfers = collection_if_not_busy(view, &shard.collection)?
         .transfers
         .iter();
     let same = |t: &&Transfer| t.shard == shard.shard && t.from == from && t.to == to;
@@ -67,7 +68,7 @@ fn known_transfer<'a>(
 }
 
 /// Whether a transfer should be aborted: its source or target is gone, its target is shutting down, or it stalled.
-pub(crate) fn should_abort(
+pub(crate) fn should_abort_transfer(
     settings: &ControllerSettings,
     view: &ClusterView,
     name: &CollectionName,
@@ -80,18 +81,20 @@ pub(crate) fn should_abort(
     is_pointless(view, &shard, transfer)
         || is_peer_gone(settings, view, transfer.from)
         || is_peer_gone(settings, view, transfer.to)
-        || transfer.stalled_for >= settings.stall_timeout
+        || transfer.stalled_for >= settings.transfer_stall_timeout
 }
 
 /// Whether the target is shutting down and the shard is safer elsewhere. For a move, a draining peer is safer too: it
 /// keeps running, but would lose its replica when the move ends.
 fn is_pointless(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
     let stopping = view.peers.get(&transfer.to).is_some_and(Peer::is_stopping);
-    let safer =
-        |peer: &Peer| peer.is_eligible() || (!transfer.keeps_source && !peer.details.is_stopping);
+    let safer = |peer: &Peer| {
+        peer.is_eligible_for_replicas() || (!transfer.keeps_source && !peer.details.is_stopping)
+    };
     stopping
-        && (view.shard(shard))
-            .is_some_and(|replica_set| has_replacement_on(view, replica_set, transfer.to, safer))
+        && (view.shard(shard)).is_some_and(|replica_set| {
+            has_replacement_replica_on(view, replica_set, transfer.to, safer)
+        })
 }
 
 /// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
@@ -107,7 +110,7 @@ pub(crate) fn is_peer_gone(
 /// A replica may be dropped in four cases:
 /// * its peer is dead, and the shard has a healthy replica elsewhere;
 /// * its peer is shutting down, and an eligible peer has an Active replica;
-/// * its peer is draining, other peers have as many replicas as [`drain_factor`] requires, and they are not just
+/// * its peer is draining, other peers have as many replicas as [`replication_factor_for_drain`] requires, and they are not just
 ///   copies of each other;
 /// * the controller created an extra replica of the shard.
 pub(super) fn may_drop(
@@ -116,7 +119,7 @@ pub(super) fn may_drop(
     shard: &ShardRef,
     peer: PeerId,
 ) -> Result<(), Refusal> {
-    let collection = changeable_collection(view, &shard.collection)?;
+    let collection = collection_if_not_busy(view, &shard.collection)?;
     let replica_set = known_shard(collection, shard)?;
     if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotFound);
@@ -136,27 +139,33 @@ pub(super) fn may_drop(
                 .is_some_and(Replica::is_active);
             match active
                 && !left.is_zero()
-                && !has_replacement_on(view, replica_set, peer, |other| !other.details.is_stopping)
-            {
+                && !has_replacement_replica_on(view, replica_set, peer, |other| {
+                    !other.details.is_stopping
+                }) {
                 true => Err(Refusal::TooSoon { left }),
                 false => Ok(()),
             }
         }
         Liveness::Alive if listed.details.is_stopping => {
-            match has_replacement_on(view, replica_set, peer, Peer::is_eligible) {
+            match has_replacement_replica_on(
+                view,
+                replica_set,
+                peer,
+                Peer::is_eligible_for_replicas,
+            ) {
                 true => Ok(()),
                 false => Err(Refusal::LastReplica(shard.clone())),
             }
         }
         Liveness::Alive if listed.draining => {
-            let rest = remaining_after_drain(view, replica_set, peer);
+            let rest = replicas_left_after_drain(view, replica_set, peer);
             let reported = reported_factor(view, &shard.collection)?;
-            let factor = drain_factor(view, shard, replica_set, peer, reported);
+            let factor = replication_factor_for_drain(view, shard, replica_set, peer, reported);
             if rest < min_remaining_replicas(factor, view) {
-                return Err(Refusal::StillDesired(shard.clone()));
+                return Err(Refusal::WouldUnderReplicate(shard.clone()));
             }
             match is_only_other_witness(view, shard, replica_set, peer) {
-                true => Err(Refusal::NotCompared(shard.clone())),
+                true => Err(Refusal::ReplicasNotConfirmedEqual(shard.clone())),
                 false => Ok(()),
             }
         }
@@ -177,7 +186,7 @@ fn is_only_other_witness(view: &ClusterView, name: &ShardRef, shard: &Shard, pee
             && view
                 .peers
                 .get(id)
-                .is_some_and(|it| it.details.supports_comparison)
+                .is_some_and(|it| it.details.supports_replica_comparison)
     };
     let all: BTreeSet<_> = shard.replicas.keys().copied().collect();
     let others = &all - &[peer].into();
@@ -196,17 +205,21 @@ fn may_drop_extra(
     extra: &ExtraReplicaCount,
 ) -> Result<(), Refusal> {
     if let Some((name, why)) = view.first_read_error() {
-        return Err(Refusal::Unreadable(name.cloned(), why.to_owned()));
+        return Err(Refusal::CollectionUnreadable(name.cloned(), why.to_owned()));
     }
     no_transfer_anywhere(view)?;
     no_backup(view)?;
-    if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.is_eligible()) {
-        return Err(Refusal::Unsettled(*other));
+    if let Some((other, _)) = view
+        .peers
+        .iter()
+        .find(|(_, other)| !other.is_eligible_for_replicas())
+    {
+        return Err(Refusal::PeerUnavailableOrLeaving(*other));
     }
     let complete =
         |(holder, replica): (&PeerId, &Replica)| replica.is_active() && is_eligible(view, *holder);
     if !replica_set.replicas.iter().all(complete) {
-        return Err(Refusal::NotComplete(shard.clone()));
+        return Err(Refusal::ShardNeedsRepairFirst(shard.clone()));
     }
     if !extra.are_confirmed_equal(replica_set)
         || replica_set
@@ -214,24 +227,24 @@ fn may_drop_extra(
             .values()
             .any(|replica| replica.missing_data.is_some())
     {
-        return Err(Refusal::NotCompared(shard.clone()));
+        return Err(Refusal::ReplicasNotConfirmedEqual(shard.clone()));
     }
     let desired = desired_replicas(reported_factor(view, &shard.collection)?, view.peers.len());
     match replica_set.replicas.len() > desired.max(1) {
         true => Ok(()),
-        false => Err(Refusal::StillDesired(shard.clone())),
+        false => Err(Refusal::WouldUnderReplicate(shard.clone())),
     }
 }
 
 /// The replication factor as Qdrant reports it now. A cached value is not safe for removing a replica, because the
 /// factor may have been raised since.
 fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
-    match view.service.cached_params.contains(name) {
-        true => Err(Refusal::Unreadable(
+    match view.service.collections_with_cached_factor.contains(name) {
+        true => Err(Refusal::CollectionUnreadable(
             Some(name.clone()),
             "Qdrant did not report its replication factor".to_owned(),
         )),
-        false => Ok(changeable_collection(view, name)?.replication_factor),
+        false => Ok(collection_if_not_busy(view, name)?.replication_factor),
     }
 }
 
@@ -240,16 +253,21 @@ fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Ref
 pub(super) fn may_replicate(
     settings: &ControllerSettings,
     view: &ClusterView,
-    workload: &Workload,
+    workload: &TransferLoad,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
     let replica_set = transferable(view, shard, from, to)?;
-    (workload.traffic).admits(settings, view, (shard, from, to), Priority::Urgent)?;
+    (workload.running_transfers).may_start_transfer(
+        settings,
+        view,
+        (shard, from, to),
+        Priority::Urgent,
+    )?;
     let reserve = match replica_set.replicas.contains_key(&to) {
-        true => Reserve::Minimal,
-        false => Reserve::for_repair(&ShardHealth::of(view, replica_set)),
+        true => Headroom::Minimal,
+        false => Headroom::for_repair(&ShardHealth::of(view, replica_set)),
     };
     fits(workload, replica_set, to, reserve)?;
     if let Some(replica) = replica_set.replicas.get(&to) {
@@ -257,7 +275,9 @@ pub(super) fn may_replicate(
         if replica.is_active() {
             return Err(Refusal::TargetIneligible(to));
         }
-        let left = settings.resync_timeout.saturating_sub(replica.inactive_for);
+        let left = settings
+            .resync_inactive_replica_after
+            .saturating_sub(replica.inactive_for);
         if !left.is_zero() {
             return Err(Refusal::TooSoon { left });
         }
@@ -269,38 +289,38 @@ pub(super) fn may_replicate(
 pub(super) fn may_move(
     settings: &ControllerSettings,
     view: &ClusterView,
-    workload: &Workload,
+    workload: &TransferLoad,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
     // Wait until every collection, and hence every running transfer, is known.
     if let Some((name, why)) = workload
-        .unreadable
+        .has_unreadable_collection
         .then(|| view.first_read_error())
         .flatten()
     {
-        return Err(Refusal::Unreadable(name.cloned(), why.to_owned()));
+        return Err(Refusal::CollectionUnreadable(name.cloned(), why.to_owned()));
     }
     let replica_set = transferable(view, shard, from, to)?;
     let priority = Priority::of_move(view, from);
-    (workload.traffic).admits(settings, view, (shard, from, to), priority)?;
+    (workload.running_transfers).may_start_transfer(settings, view, (shard, from, to), priority)?;
     if replica_set.replicas.contains_key(&to) {
         return Err(Refusal::TargetIneligible(to));
     }
     // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::is_stopping) {
         let reserve = match has_healthy_replica(view, replica_set) {
-            true => Reserve::Minimal,
-            false => Reserve::Margin,
+            true => Headroom::Minimal,
+            false => Headroom::Emergency,
         };
         return fits(workload, replica_set, to, reserve);
     }
-    if !is_protected_target(view, from, to, replica_set) {
-        return Err(Refusal::Unprotected);
+    if !target_has_enough_protection(view, from, to, replica_set) {
+        return Err(Refusal::TargetsLackTaskProtection);
     }
     if view.peers.get(&from).is_some_and(|peer| peer.draining) {
-        return fits(workload, replica_set, to, Reserve::for_drain(replica_set));
+        return fits(workload, replica_set, to, Headroom::for_drain(replica_set));
     }
     may_move_optionally(view, workload, (shard, replica_set), from, to)
 }
@@ -309,26 +329,26 @@ pub(super) fn may_move(
 /// worse, that no backup is running, and that the shard's size is known if the target's disk is.
 fn may_move_optionally(
     view: &ClusterView,
-    workload: &Workload,
+    workload: &TransferLoad,
     (shard, replica_set): (&ShardRef, &Shard),
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
     no_backup(view)?;
-    if !ShardHealth::of(view, replica_set).is_complete() {
-        return Err(Refusal::NotComplete(shard.clone()));
+    if !ShardHealth::of(view, replica_set).all_replicas_healthy() {
+        return Err(Refusal::ShardNeedsRepairFirst(shard.clone()));
     }
-    if Size::of(replica_set).is_none()
+    if ReplicaFootprint::of(replica_set).is_none()
         && workload
             .capacities
             .get(to)
-            .is_some_and(PeerCapacity::is_measured)
+            .is_some_and(PeerCapacity::is_disk_usage_known)
     {
-        return Err(Refusal::SizeUnknown(shard.clone()));
+        return Err(Refusal::ShardSizeUnknown(shard.clone()));
     }
     let zone = |peer| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
     if zone(from) == zone(to) {
-        return fits(workload, replica_set, to, Reserve::Ample);
+        return fits(workload, replica_set, to, Headroom::Rebalancing);
     }
     if zone(from).is_none() || zone(to).is_none() {
         return Err(Refusal::WorsensZoneSpread(None));
@@ -337,31 +357,38 @@ fn may_move_optionally(
     let of = |peer| crowd.get(&zone(peer)).copied().unwrap_or(0);
     match of(from).saturating_sub(of(to)) {
         0 => Err(Refusal::WorsensZoneSpread(zone(to).cloned())),
-        1 => fits(workload, replica_set, to, Reserve::Ample),
-        _ => fits(workload, replica_set, to, Reserve::Normal),
+        1 => fits(workload, replica_set, to, Headroom::Rebalancing),
+        _ => fits(workload, replica_set, to, Headroom::Normal),
     }
 }
 
-fn fits(workload: &Workload, shard: &Shard, to: PeerId, reserve: Reserve) -> Result<(), Refusal> {
-    match workload.capacities.shortfall(shard, to, reserve) {
-        Some(_) => Err(Refusal::NoCapacity(to)),
+fn fits(
+    workload: &TransferLoad,
+    shard: &Shard,
+    to: PeerId,
+    reserve: Headroom,
+) -> Result<(), Refusal> {
+    match workload
+        .capacities
+        .shortfall_for_transfer(shard, to, reserve)
+    {
+        Some(_) => Err(Refusal::TargetLacksCapacity(to)),
         None => Ok(()),
     }
 }
 
-/// Checks that the collection's replication factor may be raised to `factor`.
-pub(super) fn may_raise_factor(
+pub(super) fn may_raise_replication_factor(
     view: &ClusterView,
     name: &CollectionName,
     factor: u32,
 ) -> Result<(), Refusal> {
     if reported_factor(view, name)? >= factor {
-        return Err(Refusal::FactorReached);
+        return Err(Refusal::ReplicationFactorReached);
     }
     // A user may be recovering a snapshot on an unreachable peer. New replicas would then stay empty.
     let mut peers = view.peers.iter();
     match peers.find(|(id, peer)| !view.is_alive(**id) && !peer.liveness.is_dead()) {
-        Some((id, _)) => Err(Refusal::Unsettled(*id)),
+        Some((id, _)) => Err(Refusal::PeerUnavailableOrLeaving(*id)),
         None => Ok(()),
     }
 }
@@ -373,13 +400,13 @@ fn transferable<'a>(
     from: PeerId,
     to: PeerId,
 ) -> Result<&'a Shard, Refusal> {
-    let collection = changeable_collection(view, &shard.collection)?;
+    let collection = collection_if_not_busy(view, &shard.collection)?;
     let replica_set = known_shard(collection, shard)?;
     let source = replica_set.replicas.get(&from);
     if !view.is_alive(from) || !source.is_some_and(|replica| replica.is_active()) {
         return Err(Refusal::SourceUnusable(from));
     }
-    if replica_set.has_better_replica(view, from) {
+    if replica_set.has_more_complete_replica(view, from) {
         return Err(Refusal::SourceMissingData(from));
     }
     if !is_eligible(view, to) || from == to {
@@ -399,7 +426,7 @@ fn no_backup(view: &ClusterView) -> Result<(), Refusal> {
 fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
     let first = view.transfers().next();
     first.map_or(Ok(()), |(name, transfer)| {
-        Err(transfer_refusal(name, transfer))
+        Err(transfer_in_progress_refusal(name, transfer))
     })
 }
 
@@ -409,9 +436,13 @@ fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
 fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
     let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
     let transfer = collection.transfers.iter().find(affected);
-    transfer.map_or(Ok(()), |t| Err(transfer_refusal(&shard.collection, t)))
+    transfer.map_or(Ok(()), |t| {
+        Err(transfer_in_progress_refusal(&shard.collection, t))
+    })
 }
 
 fn is_eligible(view: &ClusterView, peer: PeerId) -> bool {
-    view.peers.get(&peer).is_some_and(|peer| peer.is_eligible())
+    view.peers
+        .get(&peer)
+        .is_some_and(|peer| peer.is_eligible_for_replicas())
 }

@@ -1,14 +1,14 @@
 //! The precondition for overwriting individual points of an Active replica.
 
 use super::changes_allowed;
-use super::checks::{changeable_collection, known_shard};
+use super::checks::{collection_if_not_busy, known_shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer, Replica};
-use crate::repair::content::{ReplicaValues, vote};
-use crate::repair::lineage::Lineage;
+use crate::repair::content::{PointDigestsByReplica, vote};
+use crate::repair::lineage::ReplicaCopyLineage;
 use crate::repair::refusal::Refusal;
-use crate::repair::refusal::transfer_refusal;
+use crate::repair::refusal::transfer_in_progress_refusal;
 
 /// Checks that points on `to` may be overwritten with the majority's values. Each of `points` comes with whether the
 /// store holds the value that it has on `to`.
@@ -19,17 +19,17 @@ use crate::repair::refusal::transfer_refusal;
 ///
 /// # Errors
 /// The first precondition that does not hold.
-pub fn may_rewrite<'a>(
+pub fn may_overwrite_points<'a>(
     view: &ClusterView,
     (shard, to): (&ShardRef, PeerId),
-    witnesses: &Lineage,
-    points: impl IntoIterator<Item = (&'a ReplicaValues, bool)>,
+    witnesses: &ReplicaCopyLineage,
+    points: impl IntoIterator<Item = (&'a PointDigestsByReplica, bool)>,
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
-    let collection = changeable_collection(view, &shard.collection)?;
+    let collection = collection_if_not_busy(view, &shard.collection)?;
     let replicas = &known_shard(collection, shard)?.replicas;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
-        return Err(transfer_refusal(&shard.collection, transfer));
+        return Err(transfer_in_progress_refusal(&shard.collection, transfer));
     }
     // Allow draining peers. A drain may wait for the comparison, so waiting for the drain here would deadlock.
     let intact = |(peer, replica): (&PeerId, &Replica)| {
@@ -38,7 +38,7 @@ pub fn may_rewrite<'a>(
             && !view.peers.get(peer).is_some_and(Peer::is_stopping)
     };
     if !replicas.iter().all(intact) {
-        return Err(Refusal::NotComplete(shard.clone()));
+        return Err(Refusal::ShardNeedsRepairFirst(shard.clone()));
     }
     let marked = replicas.get(&to).and_then(|replica| replica.missing_data);
     marked.ok_or(Refusal::TargetIneligible(to))?;
@@ -48,7 +48,7 @@ pub fn may_rewrite<'a>(
             return Err(Refusal::NotOutvoted(to));
         }
         if !is_saved && values.get(&to).is_some_and(Option::is_some) {
-            return Err(Refusal::NotSaved(to));
+            return Err(Refusal::PointNotSavedInStore(to));
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Step: abort transfers that will never finish.
 
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{is_peer_gone, should_abort};
+use crate::repair::guard::{is_peer_gone, should_abort_transfer};
 use crate::repair::plan_builder::PlanBuilder;
 
 /// Aborts transfers that are stalled or whose source or target is gone. Qdrant aborts a transfer to a dead target after
@@ -13,16 +13,16 @@ pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
     let mut chosen = false;
     for (name, collection) in view.readable_collections() {
         for transfer in &collection.transfers {
-            if !should_abort(builder.settings, view, name, transfer) {
+            if !should_abort_transfer(builder.settings, view, name, transfer) {
                 continue;
             }
             let purpose = match transfer {
-                t if is_peer_gone(builder.settings, view, t.from) => Purpose::SourceDead,
-                t if is_peer_gone(builder.settings, view, t.to) => Purpose::TargetDead,
+                t if is_peer_gone(builder.settings, view, t.from) => RepairReason::SourceDead,
+                t if is_peer_gone(builder.settings, view, t.to) => RepairReason::TargetDead,
                 t if view.peers.get(&t.to).is_some_and(Peer::is_stopping) => {
-                    Purpose::TargetStopping
+                    RepairReason::TargetStopping
                 }
-                t => Purpose::Stalled(t.stalled_for),
+                t => RepairReason::TransferStalled(t.stalled_for),
             };
             let action = RepairAction::AbortTransfer {
                 shard: ShardRef {
@@ -32,7 +32,7 @@ pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            chosen |= builder.has_capacity() && builder.add_if_allowed(action, purpose);
+            chosen |= builder.can_add_action() && builder.add_if_allowed(action, purpose);
         }
     }
     chosen

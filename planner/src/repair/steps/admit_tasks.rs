@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use crate::ids::TaskId;
 use crate::names::Zone;
 use crate::records::{Admission, AdmissionKind};
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{
-    awaits_admission, established_peer_count, may_quarantine, requests_quarantine,
+    awaits_admission, count_peers_with_data_or_ready, may_quarantine, requests_quarantine,
 };
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::under_replication::first_under_replicated;
 use crate::repair::wait_reason::WaitReason;
 
 /// Clears a task's permission to join, serve or quarantine its data once it is used, obsolete or expired.
-pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
+pub(crate) fn withdraw_admission(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if let Some(why) = &view.service.orders_unreadable {
-        builder.wait(WaitReason::OrdersUnreadable(why.clone()));
+    if let Some(why) = &view.service.admission_and_drain_error {
+        builder.add_wait_reason(WaitReason::AdmissionAndDrainUnreadable(why.clone()));
         return false;
     }
-    let Some(grant) = &view.service.orders.admission else {
+    let Some(grant) = &view.service.admission_and_drain.admission else {
         return false;
     };
     match reason_to_revoke(builder, grant) {
@@ -29,25 +29,25 @@ pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
             builder.add_if_allowed(RepairAction::WithdrawAdmission(grant.clone()), purpose)
         }
         None => {
-            builder.wait(WaitReason::AdmissionOutstanding(grant.clone()));
+            builder.add_wait_reason(WaitReason::AdmissionOutstanding(grant.clone()));
             false
         }
     }
 }
 
 /// The reason why this permission is no longer needed, if any.
-fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Admission) -> Option<Purpose> {
+fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Admission) -> Option<RepairReason> {
     let (view, settings) = (builder.view, builder.settings);
-    let peer = view.peer_of(&grant.task).map(|(_, peer)| peer);
-    let outside = view.service.waiting_tasks.get(&grant.task);
+    let peer = view.live_peer_of_task(&grant.task).map(|(_, peer)| peer);
+    let outside = view.service.non_member_tasks.get(&grant.task);
     let (used, fits) = match grant.kind {
         AdmissionKind::Join => (
             peer.is_some_and(|peer| peer.voter),
             outside.is_none_or(awaits_admission),
         ),
         AdmissionKind::Serve => (
-            peer.is_some_and(|peer| peer.details.ready),
-            outside.is_none() && peer.is_none_or(|peer| peer.is_eligible()),
+            peer.is_some_and(|peer| peer.details.is_admitted_to_serve),
+            outside.is_none() && peer.is_none_or(|peer| peer.is_eligible_for_replicas()),
         ),
         // A task that has quarantined its data is no longer a member, and its old peer id never returns.
         AdmissionKind::Quarantine => {
@@ -57,10 +57,10 @@ fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Admission) -> Option<Purp
     };
     let (age, unseen) = builder.memory.admission_timers();
     match (used, fits) {
-        (true, _) => Some(Purpose::AdmissionUsed),
-        (false, false) => Some(Purpose::AdmissionObsolete),
-        _ if unseen >= settings.unseen_task_timeout => Some(Purpose::TaskNotSeen(unseen)),
-        _ if age >= settings.admission_timeout => Some(Purpose::AdmissionUnused(age)),
+        (true, _) => Some(RepairReason::AdmissionUsed),
+        (false, false) => Some(RepairReason::AdmissionObsolete),
+        _ if unseen >= settings.unseen_task_timeout => Some(RepairReason::TaskNotSeen(unseen)),
+        _ if age >= settings.admission_timeout => Some(RepairReason::AdmissionTimedOut(age)),
         _ => None,
     }
 }
@@ -73,21 +73,25 @@ pub(crate) fn admit_next_task(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let mut zones: BTreeMap<Option<&Zone>, usize> = BTreeMap::new();
-    for peer in view.peers.values().filter(|peer| peer.is_eligible()) {
+    for peer in view
+        .peers
+        .values()
+        .filter(|peer| peer.is_eligible_for_replicas())
+    {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
     let waiting = view
         .service
-        .waiting_tasks
+        .non_member_tasks
         .iter()
         .filter(|(_, task)| awaits_admission(task));
     let mut waiting: Vec<_> = waiting
         .map(|(id, task)| (zones.get(&task.zone.as_ref()).copied().unwrap_or(0), id))
         .collect();
     waiting.sort();
-    let (settled, listed) = established_peer_count(view);
+    let (settled, listed) = count_peers_with_data_or_ready(view);
     waiting.into_iter().any(|(_, task)| {
-        let purpose = Purpose::JoinKeepsQuorum { settled, listed };
+        let purpose = RepairReason::JoinKeepsQuorum { settled, listed };
         builder.add_if_allowed(give(AdmissionKind::Join, task), purpose)
     })
 }
@@ -95,7 +99,9 @@ pub(crate) fn admit_next_task(builder: &mut PlanBuilder<'_>) -> bool {
 /// Allows one task whose Qdrant cannot run to quarantine its data.
 pub(crate) fn permit_quarantine(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if view.service.orders_unreadable.is_some() || view.service.orders.admission.is_some() {
+    if view.service.admission_and_drain_error.is_some()
+        || view.service.admission_and_drain.admission.is_some()
+    {
         return false;
     }
     let asking = view.peers.values().filter(|peer| requests_quarantine(peer));
@@ -103,12 +109,12 @@ pub(crate) fn permit_quarantine(builder: &mut PlanBuilder<'_>) -> bool {
         .filter_map(|peer| {
             Some((
                 peer.task.clone()?,
-                peer.details.recovery.cannot_run.clone()?,
+                peer.details.recovery.qdrant_cannot_run_reason.clone()?,
             ))
         })
         .collect();
     asking.into_iter().any(|(task, why)| {
-        let purpose = Purpose::CannotRun(why);
+        let purpose = RepairReason::QdrantCannotRunWithData(why);
         builder.add_if_allowed(give(AdmissionKind::Quarantine, &task), purpose)
     })
 }
@@ -122,12 +128,13 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let waiting = view.peers.iter();
-    let waiting = waiting.filter(|(_, peer)| peer.is_eligible() && !peer.details.ready);
+    let waiting = waiting
+        .filter(|(_, peer)| peer.is_eligible_for_replicas() && !peer.details.is_admitted_to_serve);
     let mut waiting: Vec<(bool, &TaskId)> = waiting
         .filter_map(|(id, peer)| {
             let replicas = builder
-                .counts
-                .eligible
+                .replica_distribution
+                .eligible_peer_loads
                 .get(id)
                 .map_or(0, |candidate| candidate.replicas);
             Some((replicas == 0, peer.task.as_ref()?))
@@ -137,18 +144,18 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     waiting.sort();
-    let ready = view.ready_tasks();
-    let purpose = match first_under_replicated(view, &builder.counts) {
-        None => Purpose::Complete { ready },
-        Some(_) if builder.repairs_disabled => Purpose::CompleteAsPossible { ready },
+    let ready = view.ready_task_count();
+    let purpose = match first_under_replicated(view, &builder.replica_distribution) {
+        None => RepairReason::FullyReplicated { ready },
+        Some(_) if builder.repairs_disabled => RepairReason::ReplicatedAsFarAsPossible { ready },
         Some(what) => {
             let timeout = builder.settings.lost_replica_timeout;
-            let left = timeout.saturating_sub(builder.memory.repair_stalled());
+            let left = timeout.saturating_sub(builder.memory.repair_stalled_for());
             if !left.is_zero() {
-                builder.wait(WaitReason::ReadyWaits { what, left });
+                builder.add_wait_reason(WaitReason::ReadinessAwaitsReplication { what, left });
                 return false;
             }
-            Purpose::CompleteAsPossible { ready }
+            RepairReason::ReplicatedAsFarAsPossible { ready }
         }
     };
     waiting
@@ -160,8 +167,8 @@ pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
 fn may_grant(view: &ClusterView) -> bool {
     let service = &view.service;
     service.reached_initial_size
-        && service.orders_unreadable.is_none()
-        && service.orders.admission.is_none()
+        && service.admission_and_drain_error.is_none()
+        && service.admission_and_drain.admission.is_none()
 }
 
 fn give(kind: AdmissionKind, task: &TaskId) -> RepairAction {

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
-use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::cluster_counts::{ClusterCounts, PeerLoad};
+use crate::repair::action::{RepairAction, RepairReason};
+use crate::repair::cluster_counts::{PeerLoad, ReplicaDistribution};
 use crate::repair::cluster_view::{Collection, Shard};
-use crate::repair::peer_capacity::{Reserve, Size};
+use crate::repair::peer_capacity::{Headroom, ReplicaFootprint};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};
 use crate::repair::size_balance::SizeBalance;
@@ -26,7 +26,10 @@ use crate::repair::wait_reason::WaitReason;
 /// counts would be wrong.
 pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if builder.workload.unreadable || builder.drain_pending() || builder.awaits_transfer {
+    if builder.transfer_load.has_unreadable_collection
+        || builder.drain_pending()
+        || builder.awaits_transfer
+    {
         return false;
     }
     let mut balancer = Balancer {
@@ -36,10 +39,14 @@ pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
     };
     let all: Vec<_> = view
         .readable_collections()
-        .filter(|(_, c)| c.busy_with.is_none())
+        .filter(|(_, c)| c.running_operation.is_none())
         .collect();
     for entry in &all {
-        let spread = balancer.builder.counts.replicas_per_collection.get(entry.0);
+        let spread = balancer
+            .builder
+            .replica_distribution
+            .replicas_per_collection
+            .get(entry.0);
         if spread.and_then(|spread| spread.values().max()) > Some(&1) {
             balancer.even(Rule::Collection(entry.0), &[*entry]);
         }
@@ -65,7 +72,7 @@ struct Candidate<'a> {
     collection: &'a CollectionName,
     id: ShardId,
     shard: &'a Shard,
-    size: Size,
+    size: ReplicaFootprint,
     from: PeerId,
     zone: Option<&'a Zone>,
 }
@@ -74,7 +81,7 @@ struct Candidate<'a> {
 struct Target {
     peer: PeerId,
     gain: u64,
-    purpose: Purpose,
+    purpose: RepairReason,
 }
 
 /// The eligible peers of each zone, least loaded first.
@@ -90,7 +97,7 @@ struct Balancer<'b, 'a> {
 impl<'a> Balancer<'_, 'a> {
     /// Plans the moves of one rule, largest gain first.
     fn even(&mut self, rule: Rule<'_>, collections: &[(&'a CollectionName, &'a Collection)]) {
-        if self.allowed == Some(false) || !self.builder.has_capacity() {
+        if self.allowed == Some(false) || !self.builder.can_add_action() {
             return;
         }
         let mut order = self.order(rule);
@@ -100,9 +107,9 @@ impl<'a> Balancer<'_, 'a> {
         }
         // The sort is stable, so ties are broken by name and id.
         candidates.sort_by_key(|(gain, _)| Reverse(*gain));
-        let mean = mean_replicas(&self.builder.counts);
+        let mean = mean_replicas(&self.builder.replica_distribution);
         for (_, candidate) in candidates {
-            if !self.builder.has_capacity() || !self.may_start() {
+            if !self.builder.can_add_action() || !self.may_start() {
                 return;
             }
             // Earlier moves of this plan have changed the loads.
@@ -111,7 +118,7 @@ impl<'a> Balancer<'_, 'a> {
             };
             // While a better move waits, use only peers that will not have to give back what they take, or vice versa.
             let final_move = match target.purpose {
-                Purpose::BalanceCount(from, to) => to <= mean && mean < from,
+                RepairReason::BalanceReplicaCount(from, to) => to <= mean && mean < from,
                 _ => true,
             };
             if (final_move || !self.builder.awaits_transfer) && self.start(&candidate, target) {
@@ -127,9 +134,9 @@ impl<'a> Balancer<'_, 'a> {
                 return false;
             }
             // Rebalancing now would move the same replicas a second time once the replacement task joins.
-            let left = builder.replacement_due();
+            let left = builder.replacement_task_wait_left();
             if let Some(left) = left {
-                builder.wait(WaitReason::BalanceLater { left });
+                builder.add_wait_reason(WaitReason::RebalanceAwaitsReplacementTask { left });
             }
             left.is_none()
         })
@@ -143,7 +150,7 @@ impl<'a> Balancer<'_, 'a> {
         };
         let builder = &mut *self.builder;
         let started = !builder.is_transferring(&shard)
-            && builder.can_transfer(&shard, from, to, Priority::Yielding)
+            && builder.can_transfer(&shard, from, to, Priority::YieldsToClients)
             && builder.add_if_allowed(
                 RepairAction::MoveReplica { shard, from, to },
                 target.purpose,
@@ -155,16 +162,18 @@ impl<'a> Balancer<'_, 'a> {
     }
 
     fn order(&self, rule: Rule<'_>) -> Order<'a> {
-        let facts = &self.builder.counts;
+        let facts = &self.builder.replica_distribution;
         let mut order = Order::new();
-        for candidate in facts.eligible.values() {
+        for candidate in facts.eligible_peer_loads.values() {
             order.entry(candidate.zone).or_default().push(*candidate);
         }
         for eligible in order.values_mut() {
             eligible.sort_by_cached_key(|it| {
                 let first = match rule {
-                    Rule::Collection(name) => u64::from(facts.of_collection(name, it.peer)),
-                    Rule::Size => self.sizes.as_ref().map_or(0, |by| by.load(it.peer)),
+                    Rule::Collection(name) => {
+                        u64::from(facts.collection_replicas_on_peer(name, it.peer))
+                    }
+                    Rule::Size => self.sizes.as_ref().map_or(0, |by| by.peer_load(it.peer)),
                     Rule::Count => 0,
                 };
                 (first, it.replicas, it.bytes, it.peer)
@@ -182,27 +191,30 @@ impl<'a> Balancer<'_, 'a> {
         order: &Order<'a>,
         candidates: &mut Vec<(u64, Candidate<'a>)>,
     ) {
-        let (view, facts) = (self.builder.view, &self.builder.counts);
-        let desired = desired_replicas(collection.replication_factor, facts.eligible.len());
+        let (view, facts) = (self.builder.view, &self.builder.replica_distribution);
+        let desired = desired_replicas(
+            collection.replication_factor,
+            facts.eligible_peer_loads.len(),
+        );
         for (id, shard) in &collection.shards {
-            let size = Size::of(shard).unwrap_or_default();
+            let size = ReplicaFootprint::of(shard).unwrap_or_default();
             let burdens = |by: &SizeBalance| {
                 shard
                     .replicas
                     .keys()
-                    .any(|it| by.is_heavy_on_overloaded(size, *it))
+                    .any(|it| by.would_relieve_overloaded_peer(size, *it))
             };
             if rule == Rule::Size && !self.sizes.as_ref().is_some_and(burdens) {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
-            if !health.is_complete() || health.healthy.len() < desired {
+            if !health.all_replicas_healthy() || health.healthy.len() < desired {
                 continue;
             }
             let crowd = replicas_per_zone(view, shard, None);
             let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
             let holders = shard.replicas.keys();
-            for from in holders.filter_map(|peer| facts.eligible.get(peer)) {
+            for from in holders.filter_map(|peer| facts.eligible_peer_loads.get(peer)) {
                 for zone in order.keys() {
                     let known = zone.is_some() && from.zone.is_some();
                     if *zone != from.zone && !(known && of(&from.zone) > of(zone)) {
@@ -231,20 +243,23 @@ impl<'a> Balancer<'_, 'a> {
         candidate: &Candidate<'a>,
         order: &Order<'a>,
     ) -> Option<Target> {
-        let (facts, size) = (&self.builder.counts, candidate.size);
-        let from = facts.eligible.get(&candidate.from)?;
-        let in_collection = |peer| facts.of_collection(candidate.collection, peer);
+        let (facts, size) = (&self.builder.replica_distribution, candidate.size);
+        let from = facts.eligible_peer_loads.get(&candidate.from)?;
+        let in_collection = |peer| facts.collection_replicas_on_peer(candidate.collection, peer);
         for to in order.get(&candidate.zone)? {
             // The peers are sorted by load: if this one is too loaded, so are all that follow.
             let (gain, purpose) = match rule {
                 Rule::Collection(_) => {
                     let (most, fewest) = (in_collection(from.peer), in_collection(to.peer));
                     let gain = most.checked_sub(fewest + 2)?;
-                    (u64::from(gain), Purpose::BalanceCollection(most, fewest))
+                    (
+                        u64::from(gain),
+                        RepairReason::BalanceCollection(most, fewest),
+                    )
                 }
                 Rule::Count => {
                     let gain = from.replicas.checked_sub(to.replicas + 2)?;
-                    let purpose = Purpose::BalanceCount(from.replicas, to.replicas);
+                    let purpose = RepairReason::BalanceReplicaCount(from.replicas, to.replicas);
                     (u64::from(gain), purpose)
                 }
                 Rule::Size => {
@@ -252,17 +267,21 @@ impl<'a> Balancer<'_, 'a> {
                     if !balance.move_improves_balance(size, from.peer, to.peer) {
                         return None;
                     }
-                    let (most, least) = (balance.load(from.peer), balance.load(to.peer));
-                    let weight = balance.weight(size);
+                    let (most, least) = (balance.peer_load(from.peer), balance.peer_load(to.peer));
+                    let weight = balance.replica_weight(size);
                     let gain = weight.min(most.saturating_sub(least).saturating_sub(weight));
-                    (gain, Purpose::BalanceSize)
+                    (gain, RepairReason::BalanceDiskUsage)
                 }
             };
-            let capacities = &self.builder.workload.capacities;
+            let capacities = &self.builder.transfer_load.capacities;
             if !candidate.shard.replicas.contains_key(&to.peer)
                 && (rule != Rule::Count || in_collection(to.peer) < in_collection(from.peer))
-                && (self.sizes.as_ref()).is_none_or(|it| it.tolerates(size, from.peer, to.peer))
-                && (capacities.get(to.peer)?.shortfall(size, Reserve::Ample)).is_none()
+                && (self.sizes.as_ref())
+                    .is_none_or(|it| it.move_keeps_balance(size, from.peer, to.peer))
+                && (capacities
+                    .get(to.peer)?
+                    .projected_shortfall(size, Headroom::Rebalancing))
+                .is_none()
             {
                 return Some(Target {
                     peer: to.peer,
@@ -276,8 +295,12 @@ impl<'a> Balancer<'_, 'a> {
 }
 
 /// The mean replica count of the eligible peers, rounded down.
-fn mean_replicas(facts: &ClusterCounts<'_>) -> u32 {
-    let total: u32 = facts.eligible.values().map(|it| it.replicas).sum();
-    let peers = u32::try_from(facts.eligible.len()).unwrap_or(u32::MAX);
+fn mean_replicas(facts: &ReplicaDistribution<'_>) -> u32 {
+    let total: u32 = facts
+        .eligible_peer_loads
+        .values()
+        .map(|it| it.replicas)
+        .sum();
+    let peers = u32::try_from(facts.eligible_peer_loads.len()).unwrap_or(u32::MAX);
     total.checked_div(peers).unwrap_or(0)
 }

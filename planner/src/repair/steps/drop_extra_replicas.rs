@@ -3,11 +3,11 @@
 use core::time::Duration;
 
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::{Peer, Shard};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, replicas_per_zone};
-use crate::repair::steps::spread_over_zones::crowded_first;
+use crate::repair::steps::spread_over_zones::holders_by_zone_crowding;
 use crate::repair::wait_reason::WaitReason;
 
 /// The upper limit on how long the cluster must be stable before an extra replica is dropped.
@@ -19,24 +19,27 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) fn drop_extra_replicas(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let extra = &view.service.extra_replicas;
-    if extra.is_empty() || builder.drain_pending() || !view.peers.values().all(Peer::is_eligible) {
+    if extra.is_empty()
+        || builder.drain_pending()
+        || !view.peers.values().all(Peer::is_eligible_for_replicas)
+    {
         return false;
     }
     let complete = extra.iter().filter_map(|(name, extra)| {
         let shard = view.shard(name)?;
-        let complete = ShardHealth::of(view, shard).is_complete();
+        let complete = ShardHealth::of(view, shard).all_replicas_healthy();
         complete.then_some((name, shard, extra.are_confirmed_equal(shard)))
     });
     let (same, unclear): (Vec<_>, Vec<_>) = complete.partition(|(.., agree)| *agree);
-    let stable_for = builder.settings.surplus_delay.saturating_mul(2);
+    let stable_for = builder.settings.surplus_task_drain_delay.saturating_mul(2);
     let stable_for = builder
         .memory
         .time_with_peer_down()
         .min(DAY)
         .max(stable_for);
-    let left = stable_for.saturating_sub(builder.memory.stable_for());
+    let left = stable_for.saturating_sub(builder.memory.cluster_stable_for());
     if !left.is_zero() || (same.is_empty() && !unclear.is_empty()) {
-        builder.wait(WaitReason::ExtraReplicas { left });
+        builder.add_wait_reason(WaitReason::ExtraReplicasNotYetDroppable { left });
         return false;
     }
     if !builder.no_transfer_running() || !builder.no_backup_running() {
@@ -44,19 +47,19 @@ pub(crate) fn drop_extra_replicas(builder: &mut PlanBuilder<'_>) -> bool {
     }
     let mut chosen = false;
     for (name, shard, _) in same {
-        chosen |= builder.has_capacity() && drop_one(builder, name, shard);
+        chosen |= builder.can_add_action() && drop_one(builder, name, shard);
     }
     chosen
 }
 
 fn drop_one(builder: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {
     let crowd = replicas_per_zone(builder.view, shard, None);
-    let mut holders = crowded_first(builder, name, shard, &crowd).into_iter();
+    let mut holders = holders_by_zone_crowding(builder, name, shard, &crowd).into_iter();
     holders.any(|peer| {
         let shard = name.clone();
         builder.add_if_allowed(
             RepairAction::DropReplica { shard, peer },
-            Purpose::ExtraReplica,
+            RepairReason::ExtraReplica,
         )
     })
 }

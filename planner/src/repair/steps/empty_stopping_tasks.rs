@@ -3,15 +3,15 @@
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::guard::{has_healthy_replica, has_replacement_on};
-use crate::repair::peer_capacity::Reserve;
+use crate::repair::guard::{has_healthy_replica, has_replacement_replica_on};
+use crate::repair::peer_capacity::Headroom;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shortage::BlockedWork;
+use crate::repair::shortage::WorkAwaitingCapacity;
 use crate::repair::transfer_limits::Priority;
 
-pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
+pub(crate) fn drain_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let ending = || {
         let peers = view.peers.iter().filter(|(_, member)| member.is_stopping());
@@ -24,22 +24,24 @@ pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
 
 fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     let held: Vec<ShardRef> = builder
-        .counts
-        .on_other_peers
+        .replica_distribution
+        .replicas_on_ineligible_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     if held.is_empty() {
-        return builder
-            .add_if_allowed(RepairAction::RemoveStoppingPeer { peer }, Purpose::Stopping);
+        return builder.add_if_allowed(
+            RepairAction::RemoveStoppingPeer { peer },
+            RepairReason::Stopping,
+        );
     }
-    if builder.drop_replicas(&held, peer, &Purpose::Stopping) {
+    if builder.drop_replicas(&held, peer, &RepairReason::Stopping) {
         return true;
     }
     let (moves, reserve) = to_move(builder.view, &held, peer);
     let mut chosen = false;
     for shard in moves {
-        chosen |= builder.has_capacity() && move_replica(builder, shard, peer, reserve);
+        chosen |= builder.can_add_action() && move_replica(builder, shard, peer, reserve);
     }
     chosen
 }
@@ -52,7 +54,7 @@ fn to_move<'a>(
     view: &ClusterView,
     held: &'a [ShardRef],
     from: PeerId,
-) -> (Vec<&'a ShardRef>, Reserve) {
+) -> (Vec<&'a ShardRef>, Headroom) {
     let is_only = |name: &&ShardRef| {
         view.shard(name)
             .is_some_and(|it| !has_healthy_replica(view, it))
@@ -63,13 +65,14 @@ fn to_move<'a>(
             view.collection(&name.collection)
                 .is_some_and(|it| it.replication_factor <= 1)
         });
-        return (only, Reserve::Margin);
+        return (only, Headroom::Emergency);
     }
-    let is_best = |shard| !has_replacement_on(view, shard, from, |peer| !peer.details.is_stopping);
+    let is_best =
+        |shard| !has_replacement_replica_on(view, shard, from, |peer| !peer.details.is_stopping);
     let best = held
         .iter()
         .filter(|name| view.shard(name).is_some_and(is_best));
-    (best.collect(), Reserve::Minimal)
+    (best.collect(), Headroom::Minimal)
 }
 
 /// Moves a replica once the peer has stopped serving clients, because ECS may stop all other tasks meanwhile, which
@@ -79,22 +82,22 @@ fn move_replica(
     builder: &mut PlanBuilder<'_>,
     name: &ShardRef,
     from: PeerId,
-    reserve: Reserve,
+    reserve: Headroom,
 ) -> bool {
     let view = builder.view;
     let waits = view
         .peers
         .get(&from)
-        .is_some_and(|member| member.details.is_lingering == Some(false));
+        .is_some_and(|member| member.details.is_serving_while_stopping == Some(false));
     let Some(shard) = view.shard(name) else {
         return false;
     };
-    if !waits || builder.workload.unreadable || builder.is_transferring(name) {
+    if !waits || builder.transfer_load.has_unreadable_collection || builder.is_transferring(name) {
         return false;
     }
     let places = builder.candidate_targets(name, shard, Some(from), reserve);
     if places.is_empty() {
-        builder.report_no_target(BlockedWork::Drain, name, shard, reserve);
+        builder.report_no_target(WorkAwaitingCapacity::Drain, name, shard, reserve);
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
@@ -103,6 +106,6 @@ fn move_replica(
             to: place.peer,
         };
         builder.can_transfer(name, from, place.peer, Priority::Urgent)
-            && builder.add_if_allowed(action, Purpose::Stopping)
+            && builder.add_if_allowed(action, RepairReason::Stopping)
     })
 }

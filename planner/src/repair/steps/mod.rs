@@ -26,10 +26,10 @@ pub(crate) const ALL: [Step; 18] = [
     abort_stuck_transfers::abort_stuck_transfers,
     stream_to_older_qdrant::stream_to_older_qdrant,
     remove_dead_peers::remove_dead_peers,
-    remove_dead_peers::forget_unlisted_peers,
-    empty_stopping_tasks::empty_stopping_tasks,
-    choose_task_to_drain::follow_drain_order,
-    admit_tasks::withdraw_permission,
+    remove_dead_peers::remove_replicas_outside_raft,
+    empty_stopping_tasks::drain_stopping_tasks,
+    choose_task_to_drain::end_obsolete_drain,
+    admit_tasks::withdraw_admission,
     admit_tasks::admit_next_task,
     replace_missing_replicas::replicate_single_replicas,
     admit_tasks::permit_quarantine,
@@ -44,8 +44,8 @@ pub(crate) const ALL: [Step; 18] = [
 ];
 
 /// The steps that still run when repairs are disabled; without them, new tasks would wait forever.
-pub(crate) const ORDERS: [Step; 3] = [
-    admit_tasks::withdraw_permission,
+pub(crate) const ADMISSION_STEPS: [Step; 3] = [
+    admit_tasks::withdraw_admission,
     admit_tasks::admit_next_task,
     admit_tasks::permit_next_ready_task,
 ];

@@ -7,9 +7,9 @@ use core::time::Duration;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{has_healthy_replica, is_permanently_lost};
+use crate::repair::guard::{ensure_shard_permanently_lost, has_healthy_replica};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::refusal::Refusal;
 use crate::repair::wait_reason::WaitReason;
@@ -30,25 +30,27 @@ pub(crate) fn remove_dead_peers(builder: &mut PlanBuilder<'_>) -> bool {
 
 fn remove_dead_peer(builder: &mut PlanBuilder<'_>, peer: PeerId, member: &Peer) -> bool {
     let held = builder
-        .counts
-        .on_other_peers
+        .replica_distribution
+        .replicas_on_ineligible_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     let (last, spare): (Vec<ShardRef>, Vec<ShardRef>) =
         held.into_iter().partition(|shard| is_last(builder, shard));
-    if builder.drop_replicas(&spare, peer, &Purpose::HolderDead) {
+    if builder.drop_replicas(&spare, peer, &RepairReason::ReplicaOnDeadPeer) {
         return true;
     }
     match (spare.is_empty(), last.is_empty(), member.voter) {
-        (true, true, true) => {
-            builder.add_if_allowed(RepairAction::RemovePeer { peer }, Purpose::PeerDead)
-        }
-        (true, true, false) => {
-            builder.add_if_allowed(RepairAction::RemoveLearner { peer }, Purpose::PeerDead)
-        }
+        (true, true, true) => builder.add_if_allowed(
+            RepairAction::RemoveDeadPeer { peer },
+            RepairReason::PeerDead,
+        ),
+        (true, true, false) => builder.add_if_allowed(
+            RepairAction::RemoveDeadLearner { peer },
+            RepairReason::PeerDead,
+        ),
         (_, false, _) => {
-            let removal = RepairAction::RemoveLostPeer { peer };
+            let removal = RepairAction::RemovePeerWithLostShards { peer };
             handle_last_replicas(builder, peer, last, removal, spare.is_empty())
         }
         // `drop_replicas` has already recorded why the replicas cannot be dropped.
@@ -57,20 +59,20 @@ fn remove_dead_peer(builder: &mut PlanBuilder<'_>, peer: PeerId, member: &Peer) 
 }
 
 /// Removes the replicas listed on peers that quorum recovery excluded from Raft. Qdrant never removes them by itself.
-pub(crate) fn forget_unlisted_peers(builder: &mut PlanBuilder<'_>) -> bool {
+pub(crate) fn remove_replicas_outside_raft(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let unlisted: Vec<(PeerId, Vec<ShardRef>)> = builder
-        .counts
-        .on_other_peers
+        .replica_distribution
+        .replicas_on_ineligible_peers
         .iter()
         .filter(|(peer, _)| !view.peers.contains_key(peer))
         .map(|(peer, held)| (*peer, held.clone()))
         .collect();
     unlisted.into_iter().any(|(peer, mut held)| {
         held.retain(|shard| is_last(builder, shard));
-        let action = RepairAction::ForgetUnlisted { peer };
+        let action = RepairAction::RemoveReplicasOutsideRaft { peer };
         match held.is_empty() {
-            true => builder.add_if_allowed(action, Purpose::NotListed),
+            true => builder.add_if_allowed(action, RepairReason::PeerOutsideRaft),
             false => handle_last_replicas(builder, peer, held, action, true),
         }
     })
@@ -94,14 +96,14 @@ fn handle_last_replicas(
     let mut longest = Duration::ZERO;
     let mut refused = Vec::new();
     for shard in &last {
-        match is_permanently_lost(builder.settings, builder.view, shard, peer) {
+        match ensure_shard_permanently_lost(builder.settings, builder.view, shard, peer) {
             Ok(()) => {}
             Err(Refusal::TooSoon { left }) => longest = longest.max(left),
             Err(why) => refused.push(why),
         }
     }
     if !longest.is_zero() {
-        builder.wait(WaitReason::LastReplicas {
+        builder.add_wait_reason(WaitReason::DeadPeerHoldsLastReplicas {
             peer,
             shards: last.clone(),
             left: longest,
@@ -109,23 +111,27 @@ fn handle_last_replicas(
     }
     let lost = last.iter().filter(|shard| {
         !builder.view.lost_shards.contains(*shard)
-            && is_permanently_lost(builder.settings, builder.view, shard, peer).is_ok()
+            && ensure_shard_permanently_lost(builder.settings, builder.view, shard, peer).is_ok()
     });
     let shards = lost.cloned().collect::<std::collections::BTreeSet<_>>();
     if !shards.is_empty() {
-        let action = RepairAction::RecordLoss { peer, shards };
-        if builder.add_if_allowed(action, Purpose::LossIsFinal) {
+        let action = RepairAction::RecordLostShards { peer, shards };
+        if builder.add_if_allowed(action, RepairReason::ShardsPermanentlyLost) {
             return true;
         }
     }
     match refused.pop() {
         Some(why) => {
-            builder.wait(WaitReason::Refused {
+            builder.add_wait_reason(WaitReason::PreconditionFailed {
                 action: removal,
                 why,
             });
             false
         }
-        None => longest.is_zero() && alone && builder.add_if_allowed(removal, Purpose::LossIsFinal),
+        None => {
+            longest.is_zero()
+                && alone
+                && builder.add_if_allowed(removal, RepairReason::ShardsPermanentlyLost)
+        }
     }
 }

@@ -4,13 +4,13 @@ use core::time::Duration;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::{Collection, Shard};
-use crate::repair::peer_capacity::Reserve;
-use crate::repair::placement::{ReplicaTarget, sources};
+use crate::repair::peer_capacity::Headroom;
+use crate::repair::placement::{ReplicaTarget, candidate_sources};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
-use crate::repair::shortage::BlockedWork;
+use crate::repair::shortage::WorkAwaitingCapacity;
 use crate::repair::transfer_limits::Priority;
 use crate::repair::wait_reason::WaitReason;
 
@@ -23,7 +23,7 @@ pub(crate) fn replicate_single_replicas(builder: &mut PlanBuilder<'_>) -> bool {
         {
             return false;
         }
-        replicate(builder, degraded, &Purpose::OneLivingReplica, None)
+        replicate(builder, degraded, &RepairReason::OneLivingReplica, None)
     })
 }
 
@@ -32,19 +32,19 @@ pub(crate) fn replace_missing_replicas(builder: &mut PlanBuilder<'_>) -> bool {
     each_degraded(builder, |builder, degraded| {
         let present = degraded
             .health
-            .not_needing_replacement(builder.settings, builder.view);
+            .count_not_needing_replacement(builder.settings, builder.view);
         if present >= degraded.desired {
             return false;
         }
         if degraded.health.healthy.is_empty() {
-            builder.wait(WaitReason::NoSource(degraded.name.clone()));
+            builder.add_wait_reason(WaitReason::NoSource(degraded.name.clone()));
             return false;
         }
-        let purpose = Purpose::TooFewReplicas {
+        let purpose = RepairReason::TooFewReplicas {
             present,
             desired: degraded.desired,
         };
-        let replacement_wait = builder.replacement_due();
+        let replacement_wait = builder.replacement_task_wait_left();
         replicate(builder, degraded, &purpose, replacement_wait)
     }) || each_degraded(builder, resync)
 }
@@ -64,14 +64,16 @@ fn each_degraded(
     mut what: impl FnMut(&mut PlanBuilder<'_>, &DegradedShard<'_>) -> bool,
 ) -> bool {
     let view = builder.view;
-    let quiet = |(_, collection): &(_, &Collection)| collection.busy_with.is_none();
+    let quiet = |(_, collection): &(_, &Collection)| collection.running_operation.is_none();
     let mut all = Vec::new();
     for (name, collection) in view.readable_collections().filter(quiet) {
-        let desired =
-            desired_replicas(collection.replication_factor, builder.counts.eligible.len());
+        let desired = desired_replicas(
+            collection.replication_factor,
+            builder.replica_distribution.eligible_peer_loads.len(),
+        );
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
-            if health.is_complete() && health.healthy.len() >= desired {
+            if health.all_replicas_healthy() && health.healthy.len() >= desired {
                 continue;
             }
             all.push(DegradedShard {
@@ -88,7 +90,7 @@ fn each_degraded(
     all.sort_by_key(|degraded| degraded.health.healthy.len());
     let mut chosen = false;
     for degraded in &all {
-        chosen |= builder.has_capacity() && what(builder, degraded);
+        chosen |= builder.can_add_action() && what(builder, degraded);
     }
     chosen
 }
@@ -99,21 +101,24 @@ fn each_degraded(
 fn replicate(
     builder: &mut PlanBuilder<'_>,
     degraded: &DegradedShard<'_>,
-    purpose: &Purpose,
+    purpose: &RepairReason,
     replacement_wait: Option<Duration>,
 ) -> bool {
-    let reserve = Reserve::for_repair(&degraded.health);
+    let reserve = Headroom::for_repair(&degraded.health);
     let places = builder.candidate_targets(&degraded.name, degraded.shard, None, reserve);
     match replacement_wait {
         _ if !places.is_empty() => {}
         // The replacement task brings the room that is missing.
-        Some(left) => builder.wait(WaitReason::Replacement {
+        Some(left) => builder.add_wait_reason(WaitReason::RepairAwaitsReplacementTask {
             shard: degraded.name.clone(),
             left,
         }),
-        None => {
-            builder.report_no_target(BlockedWork::Repair, &degraded.name, degraded.shard, reserve)
-        }
+        None => builder.report_no_target(
+            WorkAwaitingCapacity::Repair,
+            &degraded.name,
+            degraded.shard,
+            reserve,
+        ),
     }
     let only = match degraded.health.healthy[..] {
         [holder] if degraded.health.recovering.is_empty() => Some(holder),
@@ -121,15 +126,15 @@ fn replicate(
     };
     let mut blocked = !places.is_empty();
     for place in &places {
-        if let (Some(left), false) = (replacement_wait, place.is_free()) {
-            builder.wait(WaitReason::Replacement {
+        if let (Some(left), false) = (replacement_wait, place.is_ideal_placement()) {
+            builder.add_wait_reason(WaitReason::RepairAwaitsReplacementTask {
                 shard: degraded.name.clone(),
                 left,
             });
             return false;
         }
         let mut can_transfer = false;
-        for from in sources(
+        for from in candidate_sources(
             builder.view,
             degraded.shard,
             &degraded.health.healthy,
@@ -151,8 +156,10 @@ fn replicate(
         blocked &= !can_transfer;
         let waits = match (only, can_transfer) {
             (Some(_), _) => false,
-            (None, true) => builder.awaits_capacity(degraded.shard, place.peer, reserve),
-            (None, false) => !builder.memory.is_slow(builder.settings, place.peer),
+            (None, true) => builder.awaits_target_capacity(degraded.shard, place.peer, reserve),
+            (None, false) => !builder
+                .memory
+                .has_slow_transfer(builder.settings, place.peer),
         };
         if waits {
             // If the replica went to another peer, rebalancing would have to move it again.
@@ -167,13 +174,13 @@ fn replicate(
 
 /// Keeps less urgent transfers away from the holder of a last replica and, once the holder is idle, from one target.
 fn reserve_peers(builder: &mut PlanBuilder<'_>, holder: PeerId, places: &[ReplicaTarget]) {
-    let will_be_free = |peer: &PeerId| !builder.memory.is_slow(builder.settings, *peer);
+    let will_be_free = |peer: &PeerId| !builder.memory.has_slow_transfer(builder.settings, *peer);
     if will_be_free(&holder)
-        && builder.reserved_peers.insert(holder)
-        && builder.workload.traffic.is_idle(holder)
+        && builder.reserved_for_urgent_transfers.insert(holder)
+        && builder.transfer_load.running_transfers.is_peer_idle(holder)
     {
         let target = places.iter().map(|place| place.peer).find(will_be_free);
-        builder.reserved_peers.extend(target);
+        builder.reserved_for_urgent_transfers.extend(target);
     }
 }
 
@@ -191,15 +198,20 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
             .map_or(Duration::ZERO, |c| c.inactive_for);
         // A node's report lags behind Raft by seconds. If it still lists the replica as not loaded after a transfer, it
         // probably predates that transfer, and another one would overwrite a healthy replica.
-        let since_reload = builder.memory.since_reload(&degraded.name, *to);
+        let since_reload = builder
+            .memory
+            .unloaded_after_transfer_for(&degraded.name, *to);
         let inactive_for = since_reload.map_or(inactive_for, |since| since.min(inactive_for));
-        builder.wait(WaitReason::Recovering {
+        builder.add_wait_reason(WaitReason::ReplicaRecovering {
             shard: degraded.name.clone(),
             peer: *to,
             inactive_for,
         });
-        let takes = builder.counts.eligible.contains_key(to);
-        if inactive_for < builder.settings.resync_timeout || !takes {
+        let takes = builder
+            .replica_distribution
+            .eligible_peer_loads
+            .contains_key(to);
+        if inactive_for < builder.settings.resync_inactive_replica_after || !takes {
             continue;
         }
         if builder.is_transferring(&degraded.name)
@@ -207,7 +219,7 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
         {
             continue;
         }
-        for from in sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
+        for from in candidate_sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
             if !builder.can_transfer(&degraded.name, from, *to, Priority::Urgent) {
                 continue;
             }
@@ -216,7 +228,7 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
                 from,
                 to: *to,
             };
-            if builder.add_if_allowed(action, Purpose::NotRecovering(inactive_for)) {
+            if builder.add_if_allowed(action, RepairReason::ReplicaStaysInactive(inactive_for)) {
                 return true;
             }
         }
@@ -231,10 +243,12 @@ fn may_overwrite(
     shard: &Shard,
     to: PeerId,
 ) -> bool {
-    let capacities = &builder.workload.capacities;
-    let fits = capacities.shortfall(shard, to, Reserve::Minimal).is_none();
-    if let Some(shortfall) = capacities.certain_shortfall_to_overwrite(shard, to) {
-        builder.report_no_capacity(BlockedWork::Repair, name, shard, shortfall);
+    let capacities = &builder.transfer_load.capacities;
+    let fits = capacities
+        .shortfall_for_transfer(shard, to, Headroom::Minimal)
+        .is_none();
+    if let Some(shortfall) = capacities.current_shortfall_to_overwrite(shard, to) {
+        builder.report_no_capacity(WorkAwaitingCapacity::Repair, name, shard, shortfall);
     }
     fits
 }

@@ -8,15 +8,20 @@ use crate::repair::wait_reason::WaitReason;
 pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
     let view = builder.view;
     match &view.collections {
-        Observed::Unknown(why) => builder.wait(WaitReason::Unreadable(None, why.clone())),
+        Observed::Unknown(why) => {
+            builder.add_wait_reason(WaitReason::CollectionUnreadable(None, why.clone()))
+        }
         Observed::Known(all) => {
             for (name, collection) in all {
                 match collection {
                     Observed::Unknown(why) => {
-                        builder.wait(WaitReason::Unreadable(Some(name.clone()), why.clone()));
+                        builder.add_wait_reason(WaitReason::CollectionUnreadable(
+                            Some(name.clone()),
+                            why.clone(),
+                        ));
                     }
-                    Observed::Known(known) if known.busy_with.is_some() => {
-                        builder.wait(WaitReason::CollectionBusy(name.clone()));
+                    Observed::Known(known) if known.running_operation.is_some() => {
+                        builder.add_wait_reason(WaitReason::CollectionBusy(name.clone()));
                     }
                     Observed::Known(_) => {}
                 }
@@ -27,12 +32,16 @@ pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
     for (peer, member) in &view.peers {
         match &member.liveness {
             Liveness::Alive if member.zone.is_none() && zones => {
-                builder.wait(WaitReason::ZoneUnknown(*peer))
+                builder.add_wait_reason(WaitReason::ZoneUnknown(*peer))
             }
             Liveness::Alive | Liveness::Dead { .. } => {}
             liveness => {
-                let replicas = builder.counts.on_other_peers.get(peer).map_or(0, Vec::len);
-                builder.wait(WaitReason::PeerUnresponsive {
+                let replicas = builder
+                    .replica_distribution
+                    .replicas_on_ineligible_peers
+                    .get(peer)
+                    .map_or(0, Vec::len);
+                builder.add_wait_reason(WaitReason::PeerUnresponsive {
                     peer: *peer,
                     liveness: liveness.clone(),
                     replicas,
@@ -40,13 +49,16 @@ pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
             }
         }
     }
-    let unlisted = builder.counts.on_other_peers.iter();
+    let unlisted = builder
+        .replica_distribution
+        .replicas_on_ineligible_peers
+        .iter();
     let unlisted: Vec<WaitReason> = unlisted
         .filter(|(peer, _)| !view.peers.contains_key(peer))
-        .map(|(peer, shards)| WaitReason::Unlisted {
+        .map(|(peer, shards)| WaitReason::ReplicasOutsideRaft {
             peer: *peer,
             replicas: shards.len(),
         })
         .collect();
-    builder.waiting.extend(unlisted);
+    builder.wait_reasons.extend(unlisted);
 }

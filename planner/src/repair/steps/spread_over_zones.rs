@@ -5,25 +5,28 @@ use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_view::Shard;
-use crate::repair::peer_capacity::Reserve;
-use crate::repair::placement::closest_fit;
+use crate::repair::peer_capacity::Headroom;
+use crate::repair::placement::smallest_capacity_shortfall;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};
-use crate::repair::shortage::BlockedWork;
+use crate::repair::shortage::WorkAwaitingCapacity;
 use crate::repair::transfer_limits::Priority;
 
 /// Moves replicas out of zones that have at least two more replicas of a shard than another. It only moves healthy,
 /// fully replicated shards, and only between known zones.
 pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
-    if builder.drain_pending() || builder.awaits_transfer || builder.workload.unreadable {
+    if builder.drain_pending()
+        || builder.awaits_transfer
+        || builder.transfer_load.has_unreadable_collection
+    {
         return false;
     }
     let mut zones: Vec<&Zone> = builder
-        .counts
-        .eligible
+        .replica_distribution
+        .eligible_peer_loads
         .values()
         .filter_map(|s| s.zone)
         .collect();
@@ -32,10 +35,12 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
     let mut allowed = None;
     for (name, collection) in view
         .readable_collections()
-        .filter(|(_, c)| c.busy_with.is_none())
+        .filter(|(_, c)| c.running_operation.is_none())
     {
-        let desired =
-            desired_replicas(collection.replication_factor, builder.counts.eligible.len());
+        let desired = desired_replicas(
+            collection.replication_factor,
+            builder.replica_distribution.eligible_peer_loads.len(),
+        );
         for (id, shard) in &collection.shards {
             let crowd = replicas_per_zone(view, shard, None);
             let most = crowd.iter().filter(|(zone, _)| zone.is_some());
@@ -45,10 +50,11 @@ pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
-            if !health.is_complete() || health.healthy.len() < desired {
+            if !health.all_replicas_healthy() || health.healthy.len() < desired {
                 continue;
             }
-            if !builder.has_capacity() || !*allowed.get_or_insert_with(|| builder.may_rebalance()) {
+            if !builder.can_add_action() || !*allowed.get_or_insert_with(|| builder.may_rebalance())
+            {
                 return !builder.actions.is_empty();
             }
             let shard_name = ShardRef {
@@ -75,19 +81,19 @@ fn spread(
         let (out, into) = (zone(from)?, zone(to)?);
         (of(into) + 2 <= of(out)).then_some((out, into))
     };
-    let holders = crowded_first(builder, name, shard, crowd);
-    let places = builder.candidate_targets(name, shard, None, Reserve::Normal);
+    let holders = holders_by_zone_crowding(builder, name, shard, crowd);
+    let places = builder.candidate_targets(name, shard, None, Headroom::Normal);
     for from in holders.iter().copied() {
         for to in places.iter().map(|place| place.peer) {
             let Some((out, into)) = improves(from, to) else {
                 continue;
             };
-            let purpose = Purpose::SpreadOverZones {
+            let purpose = RepairReason::SpreadOverZones {
                 from: out.clone(),
                 to: into.clone(),
             };
             let shard = name.clone();
-            if !builder.can_transfer(name, from, to, Priority::Yielding)
+            if !builder.can_transfer(name, from, to, Priority::YieldsToClients)
                 || builder.add_if_allowed(RepairAction::MoveReplica { shard, from, to }, purpose)
             {
                 return;
@@ -95,15 +101,23 @@ fn spread(
         }
     }
     let helps = |to: PeerId| holders.iter().any(|from| improves(*from, to).is_some());
-    if let Some(shortfall) =
-        closest_fit(&builder.workload.capacities, shard, Reserve::Normal, helps)
-    {
-        builder.report_no_capacity(BlockedWork::Spread, name, shard, shortfall);
+    if let Some(shortfall) = smallest_capacity_shortfall(
+        &builder.transfer_load.capacities,
+        shard,
+        Headroom::Normal,
+        helps,
+    ) {
+        builder.report_no_capacity(
+            WorkAwaitingCapacity::SpreadOverZones,
+            name,
+            shard,
+            shortfall,
+        );
     }
 }
 
 /// The peers that hold a shard: those in the zone with the most replicas first, then the most loaded.
-pub(super) fn crowded_first(
+pub(super) fn holders_by_zone_crowding(
     builder: &PlanBuilder<'_>,
     name: &ShardRef,
     shard: &Shard,
@@ -120,11 +134,13 @@ pub(super) fn crowded_first(
 }
 
 fn load(builder: &PlanBuilder<'_>, collection: &CollectionName, peer: PeerId) -> (u32, u32, u64) {
-    let candidate = builder.counts.eligible.get(&peer);
+    let candidate = builder.replica_distribution.eligible_peer_loads.get(&peer);
     let (replicas, bytes) =
         candidate.map_or((0, 0), |candidate| (candidate.replicas, candidate.bytes));
     (
-        builder.counts.of_collection(collection, peer),
+        builder
+            .replica_distribution
+            .collection_replicas_on_peer(collection, peer),
         replicas,
         bytes,
     )

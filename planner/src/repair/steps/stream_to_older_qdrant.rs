@@ -3,7 +3,7 @@
 //! forever.
 
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::transfer_method::is_snapshot_to_older_version;
 
@@ -12,7 +12,7 @@ pub(crate) fn stream_to_older_qdrant(builder: &mut PlanBuilder<'_>) -> bool {
     for (name, collection) in view.readable_collections() {
         let too_new = collection.transfers.iter();
         for transfer in too_new.filter(|transfer| is_snapshot_to_older_version(view, transfer)) {
-            let action = RepairAction::RestartTransfer {
+            let action = RepairAction::RestartTransferAsStream {
                 shard: ShardRef {
                     collection: name.clone(),
                     shard: transfer.shard,
@@ -20,7 +20,7 @@ pub(crate) fn stream_to_older_qdrant(builder: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            if builder.add_if_allowed(action, Purpose::TargetOlder) {
+            if builder.add_if_allowed(action, RepairReason::TargetRunsOlderQdrant) {
                 return true;
             }
         }

@@ -4,7 +4,7 @@
 //! acknowledged. The leader then makes a normal backup, except that it prefers the Active replicas on the task that
 //! closed last. Until the leader marks a replica Dead, only the node that acknowledged a write knows that the replica
 //! missed it, whereas the replica that stayed open longest was available for every acknowledged write. With the write
-//! fence on every node, any Active replica will do ([`closed_for`]).
+//! fence on every node, any Active replica will do ([`closed_to_clients_durations`]).
 //!
 //! No clean-shutdown record is written, because no task can be sure that the others have really stopped.
 
@@ -18,7 +18,7 @@ use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::NodeReport;
 use crate::settings::Settings;
-use crate::shutdown::hand_over::{is_out_of_cluster, other_members, short_wait};
+use crate::shutdown::hand_over::{capped_heartbeat_interval, is_out_of_cluster, other_members};
 
 /// The final backup proceeds without an unreachable peer after this many `short_wait` periods, since that peer may have
 /// had a shorter stop timeout. A member that is still serving after the same time is assumed not to be stopping.
@@ -29,43 +29,45 @@ const GRACE_WAITS_IN_DOUBT: u32 = 4;
 
 /// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
 #[derive(Clone, Debug, Default)]
-pub struct SharedShutdown {
+pub struct SharedShutdownTracker {
     unreachable: BTreeMap<PeerId, Duration>,
     serving: BTreeMap<PeerId, Duration>,
 }
 
 /// A stopping node whose Qdrant no longer accepts client requests, but is still open to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClosedNode {
-    /// The node's task.
+pub struct NodeClosedToClients {
     pub task: TaskId,
     /// The node's peer URI.
     pub uri: String,
     /// How long the node has been closed to clients, by its own clock.
-    pub since: Duration,
-    /// Whether the node supports the restic repository.
-    pub repository: bool,
+    pub closed_for: Duration,
+    pub supports_restic_repository: bool,
     /// Whether the node's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
     /// 0005).
-    pub write_fence: bool,
+    pub acks_after_all_replicas: bool,
 }
 
 /// How long each node has been closed to clients, used to rank the sources of the final backup. Empty if every node has
 /// the write fence (patch 0005): every Active replica then has every acknowledged write, so each shard can keep its
 /// usual source.
-pub fn closed_for(nodes: &BTreeMap<PeerId, ClosedNode>) -> BTreeMap<PeerId, Duration> {
-    let matters = nodes.values().any(|node| !node.write_fence);
+pub fn closed_to_clients_durations(
+    nodes: &BTreeMap<PeerId, NodeClosedToClients>,
+) -> BTreeMap<PeerId, Duration> {
+    let matters = nodes.values().any(|node| !node.acks_after_all_replicas);
     let ranked = nodes.iter().filter(|_| matters);
-    ranked.map(|(peer, node)| (*peer, node.since)).collect()
+    ranked
+        .map(|(peer, node)| (*peer, node.closed_for))
+        .collect()
 }
 
 /// The nodes that take part in the final backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participants {
     /// The nodes that are closed to clients, including this one.
-    pub peers: BTreeMap<PeerId, ClosedNode>,
+    pub peers: BTreeMap<PeerId, NodeClosedToClients>,
     /// The peers left out. Writes that only they acknowledged may be missing from the backup.
-    pub absent: BTreeSet<PeerId>,
+    pub excluded_peers: BTreeSet<PeerId>,
 }
 
 /// What a task does next during a shared shutdown.
@@ -74,7 +76,7 @@ pub enum SharedBackupDecision {
     /// This task makes the backup with these participants.
     MakeBackup(Participants),
     /// A precondition is not met yet.
-    Wait(SharedBackupWaits),
+    Wait(SharedBackupWaitReason),
     /// This peer has been removed from the cluster after all, so the cluster no longer needs its data.
     RemovedFromCluster,
     /// The given member keeps serving clients, so the cluster is not shutting down and needs no final backup.
@@ -84,31 +86,30 @@ pub enum SharedBackupDecision {
     OnlyOtherPeerDead(PeerId),
 }
 
-/// What the shared final backup is waiting for.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
-pub enum SharedBackupWaits {
+pub enum SharedBackupWaitReason {
     /// The local Qdrant has not responded since its restart.
     #[display("the local Qdrant has not responded since its restart")]
     QdrantStarting,
     /// This node is not the leader, and only the leader makes the backup.
     #[display("the local Qdrant is not the leader")]
-    NotOurs,
+    NotLeader,
     /// Clients may still be able to write to the given peer.
     #[display("clients may still reach peer {_0}")]
     PeerOpenToClients(PeerId),
     /// The given peer is not responding yet.
     #[display("peer {_0} is not responding")]
-    Unreachable(PeerId),
+    PeerUnreachable(PeerId),
 }
 
-impl SharedShutdown {
+impl SharedShutdownTracker {
     /// Decides what this task does next. `passed` is the time since the previous call, and `own` describes this node at
     /// the time the others were probed.
     pub fn decide(
         &mut self,
         settings: &Settings,
         observation: &Observation,
-        own: ClosedNode,
+        own: NodeClosedToClients,
         passed: Duration,
     ) -> SharedBackupDecision {
         let us = observation.peer_id();
@@ -121,10 +122,12 @@ impl SharedShutdown {
             .filter_map(|report| Some((report.peer_id?, report)))
             .collect();
         // Include members that the local Qdrant does not list, because they may be joining.
-        let serves = |report: &&NodeReport| report.details.ready && !report.details.is_stopping;
+        let serves = |report: &&NodeReport| {
+            report.details.is_admitted_to_serve && !report.details.is_stopping
+        };
         let serving = others.iter().filter(|(_, report)| serves(report));
         self.serving = count(&self.serving, serving.map(|(peer, _)| *peer), passed);
-        let grace_period = short_wait(settings) * GRACE_WAITS;
+        let grace_period = capped_heartbeat_interval(settings) * GRACE_WAITS;
         if let Some((peer, _)) = self
             .serving
             .iter()
@@ -133,25 +136,28 @@ impl SharedShutdown {
             return SharedBackupDecision::ClusterContinues(*peer);
         }
         let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
-            return SharedBackupDecision::Wait(SharedBackupWaits::QdrantStarting);
+            return SharedBackupDecision::Wait(SharedBackupWaitReason::QdrantStarting);
         };
         let us = qdrant.peer_id;
         let unreachable = qdrant.peers.iter().copied();
         let unreachable = unreachable.filter(|peer| *peer != us && !others.contains_key(peer));
         self.unreachable = count(&self.unreachable, unreachable, passed);
-        let doubt = |probe: &Probe| matches!(probe, Probe::Inconclusive(_) | Probe::NotProbed(_));
-        let grace_period = match observation.peers.values().any(doubt) {
-            true => short_wait(settings) * GRACE_WAITS_IN_DOUBT,
+        let doubt =
+            |probe: &Probe| matches!(probe, Probe::Inconclusive(_) | Probe::FailedLocally(_));
+        let grace_period = match observation.probes.values().any(doubt) {
+            true => capped_heartbeat_interval(settings) * GRACE_WAITS_IN_DOUBT,
             false => grace_period,
         };
         // A task that has never been ready gets no traffic from the load balancer.
-        let is_new = |report: &NodeReport| !report.details.ready && !report.details.is_stopping;
-        let mut others_open = others
-            .iter()
-            .filter(|(_, report)| report.details.closed_for.is_none() && !is_new(report));
+        let is_new = |report: &NodeReport| {
+            !report.details.is_admitted_to_serve && !report.details.is_stopping
+        };
+        let mut others_open = others.iter().filter(|(_, report)| {
+            report.details.closed_to_clients_for_ms.is_none() && !is_new(report)
+        });
         // Check for peers that still accept clients first: they block the backup whichever node is the leader.
         if let Some((peer, _)) = others_open.next() {
-            return SharedBackupDecision::Wait(SharedBackupWaits::PeerOpenToClients(*peer));
+            return SharedBackupDecision::Wait(SharedBackupWaitReason::PeerOpenToClients(*peer));
         }
         if !qdrant.is_leader || qdrant.can_commit == Some(false) {
             // With two peers, the other may have committed its own removal and exited before this one learned of it.
@@ -161,24 +167,26 @@ impl SharedShutdown {
                 && self.unreachable.values().all(|s| *s >= grace_period);
             return match of_two && dead {
                 true => SharedBackupDecision::OnlyOtherPeerDead(us),
-                false => SharedBackupDecision::Wait(SharedBackupWaits::NotOurs),
+                false => SharedBackupDecision::Wait(SharedBackupWaitReason::NotLeader),
             };
         }
         let mut peers = BTreeMap::from([(us, own)]);
-        let mut absent = BTreeSet::new();
+        let mut excluded_peers = BTreeSet::new();
         for (peer, report) in others {
-            match report.details.closed_for {
-                None => drop(absent.insert(peer)),
+            match report.details.closed_to_clients_for_ms {
+                None => drop(excluded_peers.insert(peer)),
                 Some(_) if !report.is_serving => {
-                    return SharedBackupDecision::Wait(SharedBackupWaits::Unreachable(peer));
+                    return SharedBackupDecision::Wait(SharedBackupWaitReason::PeerUnreachable(
+                        peer,
+                    ));
                 }
                 Some(since) => {
-                    let shut = ClosedNode {
+                    let shut = NodeClosedToClients {
                         task: report.task.clone(),
-                        uri: report.uri.clone(),
-                        since: Duration::from_millis(since),
-                        repository: report.details.supports_repository,
-                        write_fence: report.details.write_fence,
+                        uri: report.peer_uri.clone(),
+                        closed_for: Duration::from_millis(since),
+                        supports_restic_repository: report.details.supports_restic_repository,
+                        acks_after_all_replicas: report.details.acks_after_all_replicas,
                     };
                     peers.insert(peer, shut);
                 }
@@ -189,10 +197,13 @@ impl SharedShutdown {
             .iter()
             .find(|(_, so_far)| **so_far < grace_period)
         {
-            return SharedBackupDecision::Wait(SharedBackupWaits::Unreachable(*peer));
+            return SharedBackupDecision::Wait(SharedBackupWaitReason::PeerUnreachable(*peer));
         }
-        absent.extend(self.unreachable.keys());
-        SharedBackupDecision::MakeBackup(Participants { peers, absent })
+        excluded_peers.extend(self.unreachable.keys());
+        SharedBackupDecision::MakeBackup(Participants {
+            peers,
+            excluded_peers,
+        })
     }
 }
 

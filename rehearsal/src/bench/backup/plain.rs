@@ -17,7 +17,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
-use planner::records::backup::CollectionEntry;
+use planner::records::backup::ManifestCollection;
 use tokio::io::AsyncReadExt;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,7 +41,7 @@ pub(super) enum Source {
 /// The shards of a backup as plain snapshot files.
 pub(super) struct Files {
     folder: PathBuf,
-    collections: Vec<CollectionEntry>,
+    collections: Vec<ManifestCollection>,
     weight: Weight,
     direct: Direct,
 }
@@ -118,7 +118,7 @@ impl Files {
     async fn collection(
         &self,
         target: &Target<'_>,
-        entry: &CollectionEntry,
+        entry: &ManifestCollection,
         points: u64,
     ) -> Result<()> {
         let (direct, name) = (&self.direct, entry.name.0.as_str());

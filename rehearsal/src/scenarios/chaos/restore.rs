@@ -75,7 +75,7 @@ async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
                 .iter()
                 .flat_map(|manifest| &manifest.collections);
             !backup.tombstone
-                && collections.any(|entry| entry.name.0 == collection && entry.complete)
+                && collections.any(|entry| entry.name.0 == collection && entry.has_all_shards)
         });
         match complete.map(|backup| backup.id) {
             Some(id) if age(id) <= MAX_AGE => return Ok(id),
@@ -91,7 +91,7 @@ async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
 
 /// The time since the backup was scheduled to start, according to its id. It cannot have started earlier.
 fn age(backup: BackupId) -> Duration {
-    let scheduled = SystemTime::UNIX_EPOCH + Duration::from_secs(backup.time().unix());
+    let scheduled = SystemTime::UNIX_EPOCH + Duration::from_secs(backup.time().unix_seconds());
     scheduled.elapsed().unwrap_or_default()
 }
 
@@ -104,7 +104,7 @@ async fn restore_and_compare(
     let world = clients.world;
     let began = world.timeline.now() - age(backup).as_secs_f64();
     let ask = RestoreRequest {
-        owner: "rehearsal".into(),
+        requested_by: "rehearsal".into(),
         backup: Some(backup),
         collection: Some(target.collection.as_str().into()),
         new_name: Some(name.into()),
@@ -113,7 +113,7 @@ async fn restore_and_compare(
     let job = restores::ask(&*world.leader()?, &ask).await?;
     if let Err(mut failure) = finished(world, &job).await {
         // Cancel the job: a stuck restore would block the restores that follow later faults.
-        if let Err(error) = restores::call_off(&*world.leader()?, &ask.owner).await {
+        if let Err(error) = restores::call_off(&*world.leader()?, &ask.requested_by).await {
             failure.detail += &format!("; not cancelled: {error:#}");
         }
         return Err(failure);

@@ -49,7 +49,7 @@ pub(super) async fn other_store(world: &World) -> Result<(), Failure> {
     holds(world, &direct, "own", 10).await?;
     let all = backups::all(world)?;
     let manifests = all.iter().filter_map(|backup| backup.manifest.as_ref());
-    let clusters: BTreeSet<_> = manifests.map(|it| &it.source.cluster).collect();
+    let clusters: BTreeSet<_> = manifests.map(|it| &it.provenance.store_id).collect();
     if clusters.len() != 1 {
         let detail = format!("the store has backups of {clusters:?}");
         return Err(Failure::new("no backup is imported", detail));

@@ -56,12 +56,12 @@ impl Task {
         let restore_requests = RestoreRequests::new(&config, qdrant.clone(), sources);
         let mut status = shared_status();
         status.status.store_id = Some(STORE_ID.into());
-        status.status.oldest_qdrant =
+        status.status.oldest_qdrant_version =
             planner::observed::Observed::Known("1.19.0-standin".to_owned());
         let (base, status) = serve_adjusted(status, &["key"], TIMEOUT, qdrant, &[], |handles| {
             handles.inventory = inventory.clone();
             handles.restore_requests = restore_requests;
-            handles.monitoring.changes = ChangeLog::new(files, TIMEOUT);
+            handles.monitoring.change_log = ChangeLog::new(files, TIMEOUT);
             handles.monitoring.control_port = leader_port;
         })
         .await;
@@ -279,7 +279,7 @@ async fn one_verification_runs_at_a_time_and_ends_when_its_client_leaves() {
     assert_eq!(code, 409, "{why}");
     drop(stream);
     let released = async {
-        while task.inventory.verification(None).await.is_err() {
+        while task.inventory.prepare_verification(None).await.is_err() {
             tokio::task::yield_now().await;
         }
     };

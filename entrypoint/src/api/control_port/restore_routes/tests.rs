@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use axum::Router;
 use axum::routing::get;
-use planner::backup::restore::decision::DECISION_KEY;
+use planner::backup::restore::decision::DECISION_METADATA_KEY;
 use planner::ids::PeerId;
-use planner::records::{JOB_KEY, RESTORE_KEY};
+use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
 use qdrant_api::Client;
 use serde_json::json;
 
@@ -65,14 +65,16 @@ async fn qdrant() -> (Client, Keys) {
 fn begin_recovery(keys: &Keys) {
     let record = json!({"format": 1, "generation": {"number": 2, "token": "t"}, "set": BACKUP,
         "collections": {"notes": "pending"}});
-    keys.lock().unwrap().insert(RESTORE_KEY.to_owned(), record);
+    keys.lock()
+        .unwrap()
+        .insert(RESTORE_PROGRESS_KEY.to_owned(), record);
 }
 
 /// Makes the task a member whose leader is peer 1.
 fn join(task: &Task, peer: u64) {
     task.status.send_modify(|shared| {
         let (status, leader) = (&mut shared.status, PeerId(1));
-        (status.peer_id, status.role) = (Some(PeerId(peer)), Some("any".to_owned()));
+        (status.peer_id, status.raft_role) = (Some(PeerId(peer)), Some("any".to_owned()));
         status.peers = vec![Peer {
             id: leader,
             uri: "http://127.0.0.1:6335".to_owned(),
@@ -80,10 +82,10 @@ fn join(task: &Task, peer: u64) {
         status.observations.raft = Some(Raft {
             term: 1,
             commit_index: 9,
-            committed: Instant::now(),
-            pending: 0,
+            commit_index_changed_at: Instant::now(),
+            unapplied_entries: 0,
             leader: Some(leader),
-            failing_peers: 0,
+            peers_with_send_failures: 0,
         });
     });
 }
@@ -110,7 +112,7 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
             .0,
         409
     );
-    assert!(!keys.lock().unwrap().contains_key(JOB_KEY));
+    assert!(!keys.lock().unwrap().contains_key(RESTORE_JOB_METADATA_KEY));
 
     let (code, started) = task
         .send(START, replace("expected_lost", json!(["notes"])))
@@ -152,7 +154,7 @@ async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
         code == 409 && why.to_string().contains("also lose notes"),
         "{code} {why}"
     );
-    assert!(!keys.lock().unwrap().contains_key(DECISION_KEY));
+    assert!(!keys.lock().unwrap().contains_key(DECISION_METADATA_KEY));
     assert_eq!(
         task.send(START, accept("expected_lost", json!(["notes", "other"])))
             .await
@@ -172,8 +174,8 @@ async fn a_follower_reports_the_leaders_progress_or_else_its_own_records() {
     let leader = Task::start(client, 1).await;
     join(&leader, 1);
     leader.status.send_modify(|shared| {
-        shared.status.restore.needs_decision = Some("no backup can be restored".to_owned());
-        shared.status.restore.bytes = Some((1, 3));
+        shared.status.restore.operator_wait_reason = Some("no backup can be restored".to_owned());
+        shared.status.restore.loaded_and_total_bytes = Some((1, 3));
     });
     let port = leader.base.rsplit_once(':').unwrap().1.parse().unwrap();
     let follower = Task::start(qdrant().await.0, port).await;

@@ -149,11 +149,11 @@ pub(crate) fn small(more: usize) -> Vec<u8> {
         .bytes()
 }
 
-fn fault(bytes: &[u8]) -> Fault {
+fn fault(bytes: &[u8]) -> DefectKind {
     match verify(bytes) {
-        Err(VerifyError::Refused(refusal)) => {
+        Err(VerifyError::InvalidSnapshot(refusal)) => {
             assert_eq!(refusal.to_string().lines().count(), 1, "{refusal}");
-            refusal.fault
+            refusal.kind
         }
         other => panic!("{other:?}"),
     }
@@ -164,7 +164,7 @@ fn complete_archive_is_accepted_in_chunks_of_any_size() {
     let bytes = whole();
     let summary = verify(bytes.as_slice()).unwrap();
     assert_eq!(summary.bytes, bytes.len() as u64);
-    assert_eq!((summary.segments, summary.unknown), (2, 0));
+    assert_eq!((summary.segments, summary.unrecognized_entries), (2, 0));
     // Compare with the `tar` crate's entry count, to show that no entry was skipped.
     let entries = Archive::new(bytes.as_slice()).entries().unwrap().count() as u64;
     assert_eq!(summary.entries, entries);
@@ -203,7 +203,7 @@ fn every_truncation_is_refused() {
 fn trailing_data_is_refused() {
     let bytes = whole();
     for more in [&[0][..], &[1], &[0; 512], &bytes] {
-        assert_eq!(fault(&[&bytes, more].concat()), Fault::Trailing);
+        assert_eq!(fault(&[&bytes, more].concat()), DefectKind::TrailingData);
     }
 }
 
@@ -211,8 +211,11 @@ fn trailing_data_is_refused() {
 fn single_end_block_is_refused() {
     let bytes = whole();
     let cut = &bytes[..bytes.len() - 512];
-    assert_eq!(fault(cut), Fault::HalfEnd);
-    assert_eq!(fault(&[cut, &bytes[..512]].concat()), Fault::HalfEnd);
+    assert_eq!(fault(cut), DefectKind::MissingSecondEndBlock);
+    assert_eq!(
+        fault(&[cut, &bytes[..512]].concat()),
+        DefectKind::MissingSecondEndBlock
+    );
 }
 
 #[test]
@@ -272,19 +275,21 @@ fn only_files_and_directories_are_accepted() {
     for kind in *b"12346 7gKVMDNX" {
         let refused = fault(&with(kind, b"thing", "/etc/passwd"));
         assert!(
-            matches!(refused, Fault::Kind { .. }),
+            matches!(refused, DefectKind::UnsupportedEntryType { .. }),
             "{}: {refused}",
             char::from(kind)
         );
     }
     assert_eq!(
-        verify(with(b'0', b"thing", "").as_slice()).unwrap().unknown,
+        verify(with(b'0', b"thing", "").as_slice())
+            .unwrap()
+            .unrecognized_entries,
         1
     );
     assert_eq!(
         verify(with(b'5', b"thing/", "").as_slice())
             .unwrap()
-            .unknown,
+            .unrecognized_entries,
         1
     );
 }
@@ -295,11 +300,11 @@ fn a_file_that_grew_while_it_was_archived_is_refused() {
     // The first entry is the manifest: two bytes of data, then zeros.
     bytes[512 + 2] = b'x';
     let path = "segments_manifest.json".to_owned();
-    assert_eq!(fault(&bytes), Fault::Padding { path });
+    assert_eq!(fault(&bytes), DefectKind::NonZeroPadding { path });
     // If the file grew by a whole block, the next block is not a valid header.
     let bytes = whole();
     let grown = [&bytes[..1024], &[b'x'; 512], &bytes[1024..]].concat();
-    assert_eq!(fault(&grown), Fault::Checksum);
+    assert_eq!(fault(&grown), DefectKind::HeaderChecksumMismatch);
 }
 
 #[test]
@@ -319,7 +324,7 @@ fn sparse_maps_must_be_consistent() {
         let mut verifier = Verifier::new();
         verifier
             .push(header.as_bytes())
-            .map_err(|refusal| refusal.fault.to_string())
+            .map_err(|refusal| refusal.kind.to_string())
     };
     sparse(&[(0, 512), (1024, 512), (9000, 0)], 9000, 1024).unwrap();
     for (refused, why) in [
@@ -351,12 +356,12 @@ fn pax_headers_name_and_size_the_next_entry() {
     assert_eq!(
         verify(with_pax("14 path=other\n").as_slice())
             .unwrap()
-            .unknown,
+            .unrecognized_entries,
         1
     );
     assert!(matches!(
         fault(&with_pax("13 path=/etc\n")),
-        Fault::InvalidName { .. }
+        DefectKind::InvalidName { .. }
     ));
     for bad in [
         "14 path=othe\n",
@@ -366,7 +371,10 @@ fn pax_headers_name_and_size_the_next_entry() {
         "9 size=x\n",
         "25 GNU.sparse.major=1000\n",
     ] {
-        assert!(matches!(fault(&with_pax(bad)), Fault::Extended(_)), "{bad}");
+        assert!(
+            matches!(fault(&with_pax(bad)), DefectKind::InvalidExtendedHeader(_)),
+            "{bad}"
+        );
     }
 }
 
@@ -374,7 +382,7 @@ fn pax_headers_name_and_size_the_next_entry() {
 fn verifier_keeps_returning_its_first_error() {
     let mut verifier = Verifier::new();
     let refusal = verifier.push(&[b'x'; 600]).unwrap_err();
-    assert_eq!(refusal.fault, Fault::Checksum);
+    assert_eq!(refusal.kind, DefectKind::HeaderChecksumMismatch);
     assert_eq!(verifier.push(&whole()).unwrap_err(), refusal);
     assert_eq!(verifier.finish().unwrap_err(), refusal);
 }

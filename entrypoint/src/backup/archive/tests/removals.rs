@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{ID, Parts};
 use crate::backup::archive::Verifier;
-use crate::backup::archive::header::BLOCK;
+use crate::backup::archive::header::BLOCK_BYTES;
 
 /// The runs of entries that a valid archive may omit: the first entry of the run, and the entry after it.
 const OPTIONAL: [(&str, &str); 8] = [
@@ -37,7 +37,7 @@ static VALID: LazyLock<[Vec<u8>; 8]> =
 
 /// The content of `version.info`. The verifier does not parse it, so a clock file's content can take its place.
 static UNPARSED: LazyLock<Range<usize>> = LazyLock::new(|| {
-    let start = header_of("version.info") + BLOCK;
+    let start = header_of("version.info") + BLOCK_BYTES;
     start..start + "0.6.0".len()
 });
 
@@ -77,7 +77,7 @@ fn a_range_that_starts_in_padding_can_remove_exactly_one_clock_file() {
 #[test]
 fn missing_blocks_are_detected() {
     for from in (0..ARCHIVE.len()).step_by(8) {
-        for to in (from + BLOCK..=ARCHIVE.len()).step_by(BLOCK) {
+        for to in (from + BLOCK_BYTES..=ARCHIVE.len()).step_by(BLOCK_BYTES) {
             let bytes = without(from..to);
             assert_eq!(is_accepted(&bytes), is_valid(&bytes), "{from}..{to}");
         }

@@ -3,7 +3,7 @@
 use ::tar::{Builder, Header};
 
 use super::{ID, OTHER, Parts, fault, json};
-use crate::backup::archive::{Fault, verify};
+use crate::backup::archive::{DefectKind, verify};
 
 #[test]
 fn files_required_for_a_restore_must_be_present() {
@@ -37,7 +37,7 @@ fn files_required_for_a_restore_must_be_present() {
     let what = "version.info";
     assert_eq!(
         half,
-        Fault::Segment {
+        DefectKind::MissingSegmentFile {
             segment: ID.into(),
             what
         }
@@ -47,7 +47,7 @@ fn files_required_for_a_restore_must_be_present() {
     let early = fault(&whole(Parts::new().json(&file, "x").segment(OTHER)));
     assert_eq!(
         early,
-        Fault::Segment {
+        DefectKind::MissingSegmentFile {
             segment: ID.into(),
             what
         }
@@ -88,7 +88,10 @@ fn misplaced_entries_are_refused() {
                 .json("newest_clocks.json", "{}"),
         ),
     ] {
-        assert!(matches!(refused, Fault::Misplaced { .. }), "{refused:?}");
+        assert!(
+            matches!(refused, DefectKind::MisplacedEntry { .. }),
+            "{refused:?}"
+        );
     }
 }
 
@@ -98,7 +101,10 @@ fn metadata_files_must_be_json_and_the_replica_local() {
         let parts = Parts::new().segment(ID).clocks().wal();
         fault(&parts.json("replica_state.json", content).config().bytes())
     };
-    assert_eq!(replica(r#"{"is_local":false}"#), Fault::NotLocal);
+    assert_eq!(
+        replica(r#"{"is_local":false}"#),
+        DefectKind::NoLocalShardData
+    );
     let large = format!(r#"{{"is_local":true,"x":"{}"}}"#, "x".repeat(300_000));
     for broken in [
         "",
@@ -110,7 +116,7 @@ fn metadata_files_must_be_json_and_the_replica_local() {
     ] {
         let refused = replica(broken);
         assert!(
-            matches!(refused, Fault::Json { .. }),
+            matches!(refused, DefectKind::InvalidMetadataJson { .. }),
             "{broken:.40}: {refused:?}"
         );
     }
@@ -118,7 +124,10 @@ fn metadata_files_must_be_json_and_the_replica_local() {
         .segment(ID)
         .json("newest_clocks.json", "{\"a\":");
     let refused = fault(&parts.bytes());
-    assert!(matches!(refused, Fault::Json { .. }), "{refused:?}");
+    assert!(
+        matches!(refused, DefectKind::InvalidMetadataJson { .. }),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -145,13 +154,13 @@ fn stored_snapshot_has_segments_as_nested_archives() {
     assert_eq!(verify(outer(inner(1024)).as_slice()).unwrap().segments, 1);
     assert_eq!(verify(outer(inner(0)).as_slice()).unwrap().segments, 1);
     for end in [512, 1025, 1536 - 6, 1536] {
-        assert_eq!(fault(&outer(inner(end))), Fault::Truncated, "{end}");
+        assert_eq!(fault(&outer(inner(end))), DefectKind::Truncated, "{end}");
     }
     let refused = fault(&outer(inner(2048)));
     assert!(
         matches!(
             refused,
-            Fault::Segment {
+            DefectKind::MissingSegmentFile {
                 what: "version.info",
                 ..
             }

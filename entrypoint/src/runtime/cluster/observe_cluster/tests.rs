@@ -1,4 +1,4 @@
-use planner::records::ControllerOrders;
+use planner::records::AdmissionAndDrain;
 
 use super::*;
 
@@ -6,11 +6,11 @@ impl Default for CommittedState {
     fn default() -> Self {
         Self {
             collections: Observed::Known(BTreeMap::new()),
-            losses: BTreeSet::new(),
+            lost_shards: BTreeSet::new(),
             paused: None,
-            orders: Observed::Known(ControllerOrders::default()),
+            admission_and_drain: Observed::Known(AdmissionAndDrain::default()),
             cluster_identity: None,
-            cached_params: BTreeSet::new(),
+            collections_with_cached_params: BTreeSet::new(),
         }
     }
 }
@@ -27,7 +27,7 @@ fn surveyed_beside(cluster: &str, losses: &[ShardRef]) -> Collection {
         write_consistency_factor: 1,
     };
     let timers = Timers::default();
-    let mut running = timers.run(Duration::ZERO);
+    let mut running = timers.begin_update(Duration::ZERO);
     let losses = losses.iter().cloned().collect();
     let name = CollectionName::from("c");
     collection(&name, &cluster, &params, &losses, &mut running)
@@ -51,7 +51,7 @@ pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
             crate::runtime::cluster::local_peer(&"t".into(), None, "", NodeDetails::default()),
         )]
         .into(),
-        age: Duration::ZERO,
+        peer_status_age: Duration::ZERO,
         collections,
         lost_shards: BTreeSet::new(),
         service: ServiceView::default(),
@@ -100,7 +100,7 @@ fn a_replica_in_an_unknown_state_never_reaches_the_resync_timeout() {
     let (name, hour) = (CollectionName::from("c"), Duration::from_secs(3600));
     let mut timers = Timers::default();
     for hours in 0..3 {
-        let mut running = timers.run(hour);
+        let mut running = timers.begin_update(hour);
         let seen = collection(&name, &cluster, &params, &BTreeSet::new(), &mut running);
         let replicas = &seen.shards[&ShardId(0)].replicas;
         assert_eq!(replicas[&PeerId(2)].inactive_for, Duration::ZERO);
@@ -121,7 +121,7 @@ fn shards_of_custom_keys_are_shards_like_any_other() {
     );
     let ids: Vec<_> = parsed.shards.keys().copied().collect();
     assert_eq!(ids, [ShardId(3), ShardId(7)]);
-    assert!(parsed.busy_with.is_none());
+    assert!(parsed.running_operation.is_none());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn every_sign_of_resharding_counts() {
     let plain = r#"{"peer_id":1,"shard_count":1,"local_shards":[
             {"shard_id":0,"points_count":1,"state":"Active"}],
             "remote_shards":[],"shard_transfers":[]}"#;
-    assert!(surveyed(plain).busy_with.is_none());
+    assert!(surveyed(plain).running_operation.is_none());
     for sign in [
         plain.replace(r#""Active""#, r#""Resharding""#),
         plain.replace(r#""Active""#, r#""ReshardingScaleDown""#),
@@ -142,7 +142,7 @@ fn every_sign_of_resharding_counts() {
             r#""shard_transfers":[],"resharding_operations":[{"direction":"up"}]"#,
         ),
     ] {
-        assert!(surveyed(&sign).busy_with.is_some(), "{sign}");
+        assert!(surveyed(&sign).running_operation.is_some(), "{sign}");
     }
 }
 

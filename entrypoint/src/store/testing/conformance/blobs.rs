@@ -7,7 +7,8 @@ use std::thread;
 use super::{Case, Opener};
 use crate::store::testing::key;
 use crate::store::{
-    Created, ListedBlob, MAX_VALUE, Prefix, Store, StoreError, StoredBlob, read_through, sha256,
+    CreateOutcome, ListedBlob, MAX_RECORD_BYTES, Prefix, Store, StoreError, StoredBlob,
+    read_and_checksum, sha256,
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -52,7 +53,7 @@ fn read(store: &dyn Store, name: &str) -> Option<(StoredBlob, Vec<u8>)> {
     let mut reader = store.blob(&key(name)).unwrap()?;
     let size = reader.size();
     let mut content = Vec::new();
-    let stored = read_through(reader.as_mut(), |part| {
+    let stored = read_and_checksum(reader.as_mut(), |part| {
         content.extend_from_slice(part);
         Ok::<_, StoreError>(())
     })
@@ -293,16 +294,19 @@ fn removed_is_gone(open: &Opener) {
 
 fn shared_namespace(open: &Opener) {
     let store = open();
-    assert_eq!(store.create(&key("a"), b"record").unwrap(), Created::Ours);
+    assert_eq!(
+        store.create(&key("a"), b"record").unwrap(),
+        CreateOutcome::OursStored
+    );
     let error = store.begin(&key("a")).map(drop).unwrap_err();
     assert!(is_taken(&error), "{error:?}");
     assert_eq!(read(store.as_ref(), "a").unwrap().1, b"record");
     write(store.as_ref(), "b", b"blob").unwrap();
     assert_eq!(
         store.create(&key("b"), b"record").unwrap(),
-        Created::Exists(b"blob".to_vec())
+        CreateOutcome::OtherExists(b"blob".to_vec())
     );
-    write(store.as_ref(), "c", &bytes(MAX_VALUE + 1)).unwrap();
+    write(store.as_ref(), "c", &bytes(MAX_RECORD_BYTES + 1)).unwrap();
     let error = store.read(&key("c")).unwrap_err();
     assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
 }

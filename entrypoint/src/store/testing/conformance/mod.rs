@@ -9,7 +9,7 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 
 use super::{Fault, FaultyStore, Gate, key};
-use crate::store::{Created, MAX_VALUE, Op, Prefix, Store, StoreError};
+use crate::store::{CreateOutcome, MAX_RECORD_BYTES, Op, Prefix, Store, StoreError};
 
 /// Opens another handle to the same, initially empty store.
 pub(crate) type Opener = dyn Fn() -> Arc<dyn Store> + Send + Sync;
@@ -74,7 +74,10 @@ fn created_is_read_by_all(open: &Opener) {
     let (one, two) = (open(), open());
     let claim = key("generations/000001/claim.json");
     assert_eq!(two.read(&claim).unwrap(), None);
-    assert_eq!(one.create(&claim, b"token 1").unwrap(), Created::Ours);
+    assert_eq!(
+        one.create(&claim, b"token 1").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(one.read(&claim).unwrap().as_deref(), Some(&b"token 1"[..]));
     assert_eq!(two.read(&claim).unwrap().as_deref(), Some(&b"token 1"[..]));
     assert_eq!(open().list(&Prefix::root()).unwrap(), [claim]);
@@ -83,25 +86,31 @@ fn created_is_read_by_all(open: &Opener) {
 fn first_creator_wins(open: &Opener) {
     let (one, two) = (open(), open());
     let claim = key("claim.json");
-    assert_eq!(one.create(&claim, b"one").unwrap(), Created::Ours);
+    assert_eq!(
+        one.create(&claim, b"one").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
     // Retries after a lost response return the same outcome.
-    assert_eq!(one.create(&claim, b"one").unwrap(), Created::Ours);
+    assert_eq!(
+        one.create(&claim, b"one").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
     // An empty value, or a prefix of the stored value, must not count as a match.
     assert_eq!(
         two.create(&claim, b"").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
     assert_eq!(
         two.create(&claim, b"on").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
 }
 
@@ -109,7 +118,7 @@ fn one_winner_each(open: &Opener) {
     const THREADS: usize = 16;
     const KEYS: usize = 50;
     let barrier = Barrier::new(THREADS);
-    let verdicts: Vec<Vec<Created>> = thread::scope(|scope| {
+    let verdicts: Vec<Vec<CreateOutcome>> = thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|me| {
                 let (store, barrier) = (open(), &barrier);
@@ -135,7 +144,7 @@ fn one_winner_each(open: &Opener) {
         let claim = key(&format!("generations/{n:06}/claim.json"));
         let stored = store.read(&claim).unwrap().unwrap();
         let winners: Vec<usize> = (0..THREADS)
-            .filter(|&me| verdicts[me][n] == Created::Ours)
+            .filter(|&me| verdicts[me][n] == CreateOutcome::OursStored)
             .collect();
         assert_eq!(winners.len(), 1, "winners of {claim}: {winners:?}");
         assert_eq!(
@@ -150,7 +159,7 @@ fn one_winner_each(open: &Opener) {
         {
             assert_eq!(
                 verdict[n],
-                Created::Exists(stored.clone()),
+                CreateOutcome::OtherExists(stored.clone()),
                 "{claim}, thread {me}"
             );
         }
@@ -170,7 +179,7 @@ fn put_replaces(open: &Opener) {
     }
     assert_eq!(
         two.create(&heartbeat, b"x").unwrap(),
-        Created::Exists(b"beat 2".to_vec())
+        CreateOutcome::OtherExists(b"beat 2".to_vec())
     );
     assert_eq!(one.list(&Prefix::root()).unwrap(), [heartbeat]);
 }
@@ -209,7 +218,7 @@ fn lists_below(open: &Opener) {
     for name in names {
         assert_eq!(
             store.create(&key(name), name.as_bytes()).unwrap(),
-            Created::Ours
+            CreateOutcome::OursStored
         );
     }
     let list = |prefix: &str| -> Vec<String> {
@@ -241,7 +250,7 @@ fn lists_below(open: &Opener) {
 
 fn values_are_bounded(open: &Opener) {
     let store = open();
-    let (fits, big) = (vec![7; MAX_VALUE], vec![7; MAX_VALUE + 1]);
+    let (fits, big) = (vec![7; MAX_RECORD_BYTES], vec![7; MAX_RECORD_BYTES + 1]);
     let refused = |error: StoreError| {
         assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
         assert!(!error.may_have_succeeded());
@@ -249,9 +258,15 @@ fn values_are_bounded(open: &Opener) {
     refused(store.create(&key("big"), &big).unwrap_err());
     refused(store.put(&key("big"), &big).unwrap_err());
     assert_eq!(store.list(&Prefix::root()).unwrap(), []);
-    assert_eq!(store.create(&key("fits"), &fits).unwrap(), Created::Ours);
+    assert_eq!(
+        store.create(&key("fits"), &fits).unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(store.read(&key("fits")).unwrap(), Some(fits));
-    assert_eq!(store.create(&key("empty"), b"").unwrap(), Created::Ours);
+    assert_eq!(
+        store.create(&key("empty"), b"").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(store.read(&key("empty")).unwrap(), Some(vec![]));
 }
 
@@ -263,7 +278,10 @@ fn removed_is_gone(open: &Opener) {
     assert!(!one.remove(&heartbeat).unwrap());
     assert_eq!(one.read(&heartbeat).unwrap(), None);
     assert_eq!(one.list(&Prefix::root()).unwrap(), []);
-    assert_eq!(two.create(&heartbeat, b"2").unwrap(), Created::Ours);
+    assert_eq!(
+        two.create(&heartbeat, b"2").unwrap(),
+        CreateOutcome::OursStored
+    );
 }
 
 fn hidden_success(open: &Opener) {
@@ -273,17 +291,23 @@ fn hidden_success(open: &Opener) {
     assert!(one.create(&claim, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
-    assert_eq!(one.create(&claim, b"one").unwrap(), Created::Ours);
+    assert_eq!(
+        one.create(&claim, b"one").unwrap(),
+        CreateOutcome::OursStored
+    );
 
     let lost = key("lost.json");
     one.inject(Op::Create, Fault::ErrorAfter);
-    assert_eq!(two.create(&lost, b"two").unwrap(), Created::Ours);
+    assert_eq!(
+        two.create(&lost, b"two").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert!(one.create(&lost, b"one").unwrap_err().may_have_succeeded());
     assert_eq!(
         one.create(&lost, b"one").unwrap(),
-        Created::Exists(b"two".to_vec())
+        CreateOutcome::OtherExists(b"two".to_vec())
     );
 }
 
@@ -299,10 +323,13 @@ fn error_without_effect(open: &Opener) {
     one.list(&Prefix::root()).unwrap_err();
     one.remove(&claim).unwrap_err();
     assert_eq!(two.read(&claim).unwrap(), None);
-    assert_eq!(two.create(&claim, b"two").unwrap(), Created::Ours);
+    assert_eq!(
+        two.create(&claim, b"two").unwrap(),
+        CreateOutcome::OursStored
+    );
     assert_eq!(
         one.create(&claim, b"one").unwrap(),
-        Created::Exists(b"two".to_vec())
+        CreateOutcome::OtherExists(b"two".to_vec())
     );
 }
 
@@ -311,13 +338,16 @@ fn late_write_loses(open: &Opener) {
     let (claim, gate) = (key("claim.json"), Gate::default());
     one.inject(Op::Create, Fault::LandsLate(gate.clone()));
     assert!(one.create(&claim, b"one").unwrap_err().may_have_succeeded());
-    assert_eq!(two.create(&claim, b"two").unwrap(), Created::Ours);
+    assert_eq!(
+        two.create(&claim, b"two").unwrap(),
+        CreateOutcome::OursStored
+    );
     gate.open();
     gate.wait_for_passage();
     assert_eq!(two.read(&claim).unwrap().as_deref(), Some(&b"two"[..]));
     assert_eq!(
         one.create(&claim, b"one").unwrap(),
-        Created::Exists(b"two".to_vec())
+        CreateOutcome::OtherExists(b"two".to_vec())
     );
 }
 
@@ -331,15 +361,21 @@ fn late_write_lands(open: &Opener) {
     gate.wait_for_passage();
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
-        Created::Exists(b"one".to_vec())
+        CreateOutcome::OtherExists(b"one".to_vec())
     );
-    assert_eq!(one.create(&claim, b"one").unwrap(), Created::Ours);
+    assert_eq!(
+        one.create(&claim, b"one").unwrap(),
+        CreateOutcome::OursStored
+    );
 }
 
 fn read_only_reads(open: &Opener) {
     let store = FaultyStore::new(open());
     let claim = key("claim.json");
-    assert_eq!(store.create(&claim, b"one").unwrap(), Created::Ours);
+    assert_eq!(
+        store.create(&claim, b"one").unwrap(),
+        CreateOutcome::OursStored
+    );
     store.set_read_only(true);
     let error = store.put(&claim, b"two").unwrap_err();
     assert!(
