@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use collection::operations::types::{CollectionError, CollectionResult};
+use collection::operations::types::CollectionError;
 use storage::content_manager::toc::TableOfContent;
 use storage::rbac::CollectionPass;
 
 const POLL: Duration = Duration::from_millis(100);
 
-pub async fn unless_deleted(
+pub async fn unless_deleted<T, E: From<CollectionError>>(
     toc: &TableOfContent,
     collection: &CollectionPass<'_>,
-    wait: impl Future<Output = CollectionResult<()>>,
-) -> CollectionResult<()> {
+    wait: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     let deleted = async {
         while toc.get_collection(collection).await.is_ok() {
             tokio::time::sleep(POLL).await;
@@ -21,6 +21,6 @@ pub async fn unless_deleted(
     tokio::select! {
         biased;
         result = wait => result,
-        () = deleted => Err(CollectionError::cancelled("the collection was deleted")),
+        () = deleted => Err(CollectionError::cancelled("the collection was deleted").into()),
     }
 }

@@ -60,6 +60,20 @@ async fn a_deletion_ends_the_wait_for_a_state(lab: Lab) {
     promptly(peers[1].delete("/collections/c")).await.result();
 }
 
+async fn a_deletion_ends_a_change_of_the_shards(lab: Lab) {
+    let peers = with_a_key(&lab).await;
+    let mut waits = peers[1].tap.hold(method("WaitOnConsensusCommit"));
+    let change = peers[0].put(
+        "/collections/c/shards?timeout=30",
+        json!({"shard_key": "b"}),
+    );
+    let deletion = async {
+        let _wait = waits.next().await;
+        promptly(peers[0].delete("/collections/c")).await.result();
+    };
+    tokio::join!(change, deletion);
+}
+
 async fn a_key_is_created_while_a_target_waits_for_its_state(lab: Lab) {
     let (peers, wait) = (with_a_key(&lab).await, wait_for_partial());
     let mut wait = Box::pin(peers[1].send(&wait));
@@ -104,6 +118,7 @@ super::proofs!("unlocked-transfers": [
     a_key_is_created_while_a_wal_delta_is_sent,
     a_key_is_created_while_a_target_waits_for_its_state,
     a_deletion_ends_the_wait_for_a_state,
+    a_deletion_ends_a_change_of_the_shards,
     a_target_does_not_wait_for_an_aborted_transfer,
     a_target_that_is_behind_does_not_accept_a_transfer,
     deleting_a_key_aborts_its_transfers,
