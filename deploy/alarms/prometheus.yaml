@@ -51,7 +51,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"address_occupied\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: address_occupied
         annotations:
           summary: "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica."
@@ -67,13 +67,13 @@ groups:
         annotations:
           summary: "Raft cannot commit: a majority of the voters is not reachable."
           description: "Reads of available shards continue. Collections cannot be changed and no repairs run."
-          action: "Read the end of the alarm message: it states whether quorum recovery starts automatically and what blocks it."
+          action: "Bring the missing nodes back if you can. The alarm message states whether quorum recovery starts automatically and what blocks it."
           runbook: docs/runbook.md#quorum_lost
       - alert: QdrantQuorumRecovery
         expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: quorum_recovery
         annotations:
           summary: "Quorum was lost, and the surviving nodes are forming a new generation with their data."
@@ -161,7 +161,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"node_unreadable\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: node_unreadable
         annotations:
           summary: "A known address responds, but not with a valid node report."
@@ -172,7 +172,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"data_fenced\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: data_fenced
         annotations:
           summary: "This node was removed from the cluster, but its disk still holds collections."
@@ -188,13 +188,13 @@ groups:
         annotations:
           summary: "Qdrant cannot start or serve with the data on this disk."
           description: "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere."
-          action: "If several tasks raise this alarm, do not replace them. Run `entrypoint rescue list`."
+          action: "Run `entrypoint rescue list`. If several tasks fail, do not replace them."
           runbook: docs/runbook.md#data_cannot_run
       - alert: QdrantFoundingFails
         expr: "max by (name) (entrypoint_alarm{name=\"founding_fails\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: founding_fails
         annotations:
           summary: "This task failed to bootstrap a new cluster."
@@ -205,7 +205,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"not_a_member\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: not_a_member
         annotations:
           summary: "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT."
@@ -227,7 +227,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"disk_unreadable\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: disk_unreadable
         annotations:
           summary: "This task cannot read its own disk."
@@ -293,7 +293,7 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"out_of_memory\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: out_of_memory
         annotations:
           summary: "The OOM killer terminated a process in this task in the last ten minutes."
@@ -348,12 +348,12 @@ groups:
         expr: "max by (name) (entrypoint_alarm{name=\"copies_diverged\"}) == 1"
         for: 0m
         labels:
-          severity: critical
+          severity: warning
           alarm: copies_diverged
         annotations:
           summary: "The Active replicas of a shard differ in their logical clocks or points."
           description: "Reads return different results depending on the node."
-          action: "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points` (docs/runbook.md)."
+          action: "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`."
           runbook: docs/runbook.md#copies_diverged
       - alert: QdrantRepairBlind
         expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"

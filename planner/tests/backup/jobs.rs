@@ -108,11 +108,11 @@ fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
     assert_eq!(
         said,
         [
-            r#"Begin([CollectionName("articles-2"), CollectionName("notes-2")])"#,
-            r#"Make([CollectionName("articles-2"), CollectionName("notes-2")])"#,
-            "Check",
-            "Name",
-            "Over"
+            r#"MarkCollectionsRestoring([CollectionName("articles-2"), CollectionName("notes-2")])"#,
+            r#"RestoreCollections([CollectionName("articles-2"), CollectionName("notes-2")])"#,
+            "RecheckRestoredCollections",
+            "AssignAliases",
+            "Ended"
         ]
     );
     assert!(now.has_ended());
