@@ -119,7 +119,9 @@ impl Task {
                     let files = self.files_to_quarantine(name, &own)?;
                     self.disk.quarantine_collection(&files)?;
                 }
-                Ok("quarantines the whole collection, which cannot be undone, and restarts Qdrant")
+                Ok(
+                    "quarantines the whole collection, which cannot be undone, and restarts Qdrant; delete the collection next, and then restore it",
+                )
             }
             Remedy::SkipRaftEntry(id) => {
                 let can_skip = self.qdrant.has_patch("crash-causes");
