@@ -94,12 +94,15 @@ ARG QDRANT_CODEGEN_UNITS=16
 ARG QDRANT_JOBS=default
 # An arm64 kernel may use 64 KiB pages, and jemalloc fails to start there if it was built for smaller ones.
 ARG TARGETARCH
+# Debian's libunwind-ptrace gets liblzma's symbols through libunwind, which Rust's default linker rejects without the flag.
 RUN --mount=type=cache,id=qdrant-registry,target=/usr/local/cargo/registry \
     --mount=type=cache,id=qdrant-git,target=/usr/local/cargo/git \
     --mount=type=cache,id=qdrant,target=/target,sharing=locked \
     if [ "$TARGETARCH" = arm64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi; find . -type f -exec touch {} + \
     && export CARGO_PROFILE_RELEASE_CODEGEN_UNITS="$QDRANT_CODEGEN_UNITS" CARGO_BUILD_JOBS="$QDRANT_JOBS" \
-    && cargo auditable build --release --locked --features stacktrace --bin qdrant && cp /target/release/qdrant /
+    && cargo auditable rustc --release --locked --features stacktrace --bin qdrant \
+        -- -C link-arg=-Wl,--allow-shlib-undefined \
+    && cp /target/release/qdrant /
 
 FROM ${QDRANT_IMAGE} AS qdrant-official
 FROM scratch AS web-ui
