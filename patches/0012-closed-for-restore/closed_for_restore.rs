@@ -1,42 +1,172 @@
-//! Rejects client writes while the entrypoint restores the cluster after a total loss.
+//! Keeps clients away from what the entrypoint is restoring: from all writes during disaster recovery, and from the
+//! names that a restore record lists as `closed`.
+//!
+//! A closed name is never reported as missing and only the restore can create it, because applications create the
+//! collections that they miss. It takes no writes, and no reads while its collection is only partly loaded.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
+use collection::collection::Collection;
 use collection::operations::CollectionUpdateOperations;
+use segment::types::Payload;
 use serde_json::Value;
+use tokio::sync::watch;
 
+use crate::content_manager::collection_meta_ops::CollectionMetaOperations;
 use crate::content_manager::errors::StorageError;
+use crate::content_manager::toc::TableOfContent;
+use crate::rbac::CollectionPass;
 
-const RECORD: &str = "entrypoint.restore";
+const RECOVERY_KEY: &str = "entrypoint.restore";
+/// Also the field of a collection's metadata that holds the token of the manual restore that is loading it.
+const JOB_KEY: &str = "entrypoint.restore_job";
 
-/// Whether a restore is in progress. The flag is cached here because the cluster metadata is locked while the Raft
-/// state is written to disk.
-static CLOSED: AtomicBool = AtomicBool::new(false);
+/// How long a request waits for a closed name to open. An alias takes the place of a collection within this time.
+const WAIT: Duration = Duration::from_secs(2);
 
-/// Updates the flag from the complete cluster metadata.
-pub fn read_all(keys: &HashMap<String, Value>) {
-    read(RECORD, keys.get(RECORD).unwrap_or(&Value::Null));
+/// The records are cached here, because the cluster metadata is locked while the Raft state is written to disk.
+static RECORDS: LazyLock<watch::Sender<Records>> =
+    LazyLock::new(|| watch::channel(Records::default()).0);
+
+#[derive(Default)]
+struct Records {
+    is_recovering: bool,
+    closed_by_recovery: Vec<String>,
+    closed_by_job: Vec<String>,
+    job_token: Option<Value>,
 }
 
-/// Updates the flag from one changed metadata key.
-pub fn read(key: &str, value: &Value) {
-    if key == RECORD {
-        let finished = value.get("finished").and_then(Value::as_bool);
-        CLOSED.store(finished == Some(false), Ordering::SeqCst);
+impl Records {
+    fn closes(&self, name: &str) -> bool {
+        let mut names = self.closed_by_recovery.iter().chain(&self.closed_by_job);
+        names.any(|closed| closed == name)
     }
 }
 
-/// Rejects a write during the restore. Payload index operations pass, because the restore itself creates indexes.
-pub fn admit(operation: &CollectionUpdateOperations) -> Result<(), StorageError> {
-    let index = matches!(
+/// Updates the records from the complete cluster metadata.
+pub fn read_all(keys: &HashMap<String, Value>) {
+    for key in [RECOVERY_KEY, JOB_KEY] {
+        read(key, keys.get(key).unwrap_or(&Value::Null));
+    }
+}
+
+/// Updates the records from one changed metadata key.
+pub fn read(key: &str, value: &Value) {
+    let closed = || -> Vec<String> {
+        let names = value.get("closed").and_then(Value::as_array);
+        let names = names.into_iter().flatten().filter_map(Value::as_str);
+        names.map(str::to_owned).collect()
+    };
+    match key {
+        RECOVERY_KEY => RECORDS.send_modify(|records| {
+            records.is_recovering = value.get("finished").and_then(Value::as_bool) == Some(false);
+            records.closed_by_recovery = closed();
+        }),
+        JOB_KEY => RECORDS.send_modify(|records| {
+            records.closed_by_job = closed();
+            records.job_token = value.get("token").cloned();
+        }),
+        _ => {}
+    }
+}
+
+fn is_closed(name: &str) -> bool {
+    RECORDS.borrow().closes(name)
+}
+
+fn has_job_token(metadata: Option<&Payload>) -> bool {
+    let token = metadata.and_then(|metadata| metadata.0.get(JOB_KEY));
+    token.is_some() && token == RECORDS.borrow().job_token.as_ref()
+}
+
+/// Returns when the name is open, or after [`WAIT`].
+async fn wait_until_open(name: &str) {
+    let mut records = RECORDS.subscribe();
+    let opened = async { records.wait_for(|it| !it.closes(name)).await.is_ok() };
+    let _ = tokio::time::timeout(WAIT, opened).await;
+}
+
+fn being_restored(what: &str) -> StorageError {
+    StorageError::ShardUnavailable {
+        description: format!("{what} is being restored from a backup; try again later"),
+    }
+}
+
+fn closed(name: &str) -> StorageError {
+    being_restored(&format!("collection `{name}`"))
+}
+
+/// Runs `look_up`, and runs it again later if the name is closed and missing.
+pub async fn find<F>(name: &str, look_up: impl Fn() -> F) -> Result<Arc<Collection>, StorageError>
+where
+    F: Future<Output = Result<Arc<Collection>, StorageError>>,
+{
+    // The name can open between a failed look-up and a later check.
+    let was_closed = is_closed(name);
+    let found = look_up().await;
+    if found.is_ok() || !(was_closed || is_closed(name)) {
+        return found;
+    }
+    wait_until_open(name).await;
+    let is_still_closed = is_closed(name);
+    match look_up().await {
+        Err(_) if is_still_closed => Err(closed(name)),
+        found => found,
+    }
+}
+
+/// Returns the collection that takes a client's write. Payload index operations always pass, because the restore
+/// itself creates indexes.
+pub async fn for_write(
+    toc: &TableOfContent,
+    pass: &CollectionPass<'_>,
+    collection: Arc<Collection>,
+    operation: &CollectionUpdateOperations,
+) -> Result<Arc<Collection>, StorageError> {
+    if matches!(
         operation,
         CollectionUpdateOperations::FieldIndexOperation(_)
-    );
-    if CLOSED.load(Ordering::SeqCst) && !index {
-        return Err(StorageError::ShardUnavailable {
-            description: "the cluster is being restored from a backup; try again later".into(),
-        });
+    ) {
+        return Ok(collection);
+    }
+    if RECORDS.borrow().is_recovering {
+        return Err(being_restored("the cluster"));
+    }
+    if !is_closed(collection.name()) {
+        return Ok(collection);
+    }
+    // The restore may be about to delete this collection, which waits for every reference to it.
+    let name = collection.name().to_owned();
+    drop(collection);
+    wait_until_open(&name).await;
+    let collection = toc.get_collection(pass).await?;
+    if is_closed(collection.name()) {
+        return Err(closed(collection.name()));
+    }
+    Ok(collection)
+}
+
+/// Rejects a read of a closed collection that is only partly loaded.
+pub async fn admit_read(collection: &Collection) -> Result<(), StorageError> {
+    if !is_closed(collection.name()) {
+        return Ok(());
+    }
+    let config = collection.state().await.config;
+    if has_job_token(config.metadata.as_ref()) {
+        return Err(closed(collection.name()));
+    }
+    Ok(())
+}
+
+/// Rejects the creation of a closed name, except by the restore.
+pub fn admit_change(operation: &CollectionMetaOperations) -> Result<(), StorageError> {
+    if let CollectionMetaOperations::CreateCollection(create) = operation
+        && is_closed(&create.collection_name)
+        && !has_job_token(create.create_collection.metadata.as_ref())
+    {
+        return Err(closed(&create.collection_name));
     }
     Ok(())
 }

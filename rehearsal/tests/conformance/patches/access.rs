@@ -1,12 +1,12 @@
 //! Tests who may write, and when: the patches `internal-access` and `closed-for-restore`.
 
 use anyhow::ensure;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::grpc::{Call, INTERNAL, Message, OK, PERMISSION_DENIED};
-use super::peers::{Peer, cluster, place};
+use super::peers::{Peer, cluster, place, stays_pending};
 use crate::cluster::points;
-use crate::subject::{Lab, s, until};
+use crate::subject::{Lab, Node, s, until};
 
 const RECORD: &str = "/cluster/metadata/keys/entrypoint.restore";
 
@@ -65,7 +65,81 @@ async fn clients_cannot_write_during_a_restore(lab: Lab) {
     assert_eq!(status_of_a_write(&peers[0]).await, 200);
 }
 
+/// Records a manual restore with the token `t` that has closed these names.
+async fn close(node: &Node, names: &[&str]) {
+    let job = json!({"token": "t", "closed": names});
+    node.put(&format!("{RECORD}_job?wait=true"), job)
+        .await
+        .result();
+}
+
+fn config_with_token(token: Value) -> Value {
+    json!({"vectors": {"size": 1, "distance": "Dot"}, "metadata": {"entrypoint.restore_job": token}})
+}
+
+async fn a_closed_name_is_neither_missing_nor_free(lab: Lab) {
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    close(&node, &["d"]).await;
+    assert_eq!(node.get("/collections/d/exists").await.status, 503);
+    assert_eq!(node.get("/collections/other").await.status, 404);
+    for token in [Value::Null, json!("of an earlier restore")] {
+        let creation = node.put("/collections/d", config_with_token(token));
+        assert_eq!(creation.await.status, 503);
+    }
+
+    // A request waits for the name, which here becomes an alias.
+    let mut write = Box::pin(node.put("/collections/d/points?wait=true", points(0..1)));
+    stays_pending(&mut write, s(1) / 10).await;
+    let alias = json!({"create_alias": {"alias_name": "d", "collection_name": "c"}});
+    let aliases = node.post("/collections/aliases", json!({"actions": [alias]}));
+    aliases.await.result();
+    close(&node, &[]).await;
+    assert_eq!((write.await.status, node.count().await.unwrap()), (200, 1));
+}
+
+async fn a_partly_loaded_collection_serves_no_client(lab: Lab) {
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    close(&node, &["c", "d"]).await;
+    let creation = node.put("/collections/d", config_with_token(json!("t")));
+    creation.await.result();
+    let search = json!({"vector": [1.0], "limit": 1});
+    let recommend = json!({"positive": [[1.0]], "limit": 1});
+    let discover = json!({"target": [1.0], "limit": 1});
+    for (route, body) in [
+        ("points/count", json!({})),
+        ("points", json!({"ids": [0]})),
+        ("points/scroll", json!({})),
+        ("points/search", search.clone()),
+        ("points/query", json!({})),
+        ("facet", json!({"key": "k"})),
+        ("points/query/groups", json!({"group_by": "k"})),
+        ("points/search/matrix/pairs", json!({})),
+        ("points/recommend", recommend.clone()),
+        ("points/recommend/batch", json!({"searches": [recommend]})),
+        ("points/discover", discover.clone()),
+        ("points/discover/batch", json!({"searches": [discover]})),
+    ] {
+        let path = format!("/collections/d/{route}");
+        assert_eq!(node.post(&path, body).await.status, 503, "{route}");
+    }
+    let replica = node.post("/collections/d/shards/0/points/count", json!({}));
+    assert_eq!(replica.await.status, 200);
+    // The collection that is about to be replaced serves reads.
+    let read = node.post("/collections/c/points/search", search);
+    assert_eq!(read.await.status, 200);
+    for name in ["c", "d"] {
+        let path = format!("/collections/{name}/points?wait=true");
+        assert_eq!(node.put(&path, points(0..1)).await.status, 503);
+    }
+}
+
 super::proofs!(
     "internal-access": [a_read_only_key_cannot_write_through_the_internal_port],
-    "closed-for-restore": [clients_cannot_write_during_a_restore],
+    "closed-for-restore": [
+        clients_cannot_write_during_a_restore,
+        a_closed_name_is_neither_missing_nor_free,
+        a_partly_loaded_collection_serves_no_client,
+    ],
 );
