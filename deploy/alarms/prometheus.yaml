@@ -111,7 +111,7 @@ groups:
         annotations:
           summary: "The cluster was lost and backups exist, but the restore needs an operator."
           description: "No task is ready."
-          action: "The alarm message gives the cause. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store."
+          action: "The alarm message gives the cause. Choose a backup on the status page or with `entrypoint restore --backup ID`, or put `identity.json` back into the store."
           runbook: docs/runbook.md#restore_waits
       - alert: QdrantRestoreFails
         expr: "max by (name) (entrypoint_alarm{name=\"restore_fails\"}) == 1"

@@ -117,9 +117,9 @@ events! {
     ENDED = "generation.ended": "The final backup contains every acknowledged write. The next task restores it without waiting.";
     ENDED_UNSAID = "generation.ended_unsaid": "The final backup has finished, but no clean shutdown was recorded. The next task waits for the loss timeout.";
     RESTORE_BEGUN = "restore.begun": "Disaster recovery has started. No task becomes ready until the backup is restored.";
-    RESTORE_SKIPPED = "restore.skipped": "A newer backup was skipped when choosing which one to restore.";
+    RESTORE_SKIPPED = "restore.skipped": "A restore skipped something, such as a newer backup, for the given reason.";
     RESTORE_WAITS = "restore.waits": "The restore is waiting, for the given reason.";
-    RESTORE_CLEARED = "restore.cleared": "A partly restored collection was deleted, either to restore it again or because the chosen backup does not contain it.";
+    RESTORE_CLEARED = "restore.cleared": "A restore deleted a partly restored collection, or an empty one that had the name of an alias in the backup.";
     RESTORE_COLLECTION = "restore.collection": "A collection was restored, and all replicas of each shard have the same point count.";
     RESTORE_COUNTS = "restore.counts": "A restored shard's point count differs from the count at the time of the backup.";
     RESTORE_FAILED = "restore.failed": "A backup could not be restored.";

@@ -104,7 +104,7 @@ alarms! {
     RestoreWaits = "restore_waits", Critical,
         "The cluster was lost and backups exist, but the restore needs an operator.",
         "No task is ready.",
-        "The alarm message gives the cause. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store.";
+        "The alarm message gives the cause. Choose a backup on the status page or with `entrypoint restore --backup ID`, or put `identity.json` back into the store.";
     RestoreFails = "restore_fails", Critical,
         "A restore is not making progress.",
         "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable.",

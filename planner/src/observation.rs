@@ -112,6 +112,9 @@ pub struct Store {
     pub has_backups: Option<bool>,
     /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
     pub clean_shutdown: Option<ObservedCleanShutdown>,
+    /// An operator has chosen the backup to restore after the loss of the highest formed generation, and there has been
+    /// no backup since. False if this was not checked.
+    pub has_restore_choice: bool,
 }
 
 /// A generation's clean-shutdown record, with the current state of its final backup.

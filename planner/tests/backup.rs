@@ -22,6 +22,8 @@ mod choosing;
 mod comparing;
 #[path = "backup/deciding.rs"]
 mod deciding;
+#[path = "backup/deleting.rs"]
+mod deleting;
 #[path = "backup/falling_back.rs"]
 mod falling_back;
 #[path = "backup/folders.rs"]
@@ -42,6 +44,8 @@ mod newer;
 mod other_store;
 #[path = "backup/planning.rs"]
 mod planning;
+#[path = "backup/protection.rs"]
+mod protection;
 #[path = "backup/refusals.rs"]
 mod refusals;
 #[path = "backup/repository.rs"]

@@ -231,6 +231,17 @@ impl Client {
             .await
     }
 
+    /// Starts the optimizers of every replica. Qdrant leaves a recovered shard unindexed until its next write.
+    ///
+    /// # Errors
+    /// [`Error`]; 404 when there is no such collection, 500 without a quorum.
+    pub async fn start_optimizers(&self, collection: &str, timeout_secs: u64) -> Result<(), Error> {
+        let request = Request::new(Method::PATCH, &["collections", collection]);
+        let request = request.json(&json!({"optimizers_config": {}}));
+        self.ask_done(waiting(request.flag(RESTORE), timeout_secs))
+            .await
+    }
+
     /// Re-applies the collection's strict mode, as the last step of recreating it.
     ///
     /// # Errors

@@ -61,7 +61,9 @@ pub fn main() -> ExitCode {
     let settings = match settings::parse(args, &env) {
         Ok(Command::Run(settings)) => *settings,
         Ok(Command::Version) => {
-            say(&format!("qdrant {}", version()));
+            // The entrypoint restores differently with this patch, so the stand-in must say that it has it.
+            let patches = "qdrant-ecs patches: closed-for-restore; standin";
+            say(&format!("qdrant {} ({patches})", version()));
             return ExitCode::SUCCESS;
         }
         Err(refused) => {

@@ -30,6 +30,7 @@
 //! | [`throttle`] | limits how fast those files are read |
 //! | `suspect_packs` | which packs of the repository are missing or corrupt |
 //! | [`inventory`] | lists, describes and verifies backups for the commands and the control port |
+//! | [`delete`] | deletes a manual backup on request |
 //! | [`pin`] | protects a backup from deletion |
 
 pub mod archive;
@@ -39,6 +40,7 @@ pub(crate) mod cluster_settings;
 pub(crate) mod cluster_view;
 pub(crate) mod commit_watch;
 pub(crate) mod current_assignment;
+pub(crate) mod delete;
 pub(crate) mod describe_collection;
 pub(crate) mod error;
 pub(crate) mod file;

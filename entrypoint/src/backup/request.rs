@@ -201,6 +201,18 @@ impl BackupRequests {
     }
 }
 
+/// Stores the entrypoint's own request, unless it is pending already or must wait for another one.
+pub(crate) async fn submit_when_free(
+    client: &Client,
+    request: BackupRequest,
+) -> Result<(), RequestError> {
+    match may_replace(read(client).await?, request.requested_at) {
+        Ok(()) => Ok(KEY.write(client, &request.into()).await?),
+        Err(RequestError::AnotherRequestPending { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
     match stored {
         StoredRequest::Pending(request)

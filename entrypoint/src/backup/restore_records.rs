@@ -49,6 +49,12 @@ pub(crate) async fn is_manual_restore_running(client: &Client) -> Result<bool, M
     Ok(job.is_some_and(|job| !job.has_ended()))
 }
 
+/// Whether a manual restore or a disaster recovery is running.
+pub(crate) async fn is_any_restore_running(client: &Client) -> Result<bool, MetadataError> {
+    let recovery = metadata::DISASTER_RECOVERY_PROGRESS.read(client).await?;
+    Ok(recovery.is_some_and(|it| !it.finished) || is_manual_restore_running(client).await?)
+}
+
 /// The collections that count as deleted in this generation although none of its backups lists them; see
 /// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
 /// safe because a later backup records them.

@@ -27,7 +27,9 @@ use crate::config::Config;
 use crate::config::Secret;
 use crate::log::error_chain;
 use crate::platform::priority;
+use crate::store::StoreHandle;
 use crate::store::blocking::{Call, Job, Pool};
+use crate::store::records::StoreRecords;
 use crate::store::{
     Cipher, CreateOutcome, HungCall, Key, Op, Prefix, Store, StoreError, remove_unfinished_blobs,
 };
@@ -93,6 +95,12 @@ pub struct BackupFiles {
 }
 
 impl BackupStore {
+    /// The cluster's records in the same store.
+    pub(crate) fn cluster_records(&self) -> StoreRecords {
+        let store = StoreHandle::new(Arc::clone(&self.shared.store), self.shared.call_timeout);
+        StoreRecords::new(store, "restore".into())
+    }
+
     /// Opens the backups in `store` with the configured passwords and timeout.
     pub fn from_config(config: &Config, store: Arc<dyn Store>) -> Self {
         let password = config.backup_password.as_ref().map(Secret::expose);

@@ -66,7 +66,7 @@ pub(crate) enum Command {
     },
     /// Resume the controller after a pause.
     Resume,
-    /// List, create, verify and pin backups.
+    /// List, create, verify, pin and delete backups.
     #[command(alias = "snapshots")]
     Backup {
         #[command(subcommand)]
@@ -138,6 +138,11 @@ pub(crate) enum BackupCommand {
     },
     /// Remove a backup's pin, so that retention applies to it again.
     Unpin {
+        /// The backup ID, as shown by `backup list`.
+        backup: BackupId,
+    },
+    /// Delete a manual backup. Retention deletes all others.
+    Delete {
         /// The backup ID, as shown by `backup list`.
         backup: BackupId,
     },
@@ -230,9 +235,19 @@ pub(crate) struct Restore {
     /// After the restore, move the existing collection's aliases to the restored one.
     #[arg(long, requires = "new_name", conflicts_with = "replace")]
     pub switch: bool,
-    /// After the restore, DELETE the existing collections and make their names aliases of the restored ones.
+    /// After the restore, back up and DELETE the existing collections, and make their names aliases of the restored
+    /// ones. Asks first on a terminal.
     #[arg(long)]
     pub replace: bool,
+    /// Delete the existing collections first, so that the restored ones get their names. Clients get 503 meanwhile.
+    #[arg(long, requires = "replace", conflicts_with = "new_name")]
+    pub keep_name: bool,
+    /// Delete the existing collections without backing them up.
+    #[arg(long, requires = "replace")]
+    pub no_backup: bool,
+    /// Do not ask before replacing.
+    #[arg(long, requires = "replace")]
+    pub yes: bool,
     /// Allow a backup from a newer Qdrant version, even if it has not passed a test restore with this version.
     #[arg(long, conflicts_with = "accept_loss")]
     pub newer_qdrant: bool,

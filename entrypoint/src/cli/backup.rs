@@ -1,5 +1,5 @@
-//! `entrypoint backup list`, `prune`, `pin` and `unpin`. Inside a task they use the store directly, and need no running
-//! task.
+//! `entrypoint backup list`, `prune`, `pin`, `unpin` and `delete`. Inside a task, all but `delete` use the store
+//! directly, and need no running task.
 
 use std::sync::Arc;
 
@@ -97,6 +97,15 @@ pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String
         return Ok(done);
     }
     let path = with_operator_name_query(&format!("/v1/catalog/{backup}/pin"));
+    let answer = port
+        .request(Method::DELETE, &path, NO_BODY, CATALOG_TIMEOUT)
+        .await?;
+    Ok(parse_json_response::<Done>(answer)?.done)
+}
+
+/// Deletes a manual backup, and returns the confirmation.
+pub(super) async fn delete(port: &ControlPort, backup: BackupId) -> Result<String> {
+    let path = with_operator_name_query(&format!("/v1/catalog/{backup}"));
     let answer = port
         .request(Method::DELETE, &path, NO_BODY, CATALOG_TIMEOUT)
         .await?;

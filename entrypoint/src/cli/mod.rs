@@ -249,6 +249,7 @@ async fn dispatch_backup(
             print_done(&backup::pin(port, &decision).await?, json);
         }
         BackupCommand::Unpin { backup } => print_done(&backup::unpin(port, backup).await?, json),
+        BackupCommand::Delete { backup } => print_done(&backup::delete(port, backup).await?, json),
     }
     Ok(0)
 }

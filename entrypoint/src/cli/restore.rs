@@ -1,14 +1,17 @@
 //! `entrypoint restore`: requests a restore, prints what it will do, and optionally waits for it.
 
-use anyhow::Result;
+use std::io::{self, IsTerminal};
+
+use anyhow::{Context, Result, ensure};
 use axum::http::Method;
 use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::names::CollectionName;
 use planner::records::{NameTakeover, RestoreJob, RestoreJobState};
+use serde::Serialize;
 
 use super::args::{BackupOrLatest, Restore};
 use super::control_port::{CATALOG_TIMEOUT, ControlPort, RAFT_COMMIT_TIMEOUT, parse_json_response};
-use super::output::{outln, print_json};
+use super::output::{errln, outln, print_json};
 use super::{print_done, restore_wait, user};
 use crate::restore::request::{
     AcceptedRequest, CancelRestore, CollectionToDelete, RestoreRequest, RestoreResponse,
@@ -33,28 +36,21 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         new_name: args.new_name.map(CollectionName),
         switch_alias: args.switch,
         replace_existing: args.replace,
+        keep_name: args.keep_name,
+        no_backup: args.no_backup,
         accept_loss: args.accept_loss,
         allow_newer_qdrant_backup: args.newer_qdrant,
         dry_run: args.dry_run,
     };
-    let answer = port
-        .request(Method::POST, ROUTE, Some(&request), CATALOG_TIMEOUT)
-        .await?;
-    let answer: RestoreResponse = parse_json_response(answer)?;
-    match &answer.accepted {
-        _ if json => {}
-        AcceptedRequest::ManualRestore(job) => {
-            job_lines(job).iter().for_each(|line| outln!("{line}"))
-        }
-        AcceptedRequest::OperatorDecision(decision) => {
-            outln!("{}", describe_decision(decision, request.dry_run))
-        }
-    }
+    let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+    let asks = args.replace && !args.dry_run && !args.yes && has_terminal;
+    let answer = match asks {
+        true => submit(port, &confirmed(port, &request).await?).await?,
+        false => submit(port, &request).await?,
+    };
     if !json {
-        answer
-            .would_delete
-            .iter()
-            .for_each(|deleted| outln!("{}", describe_deletion(deleted)));
+        let lines = describe(&answer, request.dry_run);
+        lines.iter().for_each(|line| outln!("{line}"));
     }
     let done = match (request.dry_run, args.wait) {
         (true, _) => Some("Dry run: nothing was changed".to_owned()),
@@ -67,6 +63,57 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         outln!("{line}");
     }
     Ok(())
+}
+
+async fn submit(port: &ControlPort, body: &impl Serialize) -> Result<RestoreResponse> {
+    let answer = port.request(Method::POST, ROUTE, Some(body), CATALOG_TIMEOUT);
+    parse_json_response(answer.await?)
+}
+
+/// A request that restores the backup of its dry run, and deletes no more than that showed.
+#[derive(Serialize)]
+struct ConfirmedRequest {
+    #[serde(flatten)]
+    request: RestoreRequest,
+    expected_lost: Vec<CollectionName>,
+}
+
+/// Shows the request's dry run, and asks the operator if it deletes a collection.
+async fn confirmed(port: &ControlPort, request: &RestoreRequest) -> Result<ConfirmedRequest> {
+    let mut request = request.clone();
+    request.dry_run = true;
+    let dry_run = submit(port, &request).await?;
+    request.dry_run = false;
+    if let AcceptedRequest::ManualRestore(job) = &dry_run.accepted {
+        request.backup = Some(job.backup);
+    }
+    if !dry_run.would_delete.is_empty() {
+        let lines = describe(&dry_run, true);
+        lines.iter().for_each(|line| errln!("{line}"));
+        errln!("Type yes to go on:");
+        let mut reply = String::new();
+        io::stdin()
+            .read_line(&mut reply)
+            .context("cannot read the answer")?;
+        ensure!(reply.trim() == "yes", "not confirmed; nothing was changed");
+    }
+    let expected_lost = dry_run.would_delete.into_iter().map(|it| it.name);
+    Ok(ConfirmedRequest {
+        request,
+        expected_lost: expected_lost.collect(),
+    })
+}
+
+fn describe(answer: &RestoreResponse, dry_run: bool) -> Vec<String> {
+    let mut lines = match &answer.accepted {
+        AcceptedRequest::ManualRestore(job) => job_lines(job),
+        AcceptedRequest::OperatorDecision(decision) => vec![describe_decision(decision, dry_run)],
+    };
+    for (name, points) in &answer.points {
+        lines.push(format!("Would restore {points} points into {name}"));
+    }
+    lines.extend(answer.would_delete.iter().map(describe_deletion));
+    lines
 }
 
 async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()> {
@@ -138,6 +185,9 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
             NameTakeover::SwitchAlias => {
                 format!("; then the aliases of {present} are switched to the restored collection")
             }
+            NameTakeover::ReplaceExisting { .. } if job.keeps_names => {
+                format!("; first the collection {present} is DELETED")
+            }
             NameTakeover::ReplaceExisting { .. } => {
                 format!(
                     "; then the collection {present} is DELETED and its name becomes an alias of the restored \
@@ -146,6 +196,15 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
             }
         };
         lines.push(format!("  {from} is restored as {name}{then}"));
+    }
+    if job.replaced_collections().next().is_some() {
+        let line = match job.undo_backup {
+            Some(_) => {
+                "Each collection that has all its shards is backed up before it is deleted; see `backup list`"
+            }
+            None => "NO backup is made before the deletion",
+        };
+        lines.push(line.to_owned());
     }
     lines
 }

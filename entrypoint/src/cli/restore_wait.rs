@@ -87,7 +87,8 @@ fn status_of(report: &RestoreReport, taken: &AcceptedRequest) -> (bool, Status) 
             (true, job_status(job))
         }
         (AcceptedRequest::OperatorDecision(decision), _, Some(record)) => (
-            record.generation == decision.generation,
+            // A backup that is chosen before a cluster forms is restored by a later generation.
+            record.generation.number >= decision.generation.number,
             recovery_status(record),
         ),
         _ => (false, missing()),

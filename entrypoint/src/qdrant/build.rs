@@ -68,7 +68,7 @@ const EFFECTS_IF_MISSING: [(&str, &str); 26] = [
     ),
     (
         "closed-for-restore",
-        "client writes during disaster recovery are acknowledged and then lost",
+        "client writes during disaster recovery are acknowledged and then lost, and a restored collection gets its name only as an alias",
     ),
     (
         "mixed-tls",

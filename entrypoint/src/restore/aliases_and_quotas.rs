@@ -1,6 +1,8 @@
 //! Restores aliases and quotas at the end of disaster recovery.
 
-use planner::backup::restore::fallback;
+use std::collections::BTreeMap;
+
+use planner::backup::restore::disaster_recovery;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
@@ -9,7 +11,8 @@ use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;
 use super::context::RestoreContext;
-use super::outcome::{StepResult, transient};
+use super::driver::Restore;
+use super::outcome::{StepError, StepResult, transient};
 use crate::backup::cluster_settings::has_custom_quotas;
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -49,24 +52,60 @@ pub(super) async fn restore_quotas(
         .map_err(|error| transient(&error))
 }
 
-pub(super) async fn restore_aliases(
-    context: &RestoreContext,
-    record: &RestoreProgress,
-    manifests: &[BackupManifest],
-) -> StepResult<()> {
-    let create = |(alias_name, target): (String, CollectionName)| {
-        AliasChange::Create(Alias {
-            alias_name,
-            collection_name: target.0,
-        })
-    };
-    let changes: Vec<_> = fallback::aliases_to_restore(record, manifests)
-        .into_iter()
-        .map(create)
-        .collect();
-    if changes.is_empty() {
-        return Ok(());
+impl Restore<'_, RestoreProgress> {
+    /// Creates these aliases, whose names are closed. An application may have created an empty collection in place of
+    /// an alias that it missed.
+    pub(super) async fn restore_aliases(
+        &self,
+        aliases: BTreeMap<String, CollectionName>,
+    ) -> StepResult<()> {
+        if aliases.is_empty() {
+            return Ok(());
+        }
+        let client = &self.context.client;
+        let collections = client.collections().await;
+        let collections = collections.map_err(|error| transient(&error))?;
+        let mut changes = Vec::new();
+        for (alias_name, target) in aliases {
+            if !collections.contains(&alias_name) || self.free_name(&alias_name).await? {
+                changes.push(AliasChange::Create(Alias {
+                    alias_name,
+                    collection_name: target.0,
+                }));
+            }
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let result = client.set_aliases(&changes, APPLY_SECS).await;
+        result.map_err(|error| transient(&error))
     }
-    let result = context.client.set_aliases(&changes, APPLY_SECS).await;
-    result.map_err(|error| transient(&error))
+
+    /// Deletes the collection that has an alias's name. Returns false if an operator chose to keep it instead.
+    async fn free_name(&self, alias: &str) -> StepResult<bool> {
+        let points = self.context.client.count(alias, true, None).await;
+        let points = points.map_err(|error| transient(&error))?;
+        let name = CollectionName(alias.to_owned());
+        let generation = &self.store_and_generation.generation;
+        match disaster_recovery::may_delete_for_alias(&self.record, generation, &name, points) {
+            Ok(()) => {
+                self.drop_collection(&name).await?;
+                tracing::info!(
+                    event = events::RESTORE_CLEARED,
+                    "Deleted the empty collection {name}, because the backup has an alias of that name"
+                );
+                Ok(true)
+            }
+            Err(why) if self.record.loss_accepted_by.is_some() => {
+                tracing::warn!(
+                    event = events::RESTORE_SKIPPED,
+                    "Alias {name} is not restored: a collection has that name, and {why}"
+                );
+                Ok(false)
+            }
+            Err(why) => Err(StepError::NeedsOperatorDecision(format!(
+                "collection {name} has the name of an alias in the backup, and {why}: delete it, or keep it with `entrypoint restore --accept-loss`"
+            ))),
+        }
+    }
 }

@@ -110,6 +110,7 @@ impl CollectionRestore<'_> {
         self.load_replicas(&holders, &uuid).await?;
         enter(Phase::ComparingReplicas);
         self.check_loaded_replicas(&holders, &uuid).await?;
+        retry_for(PLACEMENT_TIMEOUT, || self.start_optimizers(&uuid)).await?;
         // Apply strict mode last, because it could reject the requests above.
         retry_for(PLACEMENT_TIMEOUT, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
@@ -138,6 +139,13 @@ impl CollectionRestore<'_> {
             .get(self.context.collection_identities())
             .await?;
         Ok(all.get(&self.source.target_name.0).cloned())
+    }
+
+    async fn start_optimizers(&self, uuid: &str) -> StepResult<()> {
+        self.check_ours(uuid).await?;
+        let (name, client) = (self.source.target_name, &self.context.client);
+        let started = client.start_optimizers(&name.0, APPLY_SECS);
+        started.await.map_err(|error| qdrant_error(name, &error))
     }
 
     async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> StepResult<()> {

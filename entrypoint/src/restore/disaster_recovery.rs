@@ -10,6 +10,7 @@ use anyhow::Result;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
 use planner::backup::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
 use planner::backup::restore::disaster_recovery::{self, RestoreStep};
+use planner::backup::restore::fallback;
 use planner::backup::restore::replicas::{COLLECTIONS_PER_BATCH, should_rebalance_first};
 use planner::ids::Token;
 use planner::names::CollectionName;
@@ -22,7 +23,7 @@ use planner::records::{
 };
 use planner::repair::cluster_view::ClusterView;
 
-use super::aliases_and_quotas::{restore_aliases, restore_quotas};
+use super::aliases_and_quotas::restore_quotas;
 use super::batch::{BatchOutcome, CollectionToRestore};
 use super::context::{BackupLookup, RecordAtStepStart, RestoreContext, StoreAndGeneration};
 use super::driver::{Restore, RestoreRecord};
@@ -91,7 +92,7 @@ impl RestoreRecord for RestoreProgress {
             .collect()
     }
 
-    /// Collections need no ownership token, because clients cannot create any during disaster recovery.
+    /// Collections need no ownership token, because clients cannot write to any during disaster recovery.
     fn mark(&self) -> Option<&Token> {
         None
     }
@@ -185,6 +186,9 @@ impl Restore<'_, RestoreProgress> {
             &view,
             self.since_last_successful_step > JOIN_TIMEOUT,
         )?;
+        if self.adopt_stored_choice().await? {
+            return Ok(());
+        }
         let oldest = context
             .shared_state
             .borrow()
@@ -520,7 +524,16 @@ impl Restore<'_, RestoreProgress> {
                 }
             }
         }
-        restore_aliases(context, record, &manifests).await?;
+        let aliases = fallback::aliases_to_restore(record, &manifests);
+        let closed: BTreeSet<_> = aliases.keys().cloned().map(CollectionName).collect();
+        if closed != record.closed {
+            let closing = RestoreProgress {
+                closed,
+                ..record.clone()
+            };
+            return self.write_record(&closing).await;
+        }
+        self.restore_aliases(aliases).await?;
         let chosen = manifests
             .iter()
             .find(|manifest| Some(manifest.backup) == backup);

@@ -8,21 +8,22 @@ use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
-    JOB_TOKEN_FIELD, JobCollection, JobCollectionState, NameTakeover, RestoreJob, RestoreJobState,
+    JOB_TOKEN_FIELD, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup,
 };
-use qdrant_api::{Alias, AliasChange, CollectionIdentity};
+use qdrant_api::CollectionIdentity;
 
-use super::APPLY_SECS;
 use super::batch::CollectionToRestore;
 use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
-use super::outcome::{StepError, StepResult, qdrant_error, transient};
+use super::outcome::{StepError, StepResult};
 use crate::events;
 
 impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
+            JobStep::CloseReplacedCollections => restore.close_replaced().await,
+            JobStep::BackUpReplacedCollections => restore.back_up_replaced().await,
             JobStep::MarkCollectionsRestoring(names) => restore.claim(&names).await,
             JobStep::RestoreCollections(names) => restore.restore_collections(&names).await,
             JobStep::RecheckRestoredCollections => restore.check().await,
@@ -74,24 +75,16 @@ impl RestoreRecord for RestoreJob {
 }
 
 impl Restore<'_, RestoreJob> {
-    async fn abort(&self, why: String) -> StepResult<()> {
+    pub(super) async fn abort(&self, why: String) -> StepResult<()> {
         let undoing = job::with_job_state(&self.record, RestoreJobState::RollingBack(why));
         self.write_record(&undoing).await
     }
 
     /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
     async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
-        let client = &self.context.client;
-        let aliases = client.aliases().await.map_err(|error| transient(&error))?;
-        let collections = client
-            .collections()
-            .await
-            .map_err(|error| transient(&error))?;
-        let mut after = self.record.clone();
+        let (in_use, mut after) = (self.names_in_use().await?, self.record.clone());
         for name in names {
-            if aliases.iter().any(|alias| alias.alias_name == name.0)
-                || collections.contains(&name.0)
-            {
+            if in_use.contains(name) && self.gives_up_its_name_for(name).is_none() {
                 return self
                     .abort(format!("a collection or alias named {name} now exists"))
                     .await;
@@ -131,6 +124,11 @@ impl Restore<'_, RestoreJob> {
                 target_name,
             });
         }
+        for name in names {
+            if let Deletion::Foreign(why) = self.delete_for_its_name(name).await? {
+                return self.abort(why).await;
+            }
+        }
         let existing = self.find_existing_collections(&sources).await?;
         for target_name in &existing.not_resumable {
             if let Deletion::Foreign(why) = self.delete_own(target_name).await? {
@@ -144,6 +142,7 @@ impl Restore<'_, RestoreJob> {
         match recorded.await {
             // Another attempt would take the room that the other collections need for their writes.
             Err(StepError::NoCapacity(why)) => self.abort(why).await,
+            Err(StepError::CollectionConfigRejected(why)) => self.abort(why).await,
             other => other,
         }
     }
@@ -169,7 +168,10 @@ impl Restore<'_, RestoreJob> {
         Ok(Deletion::Gone)
     }
 
-    async fn identity(&self, name: &CollectionName) -> StepResult<Option<CollectionIdentity>> {
+    pub(super) async fn identity(
+        &self,
+        name: &CollectionName,
+    ) -> StepResult<Option<CollectionIdentity>> {
         Ok(self.context.collection_identities().await?.remove(&name.0))
     }
 
@@ -196,7 +198,7 @@ impl Restore<'_, RestoreJob> {
         self.write_record(&after).await
     }
 
-    async fn lost(&self) -> StepResult<Vec<CollectionName>> {
+    pub(super) async fn lost(&self) -> StepResult<Vec<CollectionName>> {
         let view = self
             .context
             .read_cluster(&self.store_and_generation)
@@ -209,154 +211,6 @@ impl Restore<'_, RestoreJob> {
         )?)
     }
 
-    /// Removes the job's token from the restored collections and assigns their aliases; both steps are idempotent. The
-    /// token is removed first, so that no controller can delete the collections afterward, even if a stale controller
-    /// overwrites the restore record.
-    async fn assign_aliases(&self) -> StepResult<()> {
-        if let Some(name) = self.lost().await?.first() {
-            let why = format!(
-                "restored collection {name} is no longer complete, so no alias was switched to it"
-            );
-            return Err(StepError::Transient(why));
-        }
-        for name in self.record.collections.keys() {
-            self.ensure_same_term_and_record().await?;
-            let client = &self.context.client;
-            let unmarked = client
-                .unmark_collection(&name.0, JOB_TOKEN_FIELD, APPLY_SECS)
-                .await;
-            match unmarked {
-                // A client has already deleted the collection.
-                Err(error) if error.is_not_found() => {}
-                other => other.map_err(|error| qdrant_error(name, &error))?,
-            }
-        }
-        for (name, piece) in &self.record.collections {
-            if let NameTakeover::ReplaceExisting { .. } = piece.name_takeover {
-                self.replace(name, piece.existing_name()).await?;
-            }
-            self.alias(name, piece).await?;
-        }
-        self.write_record(&job::with_job_state(
-            &self.record,
-            RestoreJobState::Finished,
-        ))
-        .await?;
-        tracing::warn!(
-            event = events::RESTORE_DONE,
-            by = self.record.requested_by,
-            "Restored {} collections from backup {}{}",
-            self.record.collections.len(),
-            self.record.backup,
-            self.record.source_store_message_suffix()
-        );
-        Ok(())
-    }
-
-    /// Deletes `old`, which the restored collection replaces. A previous controller may already have deleted it.
-    async fn replace(&self, name: &CollectionName, old: &CollectionName) -> StepResult<()> {
-        if !self.may_replace(name, old).await? {
-            return Ok(());
-        }
-        if self.lost().await?.contains(name) {
-            let why =
-                format!("keeping collection {old}: its replacement {name} is no longer complete");
-            return Err(StepError::Transient(why));
-        }
-        // Move the aliases first, because Qdrant deletes them with the collection.
-        self.move_aliases(old, name).await?;
-        // Check again, because a client may have recreated the collection meanwhile.
-        if self.may_replace(name, old).await? {
-            self.drop_collection(old).await?;
-            tracing::warn!(
-                event = events::RESTORE_REPLACED,
-                "Replaced collection {old} with {name}"
-            );
-        }
-        Ok(())
-    }
-
-    /// Whether `old` still exists. Fails if it exists and must not be replaced.
-    async fn may_replace(&self, name: &CollectionName, old: &CollectionName) -> StepResult<bool> {
-        let Some(identity) = self.identity(old).await? else {
-            return Ok(false);
-        };
-        let uuid = identity.uuid.clone().unwrap_or_default();
-        let may =
-            job::may_replace_collection(&self.record, name, old, &uuid, mark(&identity).as_ref());
-        may.map(|()| true).map_err(|why| {
-            StepError::Transient(format!(
-                "cannot replace collection {old} with {name}: {why}; delete {old}, or cancel the restore and create the aliases of {name} manually"
-            ))
-        })
-    }
-
-    /// Atomically moves all aliases of one collection to another.
-    async fn move_aliases(&self, from: &CollectionName, to: &CollectionName) -> StepResult<()> {
-        let aliases = self.context.client.aliases().await;
-        let aliases = aliases.map_err(|error| transient(&error))?;
-        let moved = aliases.into_iter().filter(|a| a.collection_name == from.0);
-        let moved: Vec<_> = moved.map(|alias| alias.alias_name).collect();
-        self.create_aliases(&moved, to).await
-    }
-
-    /// Creates the aliases of a restored collection.
-    async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> StepResult<()> {
-        let desired = match piece.name_takeover {
-            NameTakeover::NoTakeover => return Ok(()),
-            NameTakeover::SwitchAlias => {
-                return self.move_aliases(piece.existing_name(), name).await;
-            }
-            NameTakeover::ReplaceExisting { .. } => vec![piece.existing_name().0.clone()],
-            // Another cluster's aliases are not restored, so do not read its backup, which may be gone by now.
-            NameTakeover::AliasUnusedOriginalName if self.record.source_store.is_some() => {
-                vec![piece.existing_name().0.clone()]
-            }
-            NameTakeover::AliasUnusedOriginalName => {
-                // Create this alias first, so that the original name works even if the store is unreachable.
-                self.create_aliases(std::slice::from_ref(&piece.existing_name().0), name)
-                    .await?;
-                self.former_aliases(&piece.name_in_backup).await?
-            }
-        };
-        self.create_aliases(&desired, name).await
-    }
-
-    /// The collection's aliases in the backup, except for names that are now in use.
-    async fn former_aliases(&self, from: &CollectionName) -> StepResult<Vec<String>> {
-        let client = &self.context.client;
-        let aliases = client.aliases().await.map_err(|error| transient(&error))?;
-        let collections = client
-            .collections()
-            .await
-            .map_err(|error| transient(&error))?;
-        let free = |alias: &String| {
-            !collections.contains(alias) && !aliases.iter().any(|other| other.alias_name == *alias)
-        };
-        let manifest = self.context.manifest(self.record.backup).await?;
-        let all = manifest.collections.iter();
-        let entry = all.filter(|entry| entry.name == *from);
-        let described = entry.filter_map(|entry| entry.description.as_ref());
-        let had = described.flat_map(|description| description.aliases.iter().cloned());
-        Ok(had.filter(free).collect())
-    }
-
-    async fn create_aliases(&self, aliases: &[String], to: &CollectionName) -> StepResult<()> {
-        if aliases.is_empty() {
-            return Ok(());
-        }
-        self.ensure_same_term_and_record().await?;
-        let change = |alias: &String| {
-            AliasChange::Create(Alias {
-                alias_name: alias.clone(),
-                collection_name: to.0.clone(),
-            })
-        };
-        let changes: Vec<_> = aliases.iter().map(change).collect();
-        let result = self.context.client.set_aliases(&changes, APPLY_SECS).await;
-        result.map_err(|error| qdrant_error(to, &error))
-    }
-
     /// Deletes the job's collections and marks the job as failed.
     async fn undo(&self, names: &[CollectionName], why: &str) -> StepResult<()> {
         for name in names {
@@ -364,7 +218,19 @@ impl Restore<'_, RestoreJob> {
                 tracing::warn!(event = events::RESTORE_WAITS, "{kept}");
             }
         }
-        let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.to_owned()));
+        let in_use = self.names_in_use().await?;
+        let replaced = names.iter().filter_map(|it| self.gives_up_its_name_for(it));
+        let deleted = replaced.filter(|old| !in_use.contains(*old));
+        let deleted: Vec<_> = deleted.map(ToString::to_string).collect();
+        let why = match deleted.is_empty() {
+            true => why.to_owned(),
+            false => format!(
+                "{why}; the restore had already DELETED {}{}",
+                deleted.join(", "),
+                self.way_back()
+            ),
+        };
+        let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.clone()));
         self.write_record(&failed).await?;
         tracing::warn!(
             event = events::RESTORE_UNDONE,
@@ -373,16 +239,24 @@ impl Restore<'_, RestoreJob> {
         );
         Ok(())
     }
+
+    /// The end of a message about deleted collections, which names their undo backup.
+    pub(super) fn way_back(&self) -> String {
+        match self.record.undo_backup {
+            Some(UndoBackup::Made(backup)) => format!("; backup {backup} has the former data"),
+            Some(UndoBackup::Pending) | None => String::new(),
+        }
+    }
 }
 
-enum Deletion {
+pub(super) enum Deletion {
     /// The collection was deleted or did not exist.
     Gone,
     /// The collection was kept, because the job does not own it. Holds the reason.
     Foreign(String),
 }
 
-fn mark(collection: &CollectionIdentity) -> Option<Token> {
+pub(super) fn mark(collection: &CollectionIdentity) -> Option<Token> {
     let mark = collection.metadata.get(JOB_TOKEN_FIELD)?.as_str()?;
     Some(Token(mark.to_owned()))
 }

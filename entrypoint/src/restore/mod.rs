@@ -7,7 +7,10 @@
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`disaster_recovery`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
+//! | [`stored_choice`] | adopts the backup that an operator chose before the cluster formed |
 //! | [`job`] | the steps of a manual restore |
+//! | [`job_names`] | its steps that delete replaced collections and assign aliases |
+//! | [`undo_backup`] | its step that backs up the replaced collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
@@ -32,6 +35,7 @@ mod disaster_recovery;
 mod driver;
 mod foreign_data;
 mod job;
+mod job_names;
 mod job_source;
 mod load_replicas;
 pub(crate) mod loader;
@@ -43,8 +47,10 @@ mod retry;
 pub(crate) mod serve_file;
 pub(crate) mod serve_other_store;
 pub(crate) mod sources;
+mod stored_choice;
 #[cfg(test)]
 pub(crate) mod tests;
+mod undo_backup;
 
 use std::time::{Duration, Instant};
 

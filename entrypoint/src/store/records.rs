@@ -1,5 +1,7 @@
 //! Reads and writes the cluster's records in the store. This module defines the layout and makes no decisions.
 
+mod restore_choice;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -215,9 +217,13 @@ impl StoreRecords {
             own_heartbeat_seen: own == Some(self.heartbeat) && self.heartbeat > 0,
             has_backups,
             clean_shutdown: None,
+            has_restore_choice: false,
         };
         if depth == ReadScope::Full {
             store.clean_shutdown = self.ended(&store, newest.as_ref()).await?;
+            let lost = store.current_cluster_identity().map(|it| &it.generation);
+            store.has_restore_choice = listed.contains(&restore_choice::key(lost)?)
+                && self.restore_choice(lost).await?.is_some();
         }
         Ok((store, own))
     }

@@ -86,6 +86,30 @@ async fn an_unused_store_is_known_to_be_empty() {
 }
 
 #[tokio::test]
+async fn a_restore_choice_ends_with_a_later_backup_or_generation() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = records(dir.path(), "a");
+    let back_up = |id: &str| {
+        let folder = dir.path().join("sets").join(id);
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("manifest.json"), "{}").unwrap();
+    };
+    let decision = serde_json::json!({"format": 1, "generation": generation(1, "a"), "by": "ann",
+        "at": "2026-02-28T10:00:00Z", "what": {"use": "20260228T091500Z"}});
+    let decision = || serde_json::from_value(decision.clone()).unwrap();
+    back_up("20260228T091500Z");
+    a.record_restore_choice(decision()).await.unwrap();
+    assert!(look(&mut a).await.has_restore_choice);
+    a.claim(1, &claim_of("a")).await.unwrap();
+    a.record_formed(&formed(1, "a")).await.unwrap();
+    assert!(!look(&mut a).await.has_restore_choice);
+    a.record_restore_choice(decision()).await.unwrap();
+    assert!(look(&mut a).await.has_restore_choice);
+    back_up("20260228T093000Z");
+    assert!(!look(&mut a).await.has_restore_choice);
+}
+
+#[tokio::test]
 async fn one_claim_and_one_outcome_win() {
     let dir = tempfile::tempdir().unwrap();
     let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName, keep_messages_stable};
+use planner::backup::restore::protection::RestoreSupport;
 use planner::decision::Decision;
 use planner::ids::PeerId;
 use planner::observation::{Dns, Observation, QdrantProcess, Store};
@@ -123,6 +124,10 @@ impl Task {
                 report.state == NodeState::Member && !report.details.can_restore_from_other_stores
             })
             .map(|report| report.task.clone());
+        let members_restore_support = node_reports(observation, &self.settings.service)
+            .filter(|report| report.state == NodeState::Member)
+            .map(|report| RestoreSupport::of(&report.details))
+            .min();
         let health = NodeHealth {
             not_serving_reason: self.health.fault().map(|fault| fault.to_string()),
             layout: self.qdrant.latest_health_inspection().layout,
@@ -229,6 +234,8 @@ impl Task {
             status.reachable_peers = hears;
             status.oldest_qdrant_version = oldest_qdrant;
             status.member_with_old_entrypoint = outdated_member;
+            let own = RestoreSupport::of(&status.details);
+            status.restore_support = members_restore_support.map_or(own, |others| others.min(own));
             let store_failures = store_failures.iter();
             let store_failures =
                 store_failures.map(|text| ActiveAlarm::new(AlarmName::StoreFails, text));

@@ -99,6 +99,7 @@ impl Task {
                 configured_cluster_size: Some(config.cluster_size),
                 supports_restic_repository: true,
                 can_restore_from_other_stores: true,
+                closes_names: Some(qdrant.has_patch("closed-for-restore")),
                 supports_replica_comparison: true,
                 supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
                 acks_after_all_replicas: qdrant.acks_after_all_replicas(),

@@ -48,6 +48,8 @@ pub enum BackupState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContents {
     pub trigger: BackupTrigger,
+    /// Whether a restore made the backup, of the collections that it replaced.
+    pub is_undo_backup: bool,
     /// Whether the backup covers all collections rather than a single one.
     pub covers_all_collections: bool,
     /// The cluster generation in which the backup was taken.
@@ -123,6 +125,7 @@ impl BackupContents {
         let entries = manifest.collections.iter();
         Self {
             trigger: manifest.trigger,
+            is_undo_backup: manifest.requester.iter().any(|by| by.is_restore()),
             covers_all_collections: manifest.scope == BackupScope::AllCollections,
             generation: manifest.provenance.generation.clone(),
             newer_qdrant_version: match is_older_version(Some(running), Some(made_by)) {

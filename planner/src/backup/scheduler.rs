@@ -134,7 +134,7 @@ fn vanished_collections(backups: &[CatalogedBackup]) -> Option<String> {
         format!(
             "earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
              will not restore a newer backup automatically until you restore the data with \
-             `entrypoint restore --collection NAME --as NAME` or accept its loss with `entrypoint restore --accept-loss`",
+             `entrypoint restore --collection NAME` or accept its loss with `entrypoint restore --accept-loss`",
             names.join(", ")
         )
     })

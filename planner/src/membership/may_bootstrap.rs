@@ -187,7 +187,7 @@ pub(crate) fn may_bootstrap(
                 }));
             }
             let reason = match mode {
-                ClaimMode::Restore if !settings.auto_restore => {
+                ClaimMode::Restore if !settings.auto_restore && !store.has_restore_choice => {
                     return Err(restore_needed(Some(lost), MANUAL_RESTORE));
                 }
                 ClaimMode::Restore => Reason::MayRestore(Some(lost.clone())),
@@ -203,7 +203,7 @@ pub(crate) fn may_bootstrap(
     }
 }
 
-const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator";
+const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator to choose a backup";
 
 fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusal {
     let lost = lost.cloned();
@@ -220,7 +220,7 @@ fn may_restore_unrecorded(
     memory: &MembershipState,
     store: &Store,
 ) -> Result<AllowedClaim, ClaimRefusal> {
-    if !settings.auto_restore {
+    if !settings.auto_restore && !store.has_restore_choice {
         return Err(restore_needed(None, MANUAL_RESTORE));
     }
     if store.identity.is_none() {

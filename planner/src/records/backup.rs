@@ -58,6 +58,16 @@ pub struct Requester {
     pub name: String,
 }
 
+impl Requester {
+    /// Begins the token of a backup that a restore requests. Other tokens are hexadecimal.
+    pub(crate) const UNDO_TOKEN_PREFIX: &str = "undo";
+
+    /// Whether a restore requested the backup, for the collections that it replaces.
+    pub fn is_restore(&self) -> bool {
+        self.request_token.0.starts_with(Self::UNDO_TOKEN_PREFIX)
+    }
+}
+
 /// Which collections a backup covers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -338,6 +348,16 @@ pub struct ManifestCollection {
     pub description: Option<CollectionDescription>,
     /// The snapshots, one per shard.
     pub files: Vec<ManifestSnapshotEntry>,
+}
+
+impl ManifestCollection {
+    /// The number of points, which is an estimate for large shards. `None` for an incomplete collection.
+    pub fn points(&self) -> Option<u64> {
+        let shards = self.files.iter();
+        let shards = shards.map(|file| file.points_after_snapshot.points);
+        self.has_all_shards
+            .then(|| shards.fold(0, u64::saturating_add))
+    }
 }
 
 /// A shard snapshot listed in a manifest.

@@ -1,6 +1,6 @@
 //! The record of a manual restore in Qdrant's cluster metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ pub const RESTORE_JOB_METADATA_KEY: &str = "entrypoint.restore_job";
 pub const JOB_TOKEN_FIELD: &str = "entrypoint.restore_job";
 
 /// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
+///
+/// Earlier releases reject a record with a field that they do not know. Each later field is therefore written only when
+/// it is needed, and is removed when the job ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreJob {
@@ -31,9 +34,8 @@ pub struct RestoreJob {
     pub requested_at: Utc,
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// The store that holds the backup, if it belongs to another cluster. Earlier releases reject a record with this
-    /// field, so they never restore their own backup with the same id by mistake. The field is removed when the job
-    /// ends.
+    /// The store that holds the backup, if it belongs to another cluster. Earlier releases do not know this field, so
+    /// they never restore their own backup with the same id by mistake.
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
     pub source_store: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.
@@ -44,6 +46,23 @@ pub struct RestoreJob {
     #[serde(rename = "tries")]
     pub times_found_corrupt: u32,
     pub state: RestoreJobState,
+    /// The names that Qdrant keeps clients from using or taking (`patches/0012-closed-for-restore`).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub closed: BTreeSet<CollectionName>,
+    /// Whether the replaced collections are deleted first, so that the restored ones can have their names.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub keeps_names: bool,
+    /// The backup of the replaced collections; `None` if the job makes none.
+    #[serde(rename = "undo", default, skip_serializing_if = "Option::is_none")]
+    pub undo_backup: Option<UndoBackup>,
+}
+
+/// The backup that a job makes before it deletes a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UndoBackup {
+    Pending,
+    Made(BackupId),
 }
 
 /// Another cluster's store that a job restores from.
@@ -70,13 +89,21 @@ pub struct JobCollection {
     #[serde(rename = "then")]
     pub name_takeover: NameTakeover,
     /// The existing collection that `then` applies to, if it differs from `from` because an alias has moved since the
-    /// backup. Earlier releases reject a record with this field, so it is dropped when the job ends.
+    /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "present")]
     pub existing_collection: Option<CollectionName>,
+    /// The aliases that a collection with its own name gets at the end.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub aliases: BTreeSet<CollectionName>,
 }
 
 impl JobCollection {
+    /// Whether the job deletes an existing collection for this one.
+    pub fn replaces(&self) -> bool {
+        matches!(self.name_takeover, NameTakeover::ReplaceExisting { .. })
+    }
+
     /// The name of the existing collection that [`JobCollection::name_takeover`] applies to.
     pub fn existing_name(&self) -> &CollectionName {
         self.existing_collection
@@ -106,16 +133,17 @@ pub enum JobCollectionState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NameTakeover {
-    /// Any existing collection is left untouched, and no alias points to the restored one.
+    /// Any existing collection is left untouched.
     #[serde(rename = "nothing")]
     NoTakeover,
-    /// No collection has the original name. That name and its former aliases become aliases of the restored collection.
+    /// No collection has the original name, but Qdrant cannot close it. That name and its former aliases become aliases
+    /// of the restored collection.
     #[serde(rename = "name")]
     AliasUnusedOriginalName,
     /// The existing collection stays, and its aliases move to the restored one.
     #[serde(rename = "switch")]
     SwitchAlias,
-    /// The existing collection is deleted at the end, and its name and aliases point to the restored one.
+    /// The existing collection is deleted, and its name and aliases lead to the restored one.
     #[serde(rename = "replace")]
     ReplaceExisting {
         /// Qdrant's uuid of the existing collection, so that a recreated one of the same name is not deleted.
@@ -154,6 +182,13 @@ impl RestoreJob {
     pub fn source_store_message_suffix(&self) -> String {
         let source = self.source_store.as_ref();
         source.map_or_else(String::new, |source| format!(" in {}", source.url))
+    }
+
+    /// The existing collections that the job deletes.
+    pub fn replaced_collections(&self) -> impl Iterator<Item = &CollectionName> {
+        let pieces = self.collections.values();
+        let replacing = pieces.filter(|piece| piece.replaces());
+        replacing.map(JobCollection::existing_name)
     }
 
     /// The collections that the job has started and may still delete. Backups exclude them.

@@ -77,6 +77,9 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "other_stores")]
     pub can_restore_from_other_stores: bool,
+    /// Whether the task's Qdrant can close names during a restore (patch 0012). Older images do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closes_names: Option<bool>,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "mixes_tls")]

@@ -41,6 +41,9 @@ pub struct RestoreProgress {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "bad")]
     pub corrupt_collections: BTreeSet<(BackupId, CollectionName)>,
+    /// The aliases that the restore is about to create. Qdrant keeps clients from creating collections with these names.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub closed: BTreeSet<CollectionName>,
     /// Whether the cluster may serve. Once set, it is never cleared.
     #[serde(default)]
     pub finished: bool,
@@ -132,6 +135,7 @@ mod tests {
             ]),
             fallback_backups: Default::default(),
             corrupt_collections: Default::default(),
+            closed: Default::default(),
             times_found_corrupt: 1,
             abandoned_backups: "20260228T093000Z".parse().into_iter().collect(),
             finished,

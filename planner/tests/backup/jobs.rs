@@ -46,6 +46,7 @@ fn piece(from: &str, name_takeover: NameTakeover) -> JobCollection {
         name_in_backup: name(from),
         state: JobCollectionState::NotStarted,
         name_takeover,
+        aliases: Default::default(),
     }
 }
 
@@ -70,6 +71,9 @@ fn job() -> RestoreJob {
         ]),
         times_found_corrupt: 0,
         state: RestoreJobState::Running,
+        closed: Default::default(),
+        keeps_names: false,
+        undo_backup: None,
     }
 }
 
@@ -101,7 +105,7 @@ fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
             }
             JobStep::AssignAliases => with_job_state(&now, RestoreJobState::Finished),
             JobStep::Ended => break,
-            JobStep::RollBack(..) => panic!("{now:?}"),
+            _ => panic!("{now:?}"),
         };
     }
     let said: Vec<&str> = steps.iter().map(String::as_str).collect();

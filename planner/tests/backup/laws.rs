@@ -93,6 +93,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
         let made = |trigger, covers_all_collections| {
             BackupState::Finished(BackupContents {
                 trigger,
+                is_undo_backup: false,
                 covers_all_collections,
                 generation: generation(1),
                 newer_qdrant_version: None,

@@ -39,6 +39,9 @@ fn job() -> RestoreJob {
         collections: BTreeMap::new(),
         times_found_corrupt: 0,
         state: RestoreJobState::Running,
+        closed: Default::default(),
+        keeps_names: false,
+        undo_backup: None,
     }
 }
 
@@ -176,6 +179,7 @@ fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
     let existing = ExistingCollections {
         uuids: [(name("v1"), Some("uuid".to_owned()))].into(),
         aliases: [(name("live"), name("v1"))].into(),
+        ..ExistingCollections::default()
     };
     let replace = RestoreRequest {
         replace_existing: true,

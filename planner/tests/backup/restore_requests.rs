@@ -37,6 +37,7 @@ fn there(names: &[&str]) -> ExistingCollections {
             .map(|first| ("live".into(), sample::name(first)))
             .into_iter()
             .collect(),
+        ..ExistingCollections::default()
     }
 }
 
@@ -74,7 +75,7 @@ fn beside(name: &str) -> String {
 }
 
 #[test]
-fn a_missing_collection_is_restored_under_a_new_name_and_aliased_at_the_end() {
+fn without_closed_names_a_missing_collection_gets_its_name_as_an_alias() {
     let all = made(&of(None, None), &there(&["other"]));
     let books = triple(
         &beside("books"),

@@ -38,6 +38,9 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
             .unwrap(),
         times_found_corrupt: 0,
         state: RestoreJobState::Running,
+        closed: Default::default(),
+        keeps_names: false,
+        undo_backup: None,
     };
     let disk = |free| Usage {
         used_bytes: (1000 - free) * MIB,

@@ -216,6 +216,29 @@ fn only_the_restores_own_unfinished_collections_may_be_deleted() {
 }
 
 #[test]
+fn only_an_empty_collection_makes_way_for_an_alias() {
+    let mut record = record();
+    record.closed.insert(name("docs"));
+    let may = |record: &RestoreProgress, number, of: &str, points| {
+        disaster_recovery::may_delete_for_alias(record, &generation(number), &name(of), points)
+    };
+    assert_eq!(may(&record, 2, "docs", 0), Ok(()));
+    let finished = marked_finished(&record);
+    assert!(finished.closed.is_empty());
+    for (refused, why) in [
+        (may(&record, 2, "docs", 1), DeletionRefusal::HasPoints(1)),
+        (may(&record, 2, "other", 0), DeletionRefusal::NameNotNeeded),
+        (may(&record, 3, "docs", 0), DeletionRefusal::OtherGeneration),
+        (
+            may(&finished, 2, "docs", 0),
+            DeletionRefusal::RestoreFinished,
+        ),
+    ] {
+        assert_eq!(refused, Err(why));
+    }
+}
+
+#[test]
 fn the_restore_waits_for_all_desired_tasks_until_the_timeout() {
     let mut view = cluster();
     view.desired_tasks = Some(4);

@@ -232,6 +232,7 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
         id,
         state: BackupState::Finished(BackupContents {
             trigger: BackupTrigger::Scheduled,
+            is_undo_backup: false,
             covers_all_collections: true,
             generation: generation(1),
             newer_qdrant_version: None,

@@ -182,6 +182,15 @@ fn a_restore_claim_is_not_formed_in_manual_restore_mode() {
 }
 
 #[test]
+fn an_operators_choice_starts_the_restore_but_shortens_no_timeout() {
+    let mut scene = lost();
+    scene.settings.auto_restore = false;
+    scene.store().has_restore_choice = true;
+    assert!(!claims(&scene.rounds(COMPLETE - 1)));
+    assert!(claims(&scene.round()));
+}
+
+#[test]
 fn no_task_serves_until_the_restore_is_recorded_as_finished() {
     for restored in [unknown(), Observed::Known(false)] {
         let mut scene = member();

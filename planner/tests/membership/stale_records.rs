@@ -91,6 +91,7 @@ fn store(heartbeat: u64) -> Store {
         own_heartbeat_seen: true,
         has_backups: Some(false),
         clean_shutdown: None,
+        has_restore_choice: false,
     }
 }
 

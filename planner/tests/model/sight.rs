@@ -115,6 +115,7 @@ impl World {
             own_heartbeat_seen: own.is_some_and(|own| own.counter == task.heartbeat),
             has_backups: Some(files.backups && self.sabotage != Sabotage::Blind),
             clean_shutdown: files.ended(),
+            has_restore_choice: false,
         })
     }
 
@@ -219,6 +220,7 @@ impl World {
             corrupt_collections: Default::default(),
             times_found_corrupt: 0,
             abandoned_backups: BTreeSet::new(),
+            closed: BTreeSet::new(),
             finished,
             loss_accepted_by: None,
         };

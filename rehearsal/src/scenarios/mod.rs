@@ -34,6 +34,7 @@ mod released;
 mod repairing;
 mod rescue;
 mod restore_beside;
+mod restore_in_use;
 mod restore_interrupted;
 mod restore_many;
 mod restore_resize;
@@ -200,6 +201,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &restore_resize::SCENARIO,
     &restore_beside::SCENARIO,
     &restore_under_writers::SCENARIO,
+    &restore_in_use::SCENARIO,
     &insert_during_snapshot::SCENARIO,
     &first_write::SCENARIO,
     &early_writes::SCENARIO,

@@ -55,7 +55,7 @@ fn real(real: &mut Setup) {
 }
 
 /// Runs a command as from a laptop, and returns its output.
-async fn command(task: &Task, arguments: &[&str]) -> Result<String> {
+pub(super) async fn command(task: &Task, arguments: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(&task.program);
     command.env_clear().env("QDRANT_API_KEY", &task.api_key);
     command.arg(format!("--url=http://{}:6336", task.address));

@@ -153,7 +153,7 @@ async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<()
 }
 
 /// Waits until the job has ended.
-async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob, Failure> {
+pub(super) async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob, Failure> {
     let limit = std::time::Instant::now() + RESTORED;
     loop {
         let there = now(world, job).await;

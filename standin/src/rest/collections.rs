@@ -10,7 +10,7 @@ use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Api, Timeout, indexes, timed};
+use super::{Api, Timeout, closed, indexes, timed};
 use crate::config;
 use crate::data;
 use crate::error::ApiError;
@@ -131,6 +131,8 @@ pub(super) async fn create(
 ) -> Response {
     timed(async {
         let timeout = timeout.get()?;
+        api.node
+            .read(|inner| closed::admit_creation(&inner.model, &name, &request))?;
         let peers: Vec<u64> = api
             .node
             .read(|inner| inner.model.peers.keys().copied().collect());

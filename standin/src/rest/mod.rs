@@ -1,6 +1,7 @@
 //! The stand-in's REST API: the routes that the entrypoint relies on, with Qdrant's response format.
 
 mod aliases;
+mod closed;
 mod cluster;
 mod collections;
 mod indexes;
@@ -142,6 +143,7 @@ pub(crate) fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
             "/collections/{name}/snapshots/recover",
             put(snapshots::recover_collection),
         )
+        .route_layer(middleware::from_fn_with_state(api.clone(), closed::guard))
         .layer(middleware::from_fn_with_state(api.clone(), check_key))
         .layer(DefaultBodyLimit::max(32 << 20))
         .with_state(api)

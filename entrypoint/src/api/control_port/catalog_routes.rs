@@ -1,5 +1,5 @@
-//! The routes that list, request, pin and verify backups. All but the requests need only the store, so a task serves
-//! them even before it has joined the cluster.
+//! The routes that list, request, pin, delete and verify backups. All but requests and deletions need only the store,
+//! so a task serves them even before it has joined the cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::overview_routes::ForwardQuery;
 use super::restore_routes::{Membership, fetch_from_leader, is_leader};
 use super::{Caller, OperatorNameQuery, Shared};
+use crate::backup::delete::{ensure_deletable, mark_deleted};
 use crate::backup::error::RequestRejection;
 use crate::backup::inventory::{BackupDetails, CatalogResponse, RequestProgress};
 use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
@@ -133,7 +134,7 @@ pub(super) struct PinRequest {
 pub(super) struct PinResult {
     /// What was done, or would happen.
     done: String,
-    /// In a dry run, whether retention would delete the backup without its pin.
+    /// In a dry run, whether the backup would be deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     would_delete: Option<bool>,
 }
@@ -166,19 +167,50 @@ pub(super) async fn pin(
     }))
 }
 
-/// Unknown parameters are refused, so that a misspelled `dry_run` does not remove the pin.
 #[derive(Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct UnpinQuery {
+pub(super) struct RemovalQuery {
     /// Your name, recorded with the change.
     owner: Option<String>,
-    /// Report whether retention would delete the backup, without changing anything.
+    /// Report what would happen to the backup, without changing anything.
     dry_run: Option<bool>,
 }
 
+/// Deletes a manual backup.
+#[utoipa::path(delete, path = "/v1/catalog/{backup}", operation_id = "delete_backup", params(BackupPathParams, RemovalQuery), responses(
+    (status = 200, description = "The backup is marked for deletion, or the result of a dry run", body = PinResult),
+    (status = 404, description = "The backup does not exist"),
+    (status = 409, description = "The backup is not a finished manual one, is pinned, or a restore is running"),
+    (status = 503, description = "The store or the cluster metadata is unavailable"),
+))]
+pub(super) async fn delete(
+    State(shared): State<Shared>,
+    caller: Caller,
+    Path(path): Path<BackupPathParams>,
+    Query(query): Query<RemovalQuery>,
+) -> Result<Json<PinResult>, CatalogErrorResponse> {
+    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let store = shared.backups.inventory.store();
+    ensure_deletable(store, &shared.qdrant, &ours, backup).await?;
+    if query.dry_run == Some(true) {
+        return Ok(Json(PinResult {
+            done: format!("backup {backup} would be deleted"),
+            would_delete: Some(true),
+        }));
+    }
+    let task = shared.shared_state.borrow().status.task.clone();
+    mark_deleted(store, &ours, backup, &task).await?;
+    let owner = query.owner.as_deref().unwrap_or("unknown");
+    let what = format!("deleted backup {backup}");
+    caller.record_change(owner, &what).await;
+    Ok(Json(PinResult {
+        done: format!("backup {backup} is deleted; its files are removed after the next backup"),
+        would_delete: None,
+    }))
+}
+
 /// Removes a backup's pin, so that retention applies to it again.
-#[utoipa::path(delete, path = "/v1/catalog/{backup}/pin", operation_id = "unpin_backup", params(BackupPathParams, UnpinQuery), responses(
+#[utoipa::path(delete, path = "/v1/catalog/{backup}/pin", operation_id = "unpin_backup", params(BackupPathParams, RemovalQuery), responses(
     (status = 200, description = "The pin is removed, or the result of a dry run", body = PinResult),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "The backup is not pinned"),
@@ -188,7 +220,7 @@ pub(super) async fn unpin(
     State(shared): State<Shared>,
     caller: Caller,
     Path(path): Path<BackupPathParams>,
-    Query(query): Query<UnpinQuery>,
+    Query(query): Query<RemovalQuery>,
 ) -> Result<Json<PinResult>, CatalogErrorResponse> {
     let (backup, ours) = (path.id()?, store_id(&shared)?);
     let inventory = &shared.backups.inventory;
@@ -363,6 +395,7 @@ pub(super) async fn request_progress(
     details,
     pin,
     unpin,
+    delete,
     verify,
     request_backup,
     requested_backup,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, MatchedPath, Query, Request, State};
 use axum::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use super::access::{Access, Credential};
 use super::overview_routes::FORWARDED_CANARY_PATH;
 use super::refusal::Refusal;
-use super::{Caller, Shared, limits, origin};
+use super::{Caller, Shared, limits, openapi, origin};
 
 /// Who may call a route, and which limits apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,7 @@ pub(super) async fn enforce_route_policy(
         return Ok(next.run(request).await);
     }
     let mut request = limits::read_limited_body(request).await?;
+    check_query_parameters(&request)?;
     let caller = Caller::new(&shared, credential, peer, request.headers(), is_forwarded);
     request.extensions_mut().insert(caller);
     // The server drops this future if the client disconnects. A change must not stop halfway or go unrecorded.
@@ -69,6 +70,21 @@ pub(super) async fn enforce_route_policy(
         let why = format!("the request failed and may have taken effect: {error}\n");
         (StatusCode::INTERNAL_SERVER_ERROR, why).into_response()
     }))
+}
+
+/// Refuses a parameter that the route would ignore, because its sender expects another change, or none.
+fn check_query_parameters(request: &Request) -> Result<(), Refusal> {
+    let Query(given) = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
+        .map_err(|why| Refusal::BodyUnreadable(why.body_text()))?;
+    if given.is_empty() {
+        return Ok(());
+    }
+    let path = request.extensions().get::<MatchedPath>();
+    let known = openapi::query_parameters(request.method(), path.map_or("", MatchedPath::as_str));
+    match given.into_iter().find(|(name, _)| !known.contains(name)) {
+        Some((name, _)) => Err(Refusal::UnknownParameter(name)),
+        None => Ok(()),
+    }
 }
 
 fn authorize(

@@ -56,6 +56,7 @@ const TABLE: &[(&str, &str, Passes)] = &[
     ("POST", "/v1/canary", MANAGE),
     ("POST", "/v1/pause", MANAGE),
     ("DELETE", "/v1/pause", MANAGE),
+    ("DELETE", "/v1/catalog/{backup}", MANAGE),
     ("POST", "/v1/catalog/{backup}/pin", MANAGE),
     ("DELETE", "/v1/catalog/{backup}/pin", MANAGE),
     ("POST", "/v1/verifications", MANAGE),

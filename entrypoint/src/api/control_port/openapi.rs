@@ -2,6 +2,7 @@
 //! [`RoutePolicy`].
 
 use axum::Json;
+use axum::http::Method;
 use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
 
@@ -61,8 +62,7 @@ pub(super) fn document() -> Value {
     }
     let mut document = json!(api);
     for route in routes::all() {
-        let method = route.method.as_str().to_ascii_lowercase();
-        let pointer = format!("/paths/{}/{method}", route.path.replace('/', "~1"));
+        let pointer = operation_pointer(&route.method, route.path);
         if let Some(Value::Object(operation)) = document.pointer_mut(&pointer) {
             complete(operation, route.policy);
         }
@@ -76,6 +76,21 @@ pub(super) fn document() -> Value {
         components.insert("securitySchemes".to_owned(), schemes);
     }
     document
+}
+
+fn operation_pointer(method: &Method, path: &str) -> String {
+    let method = method.as_str().to_ascii_lowercase();
+    format!("/paths/{}/{method}", path.replace('/', "~1"))
+}
+
+/// The names of a route's query parameters.
+pub(super) fn query_parameters(method: &Method, path: &str) -> Vec<String> {
+    let document = document();
+    let parameters = document.pointer(&(operation_pointer(method, path) + "/parameters"));
+    let parameters = parameters.and_then(Value::as_array).into_iter().flatten();
+    let in_query = parameters.filter(|it| it.get("in").is_some_and(|place| place == "query"));
+    let names = in_query.filter_map(|it| it.get("name")?.as_str());
+    names.map(str::to_owned).collect()
 }
 
 /// Adds the security requirement and the refusals to an operation.
@@ -138,7 +153,10 @@ fn refusals(policy: RoutePolicy) -> Vec<(u16, String)> {
         RoutePolicy::Manage => {
             let seconds = BODY_TIMEOUT.as_secs();
             vec![
-                (400, "The body is unreadable or is not JSON.".to_owned()),
+                (
+                    400,
+                    "The body is unreadable or is not JSON, or a parameter is unknown.".to_owned(),
+                ),
                 needs("manage"),
                 origin,
                 (408, format!("The body did not arrive within {seconds} s.")),

@@ -27,6 +27,10 @@ pub(super) enum Refusal {
     BodyTimedOut,
     #[error("invalid request: {0}")]
     BodyUnreadable(String),
+    #[error(
+        "this route has no query parameter {0:?}, so nothing was changed; see /v1/openapi.json"
+    )]
+    UnknownParameter(String),
 }
 
 impl IntoResponse for Refusal {
@@ -46,7 +50,7 @@ impl IntoResponse for Refusal {
             ),
             Self::BodyTooLarge => (StatusCode::PAYLOAD_TOO_LARGE, None),
             Self::BodyTimedOut => (StatusCode::REQUEST_TIMEOUT, None),
-            Self::BodyUnreadable(_) => (StatusCode::BAD_REQUEST, None),
+            Self::BodyUnreadable(_) | Self::UnknownParameter(_) => (StatusCode::BAD_REQUEST, None),
         };
         let mut response = (code, format!("{self}\n")).into_response();
         response.headers_mut().extend(header);

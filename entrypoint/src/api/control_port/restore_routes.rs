@@ -1,20 +1,21 @@
 //! The routes that start, cancel and show restores. Any member writes a request to the cluster metadata itself. Only
 //! the leader knows the progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use planner::alarms::AlarmName;
 use planner::backup::restore::decision::RestoreChoice;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NameTakeover, RestoreJob};
 use serde::Deserialize;
 use serde_json::Value;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
 use super::{Caller, Shared};
@@ -46,6 +47,12 @@ pub(super) struct StartRestore {
     /// Delete the existing collections, and make their names aliases of the restored ones.
     #[serde(default)]
     replace: bool,
+    /// With `replace`: delete them first, so that the restored ones get their names. Clients get 503 meanwhile.
+    #[serde(default)]
+    keep_name: bool,
+    /// With `replace`: do not back them up first.
+    #[serde(default)]
+    no_backup: bool,
     /// Accept the loss of collections that cannot be restored, and serve the rest.
     #[serde(default)]
     accept_loss: bool,
@@ -74,10 +81,20 @@ struct StartedRestore {
     decision: Option<Value>,
     /// In a dry run, the collections that would be deleted, if there are any.
     deletes: Option<Vec<CollectionToDelete>>,
+    /// In a dry run, the points in the backup, by the name of the restored collection.
+    points: Option<BTreeMap<String, u64>>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DryRunQuery {
+    /// The same as `dry_run` in the body.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// Starts a restore, or decides a disaster recovery that is waiting.
-#[utoipa::path(post, path = "/v1/restores", operation_id = "start_restore", request_body = StartRestore, responses(
+#[utoipa::path(post, path = "/v1/restores", operation_id = "start_restore", params(DryRunQuery), request_body = StartRestore, responses(
     (status = 200, description = "The result of a dry run", body = StartedRestore),
     (status = 202, description = "The request is recorded", body = StartedRestore),
     (status = 404, description = "The backup or collection does not exist"),
@@ -87,9 +104,10 @@ struct StartedRestore {
 pub(super) async fn start(
     State(shared): State<Shared>,
     caller: Caller,
+    Query(query): Query<DryRunQuery>,
     Json(body): Json<StartRestore>,
 ) -> Response {
-    let (owner, dry_run) = (body.owner.clone(), body.dry_run);
+    let (owner, dry_run) = (body.owner.clone(), body.dry_run || query.dry_run);
     let request = RestoreRequest {
         requested_by: body.owner,
         backup: body.set,
@@ -98,6 +116,8 @@ pub(super) async fn start(
         new_name: body.new_name.map(CollectionName),
         switch_alias: body.switch,
         replace_existing: body.replace,
+        keep_name: body.keep_name,
+        no_backup: body.no_backup,
         accept_loss: body.accept_loss,
         allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
@@ -116,23 +136,38 @@ pub(super) async fn start(
             store_id: status.store_id.clone(),
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
             member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
+            support: status.restore_support,
         }
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
-    let taken = match requests
-        .submit(request, here, body.expected_lost.as_ref())
-        .await
-    {
+    let expected_lost = body.expected_lost.as_ref();
+    let is_unformed = {
+        let alarms = &shared.shared_state.borrow().status.active_alarms;
+        alarms.iter().any(|it| it.name == AlarmName::RestoreWaits)
+    };
+    let taken = match is_unformed {
+        true => {
+            requests
+                .choose_before_recovery(request, &here, expected_lost)
+                .await
+        }
+        false => requests.submit(request, here, expected_lost).await,
+    };
+    let taken = match taken {
         Ok(taken) => taken,
         Err(error) => return refused(&membership, &error),
     };
+    if dry_run && is_unformed {
+        let response = RestoreResponse {
+            accepted: taken,
+            would_delete: Vec::new(),
+            points: BTreeMap::new(),
+        };
+        return Json(response).into_response();
+    }
     if dry_run {
-        return match requests.collections_to_delete(&taken).await {
-            Ok(would_delete) => Json(RestoreResponse {
-                accepted: taken,
-                would_delete,
-            })
-            .into_response(),
+        return match requests.dry_run_response(taken).await {
+            Ok(response) => Json(response).into_response(),
             Err(error) => refused(&membership, &error),
         };
     }
@@ -167,6 +202,7 @@ fn describe_job(job: &RestoreJob) -> String {
         .collections
         .iter()
         .map(|(name, piece)| match piece.name_takeover {
+            NameTakeover::NoTakeover if piece.name_in_backup == *name => name.to_string(),
             NameTakeover::NoTakeover => format!("{} as {name}", piece.name_in_backup),
             NameTakeover::AliasUnusedOriginalName => piece.existing_name().to_string(),
             NameTakeover::SwitchAlias => format!(

@@ -52,6 +52,7 @@ pub(super) fn all() -> Vec<Route> {
 
         get("/v1/catalog", RateLimitedStoreRead, catalog_routes::list),
         get("/v1/catalog/{backup}", RateLimitedStoreRead, catalog_routes::details),
+        delete("/v1/catalog/{backup}", Manage, catalog_routes::delete),
         post("/v1/catalog/{backup}/pin", Manage, catalog_routes::pin),
         delete("/v1/catalog/{backup}/pin", Manage, catalog_routes::unpin),
         post("/v1/verifications", Manage, catalog_routes::verify),

@@ -85,6 +85,7 @@ function backupView({ id, details, error }) {
   const actions = [
     actionButton('Verify', () => verifyAction(details)),
     pin ? actionButton('Unpin', () => unpinAction(id)) : actionButton('Pin', () => pinAction(id)),
+    details.manual && !pin && actionButton('Delete', () => deleteBackupAction(id)),
   ];
   return [
     div('row', title, div('buttons end', actions)),

@@ -1,5 +1,5 @@
 // @ts-check
-// Making, verifying, pinning and unpinning a backup.
+// Making, verifying, pinning, unpinning and deleting a backup.
 
 /** @returns {Action} */
 function backUpAction() {
@@ -10,7 +10,7 @@ function backUpAction() {
       return {
         does: [
           `The cluster backs up ${collections ? plural(collections.length, 'collection') : 'all collections'} and keeps serving.`,
-          'Retention does not delete a manual backup.',
+          'A manual backup is kept until you delete it.',
         ],
         loses: [],
         verb: 'Back up',
@@ -125,6 +125,30 @@ function unpinAction(id) {
         async run(owner) {
           await request('DELETE', withQuery(route, { owner }));
           showResult('ok', 'Backup unpinned', `Retention applies to backup ${id} again.`);
+        },
+      };
+    },
+  };
+}
+
+/**
+ * @param {string} id
+ * @returns {Action}
+ */
+function deleteBackupAction(id) {
+  return {
+    title: `Delete backup ${id}`,
+    async plan() {
+      await request('DELETE', withQuery(backupRoute(id), { dry_run: 'true' }));
+      return {
+        does: ['Its files are removed after the next backup.'],
+        loses: [`Backup ${id}.`],
+        verb: 'Delete',
+        typed: id,
+        async run(owner) {
+          await request('DELETE', withQuery(backupRoute(id), { owner }));
+          await selectBackup(null);
+          showResult('ok', 'Backup deleted', `Backup ${id} can no longer be restored.`);
         },
       };
     },

@@ -50,7 +50,7 @@ function acceptRestores(restores) {
  */
 function restoreOperation({ token, by, set, pieces, state: phase }, { activity = '', bytes: count }) {
   const names = Object.entries(pieces).map(([name, { from, then }]) =>
-    then === 'nothing' ? `${from} as ${name}` : from,
+    then === 'nothing' && name !== from ? `${from} as ${name}` : from,
   );
   const what = `${names.join(', ')} from backup ${set}, requested by ${by}.`;
   /** @type {Pick<Operation, 'id' | 'kind'>} */
@@ -95,6 +95,13 @@ function newerQdrantOption() {
 function restoreAction(backup, collection) {
   const deleted = collection.exists === false;
   const inPlace = el('input', { type: 'radio', name: 'target', checked: deleted && '' });
+  const keepName = el('input', { type: 'checkbox' });
+  const keepNameField = el(
+    'label',
+    { class: 'choice' },
+    keepName,
+    'Keep it a collection, not an alias: it is unavailable during the restore (--keep-name)',
+  );
   const beside = el('input', { type: 'radio', name: 'target', checked: !deleted && '' });
   const newName = el('input', { value: `${collection.name}-restored`, autocapitalize: 'none', spellcheck: 'false' });
   const nameField = field('New name', newName);
@@ -104,17 +111,19 @@ function restoreAction(backup, collection) {
     el('label', { class: 'choice' }, inPlace, `Under its own name${deleted ? '' : ', replacing the live collection'}`),
     el('label', { class: 'choice' }, beside, 'Under another name'),
   );
-  const showNameField = () => {
+  const showFields = () => {
     nameField.hidden = inPlace.checked;
+    keepNameField.hidden = deleted || !inPlace.checked;
   };
-  options.addEventListener('input', showNameField);
-  showNameField();
+  options.addEventListener('input', showFields);
+  showFields();
   const newer = newerQdrantOption();
   return {
     title: `Restore ${collection.name}`,
-    options: [options, nameField, newer.control],
+    options: [options, nameField, keepNameField, newer.control],
     plan() {
-      if (inPlace.checked) return planRestore(backup, collection, undefined, newer.fields());
+      const keep = keepName.checked && { keep_name: true };
+      if (inPlace.checked) return planRestore(backup, collection, undefined, { ...newer.fields(), ...keep });
       if (!newName.value.trim()) throw new Error('Enter a name for the restored collection.');
       return planRestore(backup, collection, newName.value.trim(), newer.fields());
     },
@@ -125,7 +134,7 @@ function restoreAction(backup, collection) {
  * @param {string} backup
  * @param {BackedUpCollection} collection
  * @param {string | undefined} newName
- * @param {{newer_qdrant?: boolean}} options
+ * @param {{newer_qdrant?: boolean, keep_name?: boolean}} options
  * @returns {Promise<Plan>}
  */
 async function planRestore(backup, collection, newName, options) {
@@ -146,12 +155,15 @@ async function planRestore(backup, collection, newName, options) {
   const does = [
     [code(piece.from), `${size} is restored as of ${backupTime(job.set)} into the new collection `, code(name), '.'],
   ];
-  if (piece.then !== 'nothing')
+  if (job.keeps_names || (piece.then === 'nothing' && !newName)) does.push('Clients get 503 for it until then.');
+  else if (piece.then !== 'nothing')
     does.push([code(collection.name), ' then becomes its alias, so reads and writes need no change.']);
+  const when = job.keeps_names ? 'first, once the backup is verified' : 'last, after the restored data is checked';
   const loses = replaced
     ? [
         deletionText(deletes?.find((deleted) => deleted.name === replaced) ?? { name: replaced, points: null }),
-        'All writes to it since the backup are lost. It is deleted last, after the restored data is checked.',
+        `All writes to it since the backup are lost. It is deleted ${when}.`,
+        job.undo ? 'If it has all its shards, it is backed up before, so you can undo this.' : 'It is not backed up.',
       ]
     : [];
   return {
@@ -162,7 +174,7 @@ async function planRestore(backup, collection, newName, options) {
     subject: [job.set, job.pieces],
     async run(owner) {
       // Without `replace`, the cluster refuses if a client has created the collection since the dry run.
-      const consent = replaced && { replace: true, expected_lost: [replaced] };
+      const consent = replaced ? { replace: true, expected_lost: [replaced] } : { keep_name: undefined };
       /** @type {RestoreAnswer} */
       const started = await requestJson('POST', 'restores', { ...target, ...consent, set: job.set, owner });
       if (started.job) followRestore(started.job);
@@ -184,12 +196,15 @@ function cancelRestoreAction() {
         code(name),
         ' is deleted.',
       ]);
+      const live = job.keeps_names
+        ? 'The collection that it replaces may already be deleted. The result then names the backup that has it.'
+        : 'The live collections stay as they are.';
       return {
         does: [
           `The restore from backup ${job.set}, requested by ${job.by}, stops.`,
           naming
             ? 'It is in its last step: the restored collections stay, and one that it replaces may already be deleted.'
-            : 'The live collections stay as they are.',
+            : live,
         ],
         loses: naming ? [] : created,
         verb: 'Cancel restore',

@@ -10,13 +10,8 @@ function verdict({ cluster, nodes, alarms, restore, unknown, told_by }) {
   const critical = alarms.filter((alarm) => alarm.severity === 'critical');
   const elsewhere = nodes.slice(1).filter((node) => node.critical);
   const failing = nodes.filter((node) => ['hung', 'unsure', 'dead'].includes(node.state)).length;
-  if (recoveryNeedsDecision()) return ['bad', 'The cluster is not serving', 'Disaster recovery waits for an operator.'];
-  if (alarms.some((alarm) => alarm.name === 'restore_waits')) {
-    const detail =
-      'No button or command can start this recovery. If ENTRYPOINT_RESTORE is `wait`, set it to `auto` and deploy ' +
-      'the service. Otherwise, repair the store as the alarm describes.';
-    return ['bad', 'The cluster is not serving', detail];
-  }
+  if (recoveryNeedsDecision() || alarms.some((alarm) => alarm.name === 'restore_waits'))
+    return ['bad', 'The cluster is not serving', 'Disaster recovery waits for an operator.'];
   if (restore) return ['busy', 'Restore in progress', restore];
   if (critical.length) {
     return ['bad', critical.length > 1 ? `${critical.length} critical alarms` : 'Critical alarm', critical[0].text];
@@ -110,9 +105,10 @@ function drawAlarms({ alarms }) {
       para(words(alarm.text)),
       soft(alarm.meaning),
       para(el('b', null, 'Action: '), words(alarm.action)),
+      alarm.name === 'restore_waits' && div('buttons', actionButton('Choose a backup', chooseBackupAction)),
       el('small', null, runbookLink(alarm.name, `Runbook: ${alarm.name}`)),
     );
-  draw('alarms', alarms, () => alarms.length > 0 && [el('h2', null, 'Alarms'), alarms.map(card)]);
+  draw('alarms', [alarms, state.access], () => alarms.length > 0 && [el('h2', null, 'Alarms'), alarms.map(card)]);
 }
 
 /**

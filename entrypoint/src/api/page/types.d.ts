@@ -125,6 +125,7 @@ interface BackupDetails {
   set: string;
   qdrant: string;
   bytes: number;
+  manual?: boolean;
   pin: { by: string; why: string } | null;
   collections: BackedUpCollection[];
 }
@@ -181,6 +182,9 @@ interface RestoreJob {
   set: string;
   pieces: Record<string, RestorePiece>;
   state: 'running' | 'naming' | 'finished' | { undoing?: string; failed?: string };
+  closed?: string[];
+  keeps_names?: boolean;
+  undo?: 'pending' | { made: string };
 }
 
 interface RestorePiece {

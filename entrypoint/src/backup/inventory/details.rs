@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 use planner::backup::folder::{RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::names::CollectionName;
-use planner::records::backup::ManifestCollection;
 use planner::records::backup::ids::BackupId;
+use planner::records::backup::{BackupTrigger, ManifestCollection};
 use planner::time::Utc;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -27,6 +27,8 @@ pub(crate) struct BackupDetails {
     /// The Qdrant version that created the backup.
     qdrant: String,
     bytes: u64,
+    /// Whether an operator or a restore requested the backup. Only such a backup can be deleted.
+    manual: bool,
     pin: Option<PinDetails>,
     pub collections: Vec<CollectionDetails>,
 }
@@ -99,6 +101,7 @@ impl Inventory {
             ended: manifest.ended,
             qdrant: manifest.provenance.qdrant_version,
             bytes: contents.bytes,
+            manual: manifest.trigger == BackupTrigger::Manual,
             pin,
             collections: collections.collect(),
         })
@@ -106,16 +109,11 @@ impl Inventory {
 }
 
 fn collection(entry: ManifestCollection, corrupt: bool) -> CollectionDetails {
-    let points = entry
-        .files
-        .iter()
-        .map(|file| file.points_after_snapshot.points);
+    let points = entry.points();
     let bytes = entry.files.iter().map(|file| file.bytes);
     CollectionDetails {
         name: entry.name,
-        points: entry
-            .has_all_shards
-            .then(|| points.fold(0, u64::saturating_add)),
+        points,
         bytes: bytes.fold(0, u64::saturating_add),
         complete: entry.has_all_shards,
         corrupt,

@@ -34,7 +34,10 @@ fn state(backup: &CatalogedBackup) -> String {
         BackupState::Finished(contents) => {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
-            format!("{complete}/{} complete", all.len())
+            match contents.is_undo_backup {
+                true => format!("{complete}/{} complete, before a restore", all.len()),
+                false => format!("{complete}/{} complete", all.len()),
+            }
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
         BackupState::EmptyDirectory => "empty".to_owned(),

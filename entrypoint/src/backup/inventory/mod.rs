@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::details::BackupDetails;
 pub(crate) use self::list::{CatalogResponse, ListedBackup};
-pub(crate) use self::request_progress::{RequestProgress, RequestState};
+pub(crate) use self::request_progress::{RequestProgress, RequestState, backup_for_request};
 pub(crate) use self::verification::{Verdict, VerificationStreamLine, Verified};
 use super::{BackupStore, retention_settings};
 use crate::config::Config;

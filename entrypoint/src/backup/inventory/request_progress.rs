@@ -108,7 +108,7 @@ impl Inventory {
 }
 
 /// Finds the backup that was planned for this request. The backup's timestamp is never earlier than the request's.
-async fn backup_for_request(
+pub(crate) async fn backup_for_request(
     backup_store: &BackupStore,
     token: &Token,
     at: Utc,

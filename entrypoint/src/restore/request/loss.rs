@@ -1,12 +1,11 @@
 //! What a restore request would delete, and the check that a confirmed request loses no more than its dry run showed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::names::CollectionName;
-use planner::records::{NameTakeover, RestoreJob};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
@@ -28,6 +27,9 @@ pub(crate) struct RestoreResponse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "deletes")]
     pub would_delete: Vec<CollectionToDelete>,
+    /// The points in the backup, by the name of the restored collection. Only a dry run has this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub points: BTreeMap<CollectionName, u64>,
 }
 
 /// A collection in the cluster that the request would delete.
@@ -38,16 +40,6 @@ pub(crate) struct CollectionToDelete {
     pub name: CollectionName,
     /// Qdrant's estimate. Null if the collection cannot be counted.
     pub points: Option<u64>,
-}
-
-/// The existing collections that the job deletes at its end.
-pub(super) fn collections_replaced_by_job(
-    job: &RestoreJob,
-) -> impl Iterator<Item = &CollectionName> {
-    let pieces = job.collections.values();
-    pieces
-        .filter(|piece| matches!(piece.name_takeover, NameTakeover::ReplaceExisting { .. }))
-        .map(|piece| piece.existing_name())
 }
 
 /// Fails if `lost` has a collection that the operator does not expect to lose.
@@ -70,15 +62,46 @@ pub(super) fn ensure_losses_expected<'a>(
 }
 
 impl RestoreRequests {
+    /// The response to a dry run: what `accepted` would delete, and what it would restore.
+    pub(crate) async fn dry_run_response(
+        &self,
+        accepted: AcceptedRequest,
+    ) -> Result<RestoreResponse, RequestError> {
+        Ok(RestoreResponse {
+            would_delete: self.collections_to_delete(&accepted).await?,
+            points: self.points_in_backup(&accepted).await?,
+            accepted,
+        })
+    }
+
+    async fn points_in_backup(
+        &self,
+        taken: &AcceptedRequest,
+    ) -> Result<BTreeMap<CollectionName, u64>, RequestError> {
+        let AcceptedRequest::ManualRestore(job) = taken else {
+            return Ok(BTreeMap::new());
+        };
+        let manifest = match &job.source_store {
+            Some(source) => {
+                let store = self.sources.open_other_store(&source.url)?;
+                store.manifest(source, job.backup).await?
+            }
+            None => self.read(job.backup).await?,
+        };
+        let points = job.collections.iter().filter_map(|(name, piece)| {
+            let entry = manifest.collection_by_name_or_alias(&piece.name_in_backup.0)?;
+            Some((name.clone(), entry.points()?))
+        });
+        Ok(points.collect())
+    }
+
     /// The collections that `taken` would delete, with their points.
-    pub(crate) async fn collections_to_delete(
+    async fn collections_to_delete(
         &self,
         taken: &AcceptedRequest,
     ) -> Result<Vec<CollectionToDelete>, RequestError> {
         let names: Vec<CollectionName> = match taken {
-            AcceptedRequest::ManualRestore(job) => {
-                collections_replaced_by_job(job).cloned().collect()
-            }
+            AcceptedRequest::ManualRestore(job) => job.replaced_collections().cloned().collect(),
             AcceptedRequest::OperatorDecision(decision) => self.cleared_by(decision).await?,
         };
         let deadline = Instant::now() + COUNT_TIMEOUT;

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use planner::backup::folder::RecordRead;
 use planner::backup::restore::capacity::check_capacity;
 use planner::backup::restore::job;
+use planner::backup::restore::protection::{RestoreSupport, with_protections};
 pub use planner::backup::restore::request::RestoreRequest;
 use planner::backup::restore::request::{
     ExistingCollections, check_requested_backup, newest_usable_backup, plan_job_collections,
@@ -38,7 +39,7 @@ pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 use super::sources::RestoreSources;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, now};
-use crate::config::{Config, RepairMode};
+use crate::config::{BackupInterval, Config, RepairMode};
 use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
@@ -58,6 +59,7 @@ pub struct LocalView {
     pub oldest_qdrant_version: Observed<String>,
     /// A member task whose version is too old to restore from another cluster's store, if there is one.
     pub member_too_old_for_other_store: Option<TaskId>,
+    pub support: RestoreSupport,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
 }
@@ -70,6 +72,7 @@ pub struct RestoreRequests {
     sources: RestoreSources,
     dry_run: bool,
     url_recovery: bool,
+    are_backups_enabled: bool,
 }
 
 impl RestoreRequests {
@@ -81,6 +84,7 @@ impl RestoreRequests {
             sources,
             dry_run: config.repair_mode == RepairMode::DryRun,
             url_recovery: config.qdrant.url_recovery,
+            are_backups_enabled: config.backups != BackupInterval::Off,
         }
     }
 
@@ -143,7 +147,7 @@ impl RestoreRequests {
                 job.backup, job.requested_by, job.requested_at
             ));
         }
-        let existing = self.existing().await?;
+        let existing = self.existing(here.support).await?;
         let (manifest, source_store) = match &request.source_store_url {
             Some(url) => self.manifest_in_other_store(url, &request, &here).await?,
             None => (self.manifest(&request, &here, &existing).await?, None),
@@ -158,8 +162,12 @@ impl RestoreRequests {
             collections: plan_job_collections(&request, &manifest, &existing)?,
             times_found_corrupt: 0,
             state: RestoreJobState::Running,
+            closed: BTreeSet::new(),
+            keeps_names: false,
+            undo_backup: None,
         };
-        loss::ensure_losses_expected(loss::collections_replaced_by_job(&job), expected_lost)?;
+        let job = with_protections(job, &request, here.support, self.are_backups_enabled)?;
+        loss::ensure_losses_expected(job.replaced_collections(), expected_lost)?;
         check_capacity(&job, &manifest, &here.disks)?;
         if !request.dry_run {
             // Reading the store takes time, so check again for a concurrent request.
@@ -184,7 +192,7 @@ impl RestoreRequests {
         Ok(AcceptedRequest::ManualRestore(job))
     }
 
-    async fn existing(&self) -> Result<ExistingCollections, RequestError> {
+    async fn existing(&self, support: RestoreSupport) -> Result<ExistingCollections, RequestError> {
         let identities = self.qdrant.collection_identities().await?.into_iter();
         let aliases = self.qdrant.aliases().await?.into_iter();
         Ok(ExistingCollections {
@@ -199,6 +207,7 @@ impl RestoreRequests {
                     )
                 })
                 .collect(),
+            support,
         })
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::restore::choose::unexpectedly_missing_collections;
 use planner::backup::restore::decision::{self, OperatorRestoreDecision, RestoreChoice};
-use planner::backup::restore::request::check_qdrant_version;
+use planner::backup::restore::request::{check_qdrant_version, newest_usable_backup};
 use planner::backup::restore::{deleted_collections, disaster_recovery};
 use planner::names::CollectionName;
 use planner::records::{self, FORMAT, RestoreProgress};
@@ -14,12 +14,50 @@ use planner::time::Utc;
 
 use super::{
     AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests, conflict, loss,
+    owner,
 };
 use crate::backup::catalog::BackupCatalog;
+use crate::backup::now;
+use crate::log::error_chain;
 use crate::qdrant::metadata;
 use crate::restore::foreign_data;
 
 impl RestoreRequests {
+    /// Handles a request while the tasks form no cluster, because they wait for an operator to choose a backup.
+    pub(crate) async fn choose_before_recovery(
+        &self,
+        mut request: RestoreRequest,
+        here: &LocalView,
+        expected_lost: Option<&BTreeSet<CollectionName>>,
+    ) -> Result<AcceptedRequest, RequestError> {
+        let by = owner(&request.requested_by)?;
+        request.validate()?;
+        if request.collection.is_some() || request.replace_existing || request.accept_loss {
+            return conflict(
+                "the cluster is lost, and waits for the backup to restore: pass only --backup ID",
+            );
+        }
+        let backup = match request.backup {
+            Some(backup) => backup,
+            None => newest_usable_backup(self.backups(here).await?.backups(), &request)?,
+        };
+        request.backup = Some(backup);
+        let at = now().ok_or_else(|| {
+            RequestError::StateUnreadable("system time is out of range".to_owned())
+        })?;
+        // The generation that restores the backup has not begun. It adopts the decision.
+        let generation = self.read(backup).await?.provenance.generation;
+        let record = disaster_recovery::initial_progress(generation);
+        let decision = self.decide(&request, record, here, by, at).await?;
+        loss::ensure_losses_expected(&decision.collections_accepted_as_lost, expected_lost)?;
+        if !request.dry_run {
+            let mut records = self.backup_store.cluster_records();
+            let stored = records.record_restore_choice(decision.clone()).await;
+            stored.map_err(|error| RequestError::StateUnreadable(error_chain(&error)))?;
+        }
+        Ok(AcceptedRequest::OperatorDecision(decision))
+    }
+
     /// Handles a request that arrives during disaster recovery.
     pub(super) async fn decide(
         &self,

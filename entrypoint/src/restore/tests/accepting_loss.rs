@@ -216,6 +216,7 @@ impl Recovery {
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
             member_too_old_for_other_store: None,
+            support: Default::default(),
             disks: Vec::new(),
         };
         self.requests.submit(request, here, None).await

@@ -90,6 +90,7 @@ impl Staging {
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
             member_too_old_for_other_store: None,
+            support: Default::default(),
             disks: Vec::new(),
         };
         let taken = self.restoring.submit(request, here, None).await;

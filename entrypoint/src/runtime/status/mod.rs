@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::ActiveAlarm;
+use planner::backup::restore::protection::RestoreSupport;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -104,6 +105,9 @@ pub struct Status {
     /// A member whose entrypoint is too old to restore from another cluster's store.
     #[serde(skip)]
     pub member_with_old_entrypoint: Option<TaskId>,
+    /// What this task and all reachable members can do for a manual restore.
+    #[serde(skip)]
+    pub restore_support: RestoreSupport,
     /// The peers that responded to this task's last probe.
     #[serde(default)]
     #[serde(rename = "hears")]
@@ -171,6 +175,7 @@ impl Status {
             reachable_peers: Default::default(),
             oldest_qdrant_version: Observed::Unknown("the task is still starting".to_owned()),
             member_with_old_entrypoint: None,
+            restore_support: RestoreSupport::default(),
             closed_to_clients_at: None,
             qdrant_process: serde_json::Value::Null,
             decision: serde_json::Value::Null,

@@ -109,6 +109,7 @@ pub fn initial_progress(generation: GenerationId) -> RestoreProgress {
         times_found_corrupt: 0,
         abandoned_backups: BTreeSet::new(),
         corrupt_collections: BTreeSet::new(),
+        closed: BTreeSet::new(),
         finished: false,
         loss_accepted_by: None,
     }
@@ -235,6 +236,7 @@ pub fn without_collections(record: &RestoreProgress, names: &[CollectionName]) -
 /// Returns the restore progress marked as finished.
 pub fn marked_finished(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
+        closed: BTreeSet::new(),
         finished: true,
         ..record.clone()
     }
@@ -381,6 +383,10 @@ pub enum DeletionRefusal {
     NotPartOfRestore,
     #[display("it is already restored")]
     CollectionRestored,
+    #[display("its name is not that of an alias in the backup")]
+    NameNotNeeded,
+    #[display("it has {_0} points")]
+    HasPoints(u64),
 }
 
 /// Checks that the restore may delete this collection. It may delete only its own unfinished collections, and only in a
@@ -403,6 +409,29 @@ pub fn may_delete_collection(
         None => Err(DeletionRefusal::NotPartOfRestore),
         Some(CollectionProgress::Done { .. }) => Err(DeletionRefusal::CollectionRestored),
         Some(CollectionProgress::Pending | CollectionProgress::Failed(_)) => Ok(()),
+    }
+}
+
+/// Checks that the restore may delete a collection that a client has created with the name of one of the backup's
+/// aliases. `points` is its exact count, freshly read.
+///
+/// # Errors
+/// [`DeletionRefusal`].
+pub fn may_delete_for_alias(
+    record: &RestoreProgress,
+    ours: &GenerationId,
+    name: &CollectionName,
+    points: u64,
+) -> Result<(), DeletionRefusal> {
+    match may_delete_collection(record, ours, name) {
+        Err(DeletionRefusal::NotPartOfRestore) if !record.closed.contains(name) => {
+            Err(DeletionRefusal::NameNotNeeded)
+        }
+        Err(DeletionRefusal::NotPartOfRestore) if points > 0 => {
+            Err(DeletionRefusal::HasPoints(points))
+        }
+        Err(DeletionRefusal::NotPartOfRestore) => Ok(()),
+        own => own,
     }
 }
 

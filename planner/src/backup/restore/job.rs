@@ -1,21 +1,20 @@
 //! Plans a manual restore: the next step, what it may delete, and what it may replace.
 //!
-//! The cluster keeps serving, so the job touches no other collection until all of its own are restored. It creates them
-//! under unused names and marks them with its token. Aliases change at the end, after which the restored collections
-//! are never deleted.
-//!
-//! Restoring in place during writes would leave replicas permanently diverged: Qdrant 1.19 has no write lock.
+//! The cluster keeps serving, so the job touches no other collection until all of its own are restored, unless it is to
+//! keep their names ([`super::protection`]). It creates its collections under unused names and marks them with its
+//! token. Aliases change at the end, after which the restored collections are never deleted.
 
 use derive_more::Display;
 
 use crate::backup::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
 };
+use crate::backup::restore::protection::has_names_to_close;
 use crate::backup::restore::replicas::COLLECTIONS_PER_BATCH;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
-use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState};
+use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState, UndoBackup};
 use crate::repair::cluster_view::ClusterView;
 
 /// The next step of a manual restore.
@@ -23,6 +22,10 @@ use crate::repair::cluster_view::ClusterView;
 pub enum JobStep {
     /// The restore job has finished or failed.
     Ended,
+    /// Verify the backup, then close the collections that give up their names.
+    CloseReplacedCollections,
+    /// Make the undo backup.
+    BackUpReplacedCollections,
     /// Record that these collections are being restored, before any of them is created.
     MarkCollectionsRestoring(Vec<CollectionName>),
     /// Restore or resume these collections.
@@ -37,6 +40,7 @@ pub enum JobStep {
 
 /// Derives the next step from the job's record.
 pub fn next_job_step(job: &RestoreJob) -> JobStep {
+    let needs_backup = job.undo_backup == Some(UndoBackup::Pending);
     match &job.state {
         RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Ended,
         RestoreJobState::AssigningAliases => JobStep::AssignAliases,
@@ -46,6 +50,10 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
                 .iter()
                 .filter(|(_, p)| p.state != JobCollectionState::NotStarted);
             JobStep::RollBack(begun.map(|(name, _)| name.clone()).collect(), why.clone())
+        }
+        RestoreJobState::Running if has_names_to_close(job) => JobStep::CloseReplacedCollections,
+        RestoreJobState::Running if job.keeps_names && needs_backup => {
+            JobStep::BackUpReplacedCollections
         }
         RestoreJobState::Running => {
             // Finish partially restored collections before starting new ones, so that only a few exist at a time.
@@ -66,6 +74,8 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
             ) {
                 (Some(names), _) => JobStep::RestoreCollections(names),
                 (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
+                // As late as possible, because the replaced collections still take writes.
+                (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
                 (None, None) => JobStep::RecheckRestoredCollections,
             }
         }
@@ -91,11 +101,17 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
         state,
         ..job.clone()
     };
+    if job.state == RestoreJobState::AssigningAliases && !job.closed.is_empty() {
+        let replaced: Vec<_> = job.replaced_collections().cloned().collect();
+        job.closed.extend(replaced);
+    }
     if job.has_ended() {
-        job.source_store = None;
-        job.collections
-            .values_mut()
-            .for_each(|piece| piece.existing_collection = None);
+        (job.source_store, job.undo_backup, job.keeps_names) = (None, None, false);
+        job.closed.clear();
+        for piece in job.collections.values_mut() {
+            piece.existing_collection = None;
+            piece.aliases.clear();
+        }
     }
     job
 }
@@ -157,6 +173,10 @@ pub enum CollectionDeletionRefusal {
     UuidChanged,
     #[display("this restore created it")]
     CreatedByThisJob,
+    #[display("it has not been backed up yet")]
+    NotBackedUp,
+    #[display("it still takes writes")]
+    OpenToClients,
 }
 
 /// Checks that the job may delete one of its own collections. `mark` is the collection's [`crate::records::MARK`],
@@ -215,6 +235,9 @@ pub fn may_replace_collection(
     {
         return Err(CollectionDeletionRefusal::NotAllRestored);
     }
+    if job.undo_backup == Some(UndoBackup::Pending) {
+        return Err(CollectionDeletionRefusal::NotBackedUp);
+    }
     if job.collections.contains_key(old) || mark == Some(&job.token) {
         return Err(CollectionDeletionRefusal::CreatedByThisJob);
     }
@@ -238,6 +261,19 @@ pub fn may_replace_collection(
             Err(CollectionDeletionRefusal::ReplaceNotRequested)
         }
     }
+}
+
+/// A restored collection that a client has deleted or recreated.
+pub fn deleted_by_client<'a>(
+    job: &'a RestoreJob,
+    uuids: &CollectionUuids,
+) -> Option<&'a CollectionName> {
+    let mut pieces = job.collections.iter();
+    let deleted = pieces.find(|(name, piece)| match &piece.state {
+        JobCollectionState::Done { uuid } => uuids.get(*name) != Some(uuid),
+        JobCollectionState::NotStarted | JobCollectionState::Restoring => false,
+    });
+    deleted.map(|(name, _)| name)
 }
 
 /// The job's collections that are missing, were replaced, or have a shard without a live Active replica. They are

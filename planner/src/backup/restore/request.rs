@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::choose::{
     DesiredCollections, SkipReason, check_qdrant_can_restore, choose_backup_to_restore,
 };
+use super::names::{own_name, unused_name};
+use super::protection::RestoreSupport;
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
@@ -41,6 +43,13 @@ pub struct RestoreRequest {
     #[serde(default)]
     #[serde(rename = "replace")]
     pub replace_existing: bool,
+    /// Delete the existing collections first, so that the restored ones get their names. Earlier releases refuse a
+    /// request with this field or the next.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_name: bool,
+    /// Delete the existing collections without backing them up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_backup: bool,
     /// Accept the loss of collections that disaster recovery cannot restore, or that only earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
@@ -100,6 +109,12 @@ impl RestoreRequest {
         if self.switch_alias && self.replace_existing {
             return bad("--switch keeps the existing collection, --replace deletes it: choose one");
         }
+        if (self.keep_name || self.no_backup) && !self.replace_existing {
+            return bad("--keep-name and --no-backup need --replace");
+        }
+        if self.keep_name && self.new_name.is_some() {
+            return bad("--keep-name keeps the collection's name, --as changes it: choose one");
+        }
         let more = self.backup.is_some()
             || self.collection.is_some()
             || self.replace_existing
@@ -158,7 +173,8 @@ pub fn check_qdrant_version(
     may.map_err(|why| Refusal::Conflict(format!("backup {backup}: {why}")))
 }
 
-/// Chooses the newest backup that has the requested collections.
+/// Chooses the newest backup that has the requested collections. Undo backups do not count, or repeating a request
+/// would undo it.
 ///
 /// # Errors
 /// No backup is usable, or a newer one was skipped for a reason that needs the operator's decision.
@@ -170,7 +186,9 @@ pub fn newest_usable_backup(
         Some(name) => DesiredCollections::Named(BTreeSet::from([name.clone()])),
         None => DesiredCollections::All,
     };
-    let choice = choose_backup_to_restore(seen, &desired, &BTreeSet::new());
+    let mut seen = seen.to_vec();
+    seen.retain(|backup| backup.contents().is_none_or(|it| !it.is_undo_backup));
+    let choice = choose_backup_to_restore(&seen, &desired, &BTreeSet::new());
     if let Some(backup) = choice.backup {
         let untested =
             |(_, why): &&(BackupId, SkipReason)| matches!(why, SkipReason::NewerQdrant(..));
@@ -206,6 +224,8 @@ pub struct ExistingCollections {
     pub uuids: BTreeMap<CollectionName, Option<String>>,
     /// Each alias, with its collection.
     pub aliases: BTreeMap<CollectionName, CollectionName>,
+    /// What all members can do for a restore.
+    pub support: RestoreSupport,
 }
 
 impl ExistingCollections {
@@ -231,34 +251,6 @@ pub fn resolve_collection<'a>(
         .iter()
         .find(|entry| entry.name == *existing.resolve_alias(name));
     now.or_else(|| manifest.collection_by_name_or_alias(&name.0))
-}
-
-/// Qdrant's limit for a collection name in characters, which is also the limit for a directory name in bytes.
-const LONGEST_NAME: usize = 255;
-
-/// Picks an unused name, so that no client writes to a partially restored collection: `<name>-<backup id>`, with a
-/// number if that is taken. The name does not grow when a restored collection is restored again.
-fn unused_name(
-    name: &CollectionName,
-    backup: BackupId,
-    is_taken: impl Fn(&CollectionName) -> bool,
-) -> CollectionName {
-    let restored = name.0.rsplit_once('-').filter(|(_, suffix)| {
-        let id = suffix.split_once('_').map_or(*suffix, |(id, _)| id);
-        id.parse::<BackupId>().is_ok()
-    });
-    let stem = restored.map_or(name.0.as_str(), |(stem, _)| stem);
-    let mut suffix = format!("-{backup}");
-    let mut number = 1_u64;
-    loop {
-        let end = stem.floor_char_boundary(LONGEST_NAME - suffix.len());
-        let candidate = CollectionName(format!("{}{suffix}", stem.get(..end).unwrap_or_default()));
-        if !is_taken(&candidate) {
-            return candidate;
-        }
-        number += 1;
-        suffix = format!("-{backup}_{number}");
-    }
 }
 
 /// Plans the collections that the job creates, keyed by their new names.
@@ -311,8 +303,14 @@ pub fn plan_job_collections(
         let beside = unused_name(requested, backup, |name| {
             existing.is_taken(name) || pieces.contains_key(name)
         });
+        let mut aliases = BTreeSet::new();
         let (name, name_takeover) = match (&request.new_name, request.replace_existing, old) {
             (Some(name), false, _) => (name.clone(), NameTakeover::NoTakeover),
+            (None, _, None) if existing.support == RestoreSupport::ClosedNames => {
+                let name;
+                (name, aliases) = former_names(request, requested, entry, existing);
+                (name, NameTakeover::NoTakeover)
+            }
             (None, _, None) => (beside, NameTakeover::AliasUnusedOriginalName),
             (None, false, Some(_)) => {
                 return conflict(format!(
@@ -330,10 +328,11 @@ pub fn plan_job_collections(
                         "collection {present} has no uuid, so it cannot be replaced safely: restore it under another name with --as"
                     ));
                 };
-                (
-                    name.clone().unwrap_or(beside),
-                    NameTakeover::ReplaceExisting { uuid },
-                )
+                let name = match request.keep_name {
+                    true => own_name(present, |it| existing.aliases.get(it) == Some(present)),
+                    false => name.clone().unwrap_or(beside),
+                };
+                (name, NameTakeover::ReplaceExisting { uuid })
             }
         };
         let name_takeover = match request.switch_alias {
@@ -345,7 +344,7 @@ pub fn plan_job_collections(
             true => NameTakeover::SwitchAlias,
             false => name_takeover,
         };
-        if existing.is_taken(&name) {
+        if existing.is_taken(&name) && !request.keep_name {
             return conflict(format!(
                 "a collection or alias named {name} already exists: choose another name with --as"
             ));
@@ -356,8 +355,33 @@ pub fn plan_job_collections(
             existing_collection: (present != from && name_takeover != NameTakeover::NoTakeover)
                 .then(|| present.clone()),
             name_takeover,
+            aliases,
         };
         pieces.insert(name, piece);
     }
     Ok(pieces)
+}
+
+/// The name and the aliases with which a deleted collection comes back. `requested` is one of them, and none is in use.
+fn former_names(
+    request: &RestoreRequest,
+    requested: &CollectionName,
+    entry: &ManifestCollection,
+    existing: &ExistingCollections,
+) -> (CollectionName, BTreeSet<CollectionName>) {
+    // Another cluster's other names mean nothing here.
+    if request.source_store_url.is_some() {
+        return (requested.clone(), BTreeSet::new());
+    }
+    let aliases = entry.description.iter().flat_map(|it| &it.aliases);
+    let mut aliases: BTreeSet<_> = aliases.cloned().map(CollectionName).collect();
+    aliases.retain(|alias| !existing.is_taken(alias));
+    let name = Some(own_name(&entry.name, |it| aliases.contains(it)))
+        .filter(|name| !existing.is_taken(name))
+        .unwrap_or_else(|| requested.clone());
+    if request.collection.is_some() {
+        aliases.insert(requested.clone());
+    }
+    aliases.remove(&name);
+    (name, aliases)
 }

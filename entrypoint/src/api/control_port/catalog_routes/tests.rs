@@ -219,6 +219,31 @@ async fn pins_are_recorded_as_changes_and_a_dry_run_keeps_the_pin() {
 }
 
 #[tokio::test]
+async fn a_manual_backup_is_deleted_only_if_no_restore_can_need_it() {
+    let route = format!("DELETE /v1/catalog/{BACKUP}?owner=ann");
+    let alone = Task::without_qdrant(1).await;
+    assert_eq!(alone.send(&route, Value::Null).await.0, 503);
+
+    let task = Task::start(qdrant().await.0, 1).await;
+    let (dry_run, details) = (
+        format!("{route}&dry_run=true"),
+        format!("/v1/catalog/{BACKUP}"),
+    );
+    assert_eq!(task.send(&dry_run, Value::Null).await.0, 200);
+    assert_eq!(task.get(&details).await["manual"], true);
+    assert_eq!(task.send(&route, Value::Null).await.0, 200);
+    let (code, why) = task.send(&format!("GET {details}"), Value::Null).await;
+    assert!(
+        code == 409 && why.to_string().contains("being deleted"),
+        "{why}"
+    );
+    assert_eq!(
+        task.changes().await,
+        [format!("ann deleted backup {BACKUP}")]
+    );
+}
+
+#[tokio::test]
 async fn a_dry_run_warns_if_only_the_pin_keeps_a_backup() {
     let task = Task::without_qdrant(1).await;
     let pin = json!({"owner": "ann", "reason": "upgrade"});

@@ -138,6 +138,32 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
 }
 
 #[tokio::test]
+async fn no_parameter_of_a_change_is_ignored() {
+    let (qdrant, keys) = qdrant().await;
+    let task = Task::start(qdrant, 1).await;
+    let replace = json!({"owner": "ann", "set": BACKUP, "replace": true});
+    let (code, dry_run) = task
+        .send(&format!("{START}?dry_run=true"), replace.clone())
+        .await;
+    assert_eq!(code, 200, "{dry_run}");
+    let points = dry_run["points"].as_object().unwrap();
+    assert!(points[&format!("notes-{BACKUP}")].is_u64(), "{dry_run}");
+    for (route, parameter) in [
+        (START, "dryrun"),
+        ("DELETE /v1/restores", "dry_run"),
+        ("POST /v1/backups", "collection"),
+        ("POST /v1/saved-points", "dry_run"),
+        ("POST /v1/rescue", "dry_run"),
+    ] {
+        let request = format!("{route}?{parameter}=true");
+        let (code, why) = task.send(&request, replace.clone()).await;
+        let is_named = why.to_string().contains(parameter);
+        assert!(code == 400 && is_named, "{request}: {code} {why}");
+    }
+    assert!(!keys.lock().unwrap().contains_key(RESTORE_JOB_METADATA_KEY));
+}
+
+#[tokio::test]
 async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
     let (qdrant, keys) = qdrant().await;
     begin_recovery(&keys);

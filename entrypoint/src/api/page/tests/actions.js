@@ -80,7 +80,7 @@ function type(selector, value) {
 }
 
 function allowNewerQdrant() {
-  const box = document.querySelector('#options input[type=checkbox]');
+  const box = document.querySelector('#options label:last-child input[type=checkbox]');
   if (!(box instanceof HTMLInputElement)) throw new Error('no checkbox');
   box.click();
 }
@@ -199,9 +199,14 @@ async function anAlarmOpensItsRunbookSection() {
   await click('Close');
 }
 
-async function aRecoveryThatWaitsForAVariableSaysSo() {
+async function aBackupIsChosenBeforeAClusterForms() {
   overviewFields.alarms = [{ name: 'restore_waits', severity: 'critical', text: 'lost', meaning: '', action: '' }];
-  await see('No button or command can start this recovery.');
+  routes['POST v1/restores'] = () => ({ wish: { lost: [] } });
+  await see('Disaster recovery waits for an operator.');
+  await click('Choose a backup');
+  await click('Restore this backup');
+  await until('the request', () => sent.length > 0);
+  assertEqual(sent.splice(0), [{ route: 'POST v1/restores', set: SET, owner: 'operator', expected_lost: [] }]);
 }
 
 /** @type {string[]} */
@@ -232,7 +237,7 @@ async function runAll() {
     aVerificationThatIsCutOffIsNoSuccess,
     aWaitingRecoveryIsDecided,
     anAlarmOpensItsRunbookSection,
-    aRecoveryThatWaitsForAVariableSaysSo,
+    aBackupIsChosenBeforeAClusterForms,
   ]) {
     try {
       await scenario();

@@ -1,0 +1,44 @@
+//! Deletes a manual backup on request. This only writes its tombstone: the leader removes the files with the next
+//! expired backups.
+
+use anyhow::{Context, Result, bail};
+use planner::backup::folder::catalog_entry;
+use planner::backup::prune::manual::may_delete_on_request;
+use planner::ids::{StoreId, TaskId};
+use planner::records::backup::ids::BackupId;
+use qdrant_api::Client;
+
+use super::error::RequestRejection::Conflict;
+use super::pin::read_own_cluster_backup;
+use super::restore_records::is_any_restore_running;
+use super::{BackupStore, now, tombstone};
+
+/// Checks that the backup may be deleted now.
+pub(crate) async fn ensure_deletable(
+    store: &BackupStore,
+    qdrant: &Client,
+    ours: &StoreId,
+    backup: BackupId,
+) -> Result<()> {
+    let folder = read_own_cluster_backup(store, ours, backup).await?;
+    let is_restoring = is_any_restore_running(qdrant).await;
+    let is_restoring = is_restoring.context("cannot tell whether a restore is running")?;
+    if let Err(why) = may_delete_on_request(&catalog_entry(&folder, ours, ""), is_restoring) {
+        bail!(Conflict(format!("cannot delete backup {backup}: {why}")));
+    }
+    Ok(())
+}
+
+/// Marks the backup as being deleted. Call [`ensure_deletable`] just before.
+pub(crate) async fn mark_deleted(
+    store: &BackupStore,
+    ours: &StoreId,
+    backup: BackupId,
+    task: &TaskId,
+) -> Result<()> {
+    let at = now().context("system time is out of range")?;
+    let tombstone = tombstone(backup, ours, task, at, "deleted by an operator");
+    // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
+    let _ = store.create_record(&tombstone).await?;
+    Ok(())
+}

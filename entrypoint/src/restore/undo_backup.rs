@@ -1,0 +1,109 @@
+//! Backs up the collections that a manual restore replaces, through an ordinary request to the backup scheduler.
+
+use std::time::Instant;
+
+use anyhow::Context;
+use planner::backup::create::resume::MAX_BACKUP_DURATION;
+use planner::backup::folder::RecordRead;
+use planner::backup::restore::undo;
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
+use planner::records::{RestoreJob, UndoBackup};
+
+use super::driver::Restore;
+use super::outcome::{StepError, StepResult, transient};
+use crate::backup::inventory::backup_for_request;
+use crate::backup::{now, request};
+use crate::events;
+
+/// The result of one attempt: a backup that has all collections, or the reason why there is none.
+type Attempt = Result<BackupId, String>;
+
+impl Restore<'_, RestoreJob> {
+    /// Records the undo backup, or rolls the job back if none can be made.
+    pub(super) async fn back_up_replaced(&self) -> StepResult<()> {
+        let mut failure = String::new();
+        for attempt in 1..=undo::MAX_ATTEMPTS {
+            let view = self.context.read_cluster(&self.store_and_generation);
+            let names = undo::collections_to_back_up(view.await?, &self.record)?;
+            if names.is_empty() {
+                return self.record_undo_backup(None, &names).await;
+            }
+            match self.back_up(&names, attempt).await? {
+                Ok(backup) => return self.record_undo_backup(Some(backup), &names).await,
+                Err(why) => failure = why,
+            }
+        }
+        self.abort(format!(
+            "cannot back up what the restore would delete: {failure}; repeat the request, or add --no-backup"
+        ))
+        .await
+    }
+
+    async fn record_undo_backup(
+        &self,
+        backup: Option<BackupId>,
+        names: &[CollectionName],
+    ) -> StepResult<()> {
+        let after = RestoreJob {
+            undo_backup: backup.map(UndoBackup::Made),
+            ..self.record.clone()
+        };
+        self.write_record(&after).await?;
+        for name in self.record.replaced_collections() {
+            if !names.contains(name) {
+                tracing::info!(
+                    event = events::RESTORE_SKIPPED,
+                    "Collection {name} is replaced without a backup, because it is missing or has lost a shard"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests a backup unless this attempt already has one, and waits until it ends.
+    async fn back_up(&self, names: &[CollectionName], attempt: u32) -> StepResult<Attempt> {
+        let (context, began) = (self.context, Instant::now());
+        let store = context.source_stores.own_store();
+        let mut backup = None;
+        // The scheduler may have to finish another backup first.
+        while began.elapsed() < 2 * MAX_BACKUP_DURATION {
+            self.ensure_same_term_and_record().await?;
+            let waits = context
+                .shared_state
+                .borrow()
+                .status
+                .backups
+                .wait_reason
+                .clone();
+            let activity = format!("Backing up the collections to replace; {waits}");
+            context.publish_activity(activity.trim_end_matches("; "));
+            if backup.is_none() {
+                let now = now().context("system time is out of range")?;
+                let wanted = undo::backup_request(&self.record, names, attempt, now);
+                let token = &wanted.requester.request_token;
+                backup = backup_for_request(store, token, self.record.requested_at).await?;
+                if backup.is_none() {
+                    let queued = request::submit_when_free(&context.client, wanted).await;
+                    queued.map_err(|error| transient(&error))?;
+                }
+            }
+            if let Some(backup) = backup {
+                if let Some(why) = store.deletion_reason(backup).await? {
+                    return Ok(Err(format!("backup {backup} was abandoned: {why}")));
+                }
+                match store.read_manifest(backup).await {
+                    RecordRead::Valid(manifest) => {
+                        let checked = undo::check_backup(&manifest, names);
+                        return Ok(checked.map(|()| backup).map_err(String::from));
+                    }
+                    RecordRead::Invalid(why) => return Ok(Err(why.to_string())),
+                    RecordRead::Unreadable(why) => return Err(StepError::Transient(why)),
+                    RecordRead::Absent => {}
+                }
+            }
+            context.wait_for_next_reconcile().await?;
+        }
+        Ok(Err("the backup did not finish in time".to_owned()))
+    }
+}

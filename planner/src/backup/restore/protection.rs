@@ -1,0 +1,127 @@
+//! Decides how a manual restore protects clients: which names are closed, and when a collection may give up its name.
+//!
+//! Qdrant answers 503 for a closed name, so no write to it is acknowledged and lost, and no client creates an empty
+//! collection in its place. Each new name is closed from the request until the job ends. A replaced collection is
+//! closed just before its deletion, or before its undo backup if it gives up its name.
+
+use std::collections::BTreeMap;
+
+use super::job::CollectionDeletionRefusal;
+use super::request::{Refusal, RestoreRequest};
+use crate::names::CollectionName;
+use crate::records::{
+    JobCollectionState, NameTakeover, NodeDetails, RestoreJob, RestoreJobState, UndoBackup,
+};
+
+/// What a task can do for a manual restore. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RestoreSupport {
+    /// An earlier release, which rejects a job with an undo backup or closed names.
+    #[default]
+    Basic,
+    UndoBackups,
+    ClosedNames,
+}
+
+impl RestoreSupport {
+    pub fn of(task: &NodeDetails) -> Self {
+        match task.closes_names {
+            None => Self::Basic,
+            Some(false) => Self::UndoBackups,
+            Some(true) => Self::ClosedNames,
+        }
+    }
+}
+
+/// Returns a new job with every protection that all members support.
+///
+/// # Errors
+/// The request would delete a collection first, and a protection for that is not available.
+pub fn with_protections(
+    mut job: RestoreJob,
+    request: &RestoreRequest,
+    support: RestoreSupport,
+    are_backups_enabled: bool,
+) -> Result<RestoreJob, Refusal> {
+    let replaces = job.replaced_collections().next().is_some();
+    let can_back_up = are_backups_enabled && support >= RestoreSupport::UndoBackups;
+    job.undo_backup =
+        (replaces && can_back_up && !request.no_backup).then_some(UndoBackup::Pending);
+    job.keeps_names = replaces && request.keep_name;
+    let refuse = |why: &str| Err(Refusal::Conflict(why.to_owned()));
+    if job.keeps_names && support < RestoreSupport::ClosedNames {
+        return refuse(
+            "--keep-name needs this version and the patch closed-for-restore on every task: omit it, or retry after the rolling update",
+        );
+    }
+    if job.keeps_names && !can_back_up && !request.no_backup {
+        return refuse(
+            "--keep-name deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: omit --keep-name, or add --no-backup",
+        );
+    }
+    if support == RestoreSupport::ClosedNames {
+        for (name, piece) in &job.collections {
+            if !(job.keeps_names && piece.replaces()) {
+                job.closed.insert(name.clone());
+                job.closed.extend(piece.aliases.iter().cloned());
+            }
+        }
+    }
+    Ok(job)
+}
+
+/// Whether a collection that is to give up its name is still open to clients.
+pub(super) fn has_names_to_close(job: &RestoreJob) -> bool {
+    let mut replaced = job.replaced_collections();
+    job.keeps_names && replaced.any(|old| !job.closed.contains(old))
+}
+
+/// Returns the job with the names and aliases of the replaced collections closed. It records those aliases, because
+/// Qdrant deletes them with their collection. `aliases` maps each existing alias to its collection.
+pub fn with_replaced_names_closed(
+    job: &RestoreJob,
+    aliases: &BTreeMap<CollectionName, CollectionName>,
+) -> RestoreJob {
+    let mut job = job.clone();
+    for (name, piece) in job.collections.iter_mut().filter(|(_, it)| it.replaces()) {
+        let old = piece.existing_name().clone();
+        let of_old = aliases.iter().filter(|(it, to)| **to == old && *it != name);
+        piece.aliases = of_old.map(|(alias, _)| alias.clone()).collect();
+        job.closed.extend(piece.aliases.iter().cloned());
+        job.closed.extend([name.clone(), old]);
+    }
+    job
+}
+
+/// Checks that the job may delete the collection whose name the restored collection `name` gets, before that is
+/// restored. `uuid` is that of the existing collection, freshly read.
+///
+/// # Errors
+/// [`CollectionDeletionRefusal`].
+pub fn may_delete_for_its_name(
+    job: &RestoreJob,
+    name: &CollectionName,
+    uuid: &str,
+) -> Result<(), CollectionDeletionRefusal> {
+    let piece = job.collections.get(name);
+    let piece = piece.filter(|piece| piece.state == JobCollectionState::Restoring);
+    let Some(piece) = piece.filter(|_| job.state == RestoreJobState::Running) else {
+        return Err(CollectionDeletionRefusal::NotStartedByJob);
+    };
+    let NameTakeover::ReplaceExisting { uuid: requested } = &piece.name_takeover else {
+        return Err(CollectionDeletionRefusal::ReplaceNotRequested);
+    };
+    if !job.keeps_names || requested.is_empty() {
+        return Err(CollectionDeletionRefusal::ReplaceNotRequested);
+    }
+    if has_names_to_close(job) {
+        return Err(CollectionDeletionRefusal::OpenToClients);
+    }
+    if job.undo_backup == Some(UndoBackup::Pending) {
+        return Err(CollectionDeletionRefusal::NotBackedUp);
+    }
+    match requested == uuid {
+        true => Ok(()),
+        false => Err(CollectionDeletionRefusal::UuidChanged),
+    }
+}

@@ -1,0 +1,283 @@
+//! Checks restores under an [`Application`]: it never finds its collection missing, and loses no write that it should
+//! keep.
+
+mod application;
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::ops::Range;
+
+use anyhow::{Context, ensure};
+use entrypoint::restore::request::RestoreRequest;
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::layout;
+use planner::records::{RestoreJob, RestoreJobState};
+use serde_json::json;
+
+use self::application::Application;
+use super::corrupt_backup::made;
+use super::lose_everything::{RESTORED, newest, quiet_setup};
+use super::prelude::*;
+use super::rescue::command;
+use super::restore_beside::{at_work, ended, finished, get};
+use crate::direct::{Direct, Weight};
+use crate::world::{backups, restores};
+
+pub(crate) const SCENARIO: Scenario = Scenario {
+    name: "restore-in-use",
+    about: "an application writes, and creates what it misses, during each kind of restore",
+    cases: &[
+        case!("deleted", setup, deleted),
+        case!("replace", setup, replace, false),
+        case!("keep-name", setup, replace, true),
+        case!("cancelled", setup, cancelled),
+        case!("total-loss", setup, total_loss),
+        case!("chosen", waiting, chosen),
+        case!("unindexed", one_real_task, unindexed),
+    ],
+};
+
+const NAME: &str = "notes";
+const ALIAS: &str = "live";
+const WEIGHT: Weight = Weight {
+    dimensions: 4,
+    payload: 0,
+};
+const IN_BACKUP: Range<u64> = 0..100;
+const AFTER_BACKUP: Range<u64> = 100..150;
+
+fn setup(setup: &mut Setup) {
+    quiet_setup(setup);
+    (setup.size, setup.real) = (3, false);
+    setup
+        .env
+        .push(("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()));
+    setup.allowed.events.push("restore.*");
+}
+
+fn waiting(waiting: &mut Setup) {
+    setup(waiting);
+    waiting.env.push(("ENTRYPOINT_RESTORE", "wait".to_owned()));
+    waiting.allowed.blocked = vec!["see the alarm"];
+}
+
+fn one_real_task(one: &mut Setup) {
+    setup(one);
+    (one.size, one.real) = (1, true);
+}
+
+fn expect(what: &'static str, holds: bool, seen: impl Debug) -> Result<(), Failure> {
+    match holds {
+        true => Ok(()),
+        false => Err(Failure::new(what, format!("{seen:?}"))),
+    }
+}
+
+/// Creates the collection and its alias, backs it up, and writes more points.
+async fn begin(world: &World) -> Result<(Direct, String), Failure> {
+    form(world).await?;
+    let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
+    direct.create(&host, NAME, WEIGHT, 2, world.size()).await?;
+    world.alias(NAME, ALIAS).await?;
+    let write = |ids| direct.upsert(&host, NAME, ids, WEIGHT, "wait=true");
+    write(IN_BACKUP).await?;
+    made(world).await?;
+    write(AFTER_BACKUP).await?;
+    Ok((direct, host))
+}
+
+fn request(replace_existing: bool, keep_name: bool) -> RestoreRequest {
+    RestoreRequest {
+        requested_by: "rehearsal".to_owned(),
+        collection: Some(NAME.into()),
+        replace_existing,
+        keep_name,
+        ..RestoreRequest::default()
+    }
+}
+
+/// Requests a restore, and waits until every task knows it.
+async fn ask(world: &World, request: &RestoreRequest) -> Result<RestoreJob, Failure> {
+    let job = restores::ask(&*world.leader()?, request).await?;
+    let known = async || {
+        for task in world.ecs.running() {
+            let recorded = restores::job(&task).await?;
+            ensure!(recorded.is_some_and(|it| it.token == job.token));
+        }
+        Ok(())
+    };
+    world.eventually("every task has the job", known).await?;
+    Ok(job)
+}
+
+/// The ids that the alias leads to, which must be those of the backup and otherwise only the application's.
+async fn restored_ids(world: &World) -> Result<BTreeSet<u64>, Failure> {
+    let host = world.leader()?.address.to_string();
+    let ids = Direct::new()?.ids(&host, ALIAS).await?;
+    let own = ids.range(..AFTER_BACKUP.end).copied();
+    expect("the backup is restored", own.eq(IN_BACKUP), &ids)?;
+    Ok(ids)
+}
+
+async fn has_its_own_name(world: &World) -> Result<(), Failure> {
+    let listed = get(world, "/collections").await?;
+    let all = listed.get("collections").and_then(|all| all.as_array());
+    let is_listed = all.is_some_and(|all| all.contains(&json!({"name": NAME})));
+    expect("the collection has its own name", is_listed, listed)
+}
+
+fn never_missed(application: &Application) -> Result<(), Failure> {
+    let misses = application.misses.get();
+    expect("no client gets a 404", misses == 0, misses)
+}
+
+fn lost_nothing(application: &Application, kept: &BTreeSet<u64>) -> Result<(), Failure> {
+    let lost = &*application.acknowledged.borrow() - kept;
+    expect("no acknowledged write is lost", lost.is_empty(), lost)
+}
+
+fn undo_backup(world: &World) -> Result<BackupId, Failure> {
+    let manifests = backups::all(world)?
+        .into_iter()
+        .filter_map(|it| it.manifest);
+    let mut undo = manifests.filter(|it| it.requester.iter().any(|by| by.is_restore()));
+    Ok(undo.next_back().context("there is no undo backup")?.backup)
+}
+
+/// Restores the undo backup under another name, and returns its ids.
+async fn former_ids(world: &World) -> Result<BTreeSet<u64>, Failure> {
+    let beside = RestoreRequest {
+        backup: Some(undo_backup(world)?),
+        new_name: Some("former".into()),
+        ..request(false, false)
+    };
+    finished(world, &ask(world, &beside).await?).await?;
+    let host = world.leader()?.address.to_string();
+    let ids = Direct::new()?.ids(&host, "former").await?;
+    let own = ids.range(..AFTER_BACKUP.end).copied();
+    expect(
+        "the restore can be undone",
+        own.eq(0..AFTER_BACKUP.end),
+        &ids,
+    )?;
+    Ok(ids)
+}
+
+async fn deleted(world: &World) -> Result<(), Failure> {
+    let (direct, host) = begin(world).await?;
+    let path = format!("/collections/{NAME}");
+    direct.delete(&host, &path).await?;
+    let job = ask(world, &request(false, false)).await?;
+    let application = Application::new(NAME)?;
+    application.during(world, finished(world, &job)).await?;
+    never_missed(&application)?;
+    has_its_own_name(world).await?;
+    lost_nothing(&application, &restored_ids(world).await?)
+}
+
+async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
+    begin(world).await?;
+    let application = Application::new(NAME)?;
+    let restore = async { finished(world, &ask(world, &request(true, keep_name)).await?).await };
+    application.during(world, restore).await?;
+    never_missed(&application)?;
+    let kept = &restored_ids(world).await? | &former_ids(world).await?;
+    if keep_name {
+        has_its_own_name(world).await?;
+        lost_nothing(&application, &kept)?;
+    }
+
+    let undo = undo_backup(world)?;
+    command(&*world.leader()?, &["backup", "delete", &undo.to_string()]).await?;
+    made(world).await?;
+    let is_gone = || {
+        let all = backups::all(world).ok()?;
+        let mut left = all.iter().filter(|it| it.manifest.is_some());
+        left.all(|it| it.id != undo).then_some(())
+    };
+    world.aim("its deletion", timing::REPAIRED, is_gone).await
+}
+
+/// The operator cancels after the collection has given up its name, and is told the way back.
+async fn cancelled(world: &World) -> Result<(), Failure> {
+    begin(world).await?;
+    let job = ask(world, &request(true, true)).await?;
+    let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
+    restores::call_off(&controller, "rehearsal").await?;
+    let state = ended(world, &job).await?.state;
+    let way_back = format!("DELETED {NAME}; backup {}", undo_backup(world)?);
+    let is_told = matches!(&state, RestoreJobState::Failed(why) if why.contains(&way_back));
+    expect("the failure names the undo backup", is_told, state)?;
+    former_ids(world).await.map(drop)
+}
+
+/// The application uses the alias, which disaster recovery creates last. It starts once the recovery has its record:
+/// an earlier write is acknowledged, and the recovery then waits for an operator.
+async fn total_loss(world: &World) -> Result<(), Failure> {
+    begin(world).await?;
+    let application = Application::new(ALIAS)?;
+    world.kill_all(&world.ecs.running(), "total loss").await?;
+    let is_recovering = || {
+        let sample = world.observer.latest();
+        let mut statuses = sample.running().filter_map(|view| view.status.as_ref());
+        statuses.any(|it| !it.restore.is_empty()).then_some(())
+    };
+    world.aim("the recovery", RESTORED, is_recovering).await?;
+    let is_ready = || {
+        let sample = world.observer.latest();
+        sample.running().any(|view| view.ready()).then_some(())
+    };
+    let recovery = world.aim("its end", RESTORED, is_ready);
+    application.during(world, recovery).await?;
+    let misses = application.misses.get();
+    expect("the application creates the name", misses > 0, misses)?;
+    restored_ids(world).await.map(drop)
+}
+
+/// After a total loss, the tasks wait until the operator chooses the older of two backups.
+async fn chosen(world: &World) -> Result<(), Failure> {
+    begin(world).await?;
+    let older = newest(world)?.id.to_string();
+    made(world).await?;
+    world.kill_all(&world.ecs.running(), "total loss").await?;
+    let waits = || {
+        let sample = world.observer.latest();
+        let view = sample.running().find(|view| {
+            let mut alarms = view.status.iter().flat_map(|status| &status.alarms);
+            alarms.any(|alarm| alarm.contains("=wait"))
+        })?;
+        world.ecs.task(&view.id)
+    };
+    let task = world.aim("the alarm", RESTORED, waits).await?;
+    command(&task, &["restore", "--backup", &older, "--dry-run"]).await?;
+    command(&task, &["restore", "--backup", &older, "--wait"]).await?;
+    world.rest(world.size()).await?;
+    restored_ids(world).await.map(drop)
+}
+
+/// The backup has settings that need an index and files without one, as if it had been made while indexing.
+async fn unindexed(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
+    direct.create(&host, NAME, WEIGHT, 1, 1).await?;
+    direct
+        .upsert(&host, NAME, 0..4000, WEIGHT, "wait=true")
+        .await?;
+    let folder = layout::backup_folder(made(world).await?.id);
+    let manifest = world.efs.records().join(folder).join(layout::MANIFEST_FILE);
+    let text = std::fs::read_to_string(&manifest).context("read the manifest")?;
+    let text = text.replace(r#""indexing_threshold":0"#, r#""indexing_threshold":1"#);
+    std::fs::write(&manifest, text).context("write the manifest")?;
+    let path = format!("/collections/{NAME}");
+    direct.delete(&host, &path).await?;
+    finished(world, &ask(world, &request(false, false)).await?).await?;
+    let is_indexed = async || {
+        let info = direct.get(&host, &path).await?;
+        ensure!(
+            info.get("indexed_vectors_count") == Some(&json!(4000)),
+            "{info}"
+        );
+        Ok(())
+    };
+    world.eventually("the points are indexed", is_indexed).await
+}
