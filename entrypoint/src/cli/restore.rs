@@ -110,7 +110,7 @@ fn describe(answer: &RestoreResponse, dry_run: bool) -> Vec<String> {
         AcceptedRequest::OperatorDecision(decision) => vec![describe_decision(decision, dry_run)],
     };
     for (name, points) in &answer.points {
-        lines.push(format!("Would restore {points} points into {name}"));
+        lines.push(format!("Would restore about {points} points into {name}"));
     }
     lines.extend(answer.would_delete.iter().map(describe_deletion));
     lines

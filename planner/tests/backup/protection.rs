@@ -250,6 +250,13 @@ fn only_a_collection_that_is_known_to_be_broken_is_replaced_without_a_backup() {
 }
 
 #[test]
+fn a_misspelled_collection_is_not_blamed_on_the_newest_backup() {
+    let backups = [sample::seen(SLOT, &["notes"])];
+    let why = newest_usable_backup(&backups, &restore("ntoes")).unwrap_err();
+    assert!(why.message().contains("ntoes: check the name"), "{why:?}");
+}
+
+#[test]
 fn a_repeated_request_does_not_choose_the_undo_backup() {
     let mut undo = sample::seen("20260228T093007Z", &["notes"]);
     sample::contents(&mut undo).is_undo_backup = true;

@@ -227,7 +227,7 @@ async fn total_loss(world: &World) -> Result<(), Failure> {
         let sample = world.observer.latest();
         sample.running().any(|view| view.ready()).then_some(())
     };
-    let recovery = world.aim("its end", RESTORED, is_ready);
+    let recovery = world.aim("the end of the recovery", RESTORED, is_ready);
     application.during(world, recovery).await?;
     let misses = application.misses.get();
     expect("the application creates the name", misses > 0, misses)?;

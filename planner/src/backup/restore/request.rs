@@ -210,9 +210,19 @@ pub fn newest_usable_backup(
             )),
         };
     }
-    let why = match choice.skipped_newer_backups.first() {
-        Some((backup, why)) => format!("no backup can be restored; the newest is {backup}: {why}"),
-        None => "the store has no backups".to_owned(),
+    let is_listed = |name| {
+        let mut finished = seen.iter().filter_map(CatalogedBackup::contents);
+        finished.any(|contents| contents.collections.contains_key(name))
+    };
+    let unlisted = request.collection.as_ref().filter(|name| !is_listed(*name));
+    let why = match (choice.skipped_newer_backups.first(), unlisted) {
+        (Some(_), Some(name)) => {
+            format!("no readable backup has a collection {name}: check the name")
+        }
+        (Some((backup, why)), None) => {
+            format!("no backup can be restored; the newest is {backup}: {why}")
+        }
+        (None, _) => "the store has no backups".to_owned(),
     };
     Err(Refusal::NotFound(why))
 }
