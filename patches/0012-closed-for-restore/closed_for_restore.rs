@@ -8,8 +8,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use api::grpc::raft_position;
 use collection::collection::Collection;
 use collection::operations::CollectionUpdateOperations;
+use collection::operations::shard_selector_internal::ShardSelectorInternal;
+use collection::shards::shard::ShardId;
+use collection::verdicts;
 use segment::types::Payload;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -44,6 +48,8 @@ struct Records {
     closed_by_recovery: Vec<String>,
     closed_by_job: Vec<String>,
     job_token: Option<Value>,
+    /// The Raft index at which a job that keeps names last changed its closed ones. Its undo backup follows that.
+    final_since: Option<u64>,
 }
 
 impl Records {
@@ -75,7 +81,11 @@ pub fn read(key: &str, value: &Value) {
             records.closed_by_recovery = closed();
         }),
         JOB_KEY => RECORDS.send_modify(|records| {
-            records.closed_by_job = closed();
+            let closed = closed();
+            let since = records.final_since.filter(|_| records.closed_by_job == closed);
+            let keeps_names = value.get("keeps_names").and_then(Value::as_bool) == Some(true);
+            records.final_since = keeps_names.then(|| since.unwrap_or_else(raft_position::applying));
+            records.closed_by_job = closed;
             records.job_token = value.get("token").cloned();
         }),
         _ => {}
@@ -135,10 +145,7 @@ pub async fn for_write(
     collection: Arc<Collection>,
     operation: &CollectionUpdateOperations,
 ) -> Result<Arc<Collection>, StorageError> {
-    if matches!(
-        operation,
-        CollectionUpdateOperations::FieldIndexOperation(_)
-    ) {
+    if is_index_operation(operation) {
         return Ok(collection);
     }
     if RECORDS.borrow().is_recovering {
@@ -156,6 +163,43 @@ pub async fn for_write(
         return Err(closed(collection.name()));
     }
     Ok(collection)
+}
+
+fn is_index_operation(operation: &CollectionUpdateOperations) -> bool {
+    matches!(operation, CollectionUpdateOperations::FieldIndexOperation(_))
+}
+
+/// A write that has been admitted, and that the undo backup may lack if the name is closed before it ends.
+pub enum Admitted {
+    Index,
+    FromClient,
+    FromPeer(ShardId),
+}
+
+impl Admitted {
+    pub fn new(operation: &CollectionUpdateOperations, shards: &ShardSelectorInternal) -> Self {
+        match shards {
+            _ if is_index_operation(operation) => Self::Index,
+            ShardSelectorInternal::ShardId(shard) => Self::FromPeer(*shard),
+            _ => Self::FromClient,
+        }
+    }
+
+    /// Withholds the acknowledgement if the name is closed by now. A peer that does not know that yet must catch up, and
+    /// then withholds its own. The write stays applied, so that the replicas remain equal.
+    pub fn confirm(self, name: &str) -> Result<(), StorageError> {
+        let records = RECORDS.borrow();
+        let Some(since) = records.final_since.filter(|_| records.closes(name)) else {
+            return Ok(());
+        };
+        match self {
+            Self::FromClient => Err(closed(name)),
+            Self::FromPeer(shard) if raft_position::sender().applied.is_some_and(|it| it < since) => {
+                Err(verdicts::refusal(since, name, shard).into())
+            }
+            Self::FromPeer(_) | Self::Index => Ok(()),
+        }
+    }
 }
 
 /// Rejects a read of a closed collection that is only partly loaded.

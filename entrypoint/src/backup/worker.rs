@@ -15,7 +15,7 @@ use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::read::Record;
 use planner::records::backup::{
     BackupPlan, BackupTrigger, MAX_POINTS_FOR_EXACT_COUNT, PlannedCollection, PointCount,
-    RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
+    RESTIC_BACKUP_RECORD_FORMAT, Requester, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
     UploadResultRecord,
 };
 use qdrant_api::{Client, ReplicaState};
@@ -27,6 +27,7 @@ use super::sample_points::Sampler;
 use super::{BackupStore, FileError, now};
 use crate::events;
 use crate::log::error_chain;
+use crate::qdrant::probe_commit;
 
 /// How long a snapshot stream may deliver no data. Qdrant pauses while it reads a segment from disk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -269,6 +270,10 @@ impl BackupWorker {
         peer: PeerId,
     ) -> Result<StoredShardSnapshot, UploadError> {
         let name = collection.name.0.as_str();
+        if plan.requester.as_ref().is_some_and(Requester::is_restore) {
+            // The replica acknowledges writes until this node has applied the entry that closes its collection.
+            probe_commit(&self.client).await?;
+        }
         let before = self.replica_status(name, shard).await?;
         let sampler = Sampler::new(self.client.clone(), name, shard);
         let sampler = sampler.with_shard_key(collection.description.as_ref());

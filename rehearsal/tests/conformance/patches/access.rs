@@ -4,7 +4,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::grpc::{Call, INTERNAL, Message, OK, PERMISSION_DENIED};
-use super::peers::{Peer, cluster, place, stays_pending};
+use super::peers::{Peer, catch_up, cluster, place, stays_pending};
 use crate::cluster::points;
 use crate::subject::{Lab, Node, s, until};
 
@@ -83,6 +83,29 @@ async fn close(node: &Node, names: &[&str]) {
         .result();
 }
 
+async fn a_node_that_lags_acknowledges_no_write_that_the_undo_backup_may_lack(lab: Lab) {
+    let peers = cluster::<3>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    let record = format!("{RECORD}_job?wait=true");
+    for ordering in ["weak", "medium"] {
+        let lag = peers[2].lag();
+        let job = json!({"token": "t", "closed": ["c"], "keeps_names": true});
+        peers[0].put(&record, job).await.result();
+        let path = format!("/collections/c/points?wait=true&ordering={ordering}");
+        let mut write = Box::pin(peers[2].put(&path, points(0..1)));
+        stays_pending(&mut write, s(1)).await;
+        drop(lag);
+        assert_eq!(write.await.status, 503, "{ordering}");
+
+        close(&peers[0], &[]).await;
+        catch_up(&peers).await;
+        for holder in [1, 2] {
+            peers[0].until_replica(0, holder, "Active", 1).await;
+        }
+        assert_eq!(status_of_a_write(&peers[2]).await, 200);
+    }
+}
+
 fn config_with_token(token: Value) -> Value {
     json!({"vectors": {"size": 1, "distance": "Dot"}, "metadata": {"entrypoint.restore_job": token}})
 }
@@ -150,6 +173,7 @@ super::proofs!(
     "closed-for-restore": [
         clients_cannot_write_during_a_restore,
         a_founder_that_expects_a_recovery_takes_no_write_before_it,
+        a_node_that_lags_acknowledges_no_write_that_the_undo_backup_may_lack,
         a_closed_name_is_neither_missing_nor_free,
         a_partly_loaded_collection_serves_no_client,
     ],
