@@ -5,6 +5,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::wal::FLUSH;
+
+pub(super) const FLUSHED: &str = "newest_clocks.json";
 
 /// The latest tick of each clock, by its [`key`].
 pub(crate) type Ticks = BTreeMap<u64, u64>;
@@ -67,6 +74,9 @@ impl Drop for Tag<'_> {
 pub(crate) struct Clocks {
     newest: Ticks,
     file: File,
+    directory: PathBuf,
+    /// When the clocks were last flushed, and whether they have advanced since.
+    flushed: (Instant, bool),
 }
 
 impl Clocks {
@@ -88,13 +98,41 @@ impl Clocks {
         let mut file = File::create(&fresh)?;
         write(&mut file, &newest)?;
         fs::rename(fresh, path)?;
-        Ok(Self { newest, file })
+        let flushed = (Instant::now(), !newest.is_empty());
+        Ok(Self {
+            newest,
+            file,
+            directory: directory.to_owned(),
+            flushed,
+        })
     }
 
     /// Advances the replica's clocks to the ticks that arrived with a write or a shard transfer.
     pub(crate) fn advance(&mut self, ticks: &Ticks) -> io::Result<()> {
         advance(&mut self.newest, ticks);
+        self.flushed.1 = true;
         write(&mut self.file, ticks)
+    }
+
+    /// Writes Qdrant's file of the clocks (upstream local_shard/clock_map.rs).
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        let clock = |(key, tick): (&u64, &u64)| {
+            let (peer, clock) = peer_and_clock(*key);
+            json!({"peer_id": peer, "clock_id": clock, "current_tick": tick, "token": 0})
+        };
+        let clocks = Vec::from_iter(self.newest.iter().map(clock));
+        let fresh = self.directory.join("newest_clocks.new");
+        fs::write(&fresh, json!({"clocks": clocks}).to_string())?;
+        self.flushed = (Instant::now(), false);
+        fs::rename(fresh, self.directory.join(FLUSHED))
+    }
+
+    /// Flushes changed clocks as often as Qdrant does (upstream update_workers/flush_workers.rs).
+    pub(crate) fn flush_if_due(&mut self) -> io::Result<()> {
+        match self.flushed {
+            (at, true) if at.elapsed() > FLUSH => self.flush(),
+            _ => Ok(()),
+        }
     }
 
     /// The latest clock tick seen from each writing peer.

@@ -125,7 +125,7 @@ pub(crate) fn abort_own_transfers(node: &Arc<Node>) {
 /// repeats pending proposals to deactivate replicas that missed a write.
 pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     let me = node.id;
-    if let Err(why) = node.shards.delete_flushed() {
+    if let Err(why) = node.shards.flush() {
         log("ERROR", &format!("shard files: {why}"));
     }
     let (ops, dead) = node.read(|inner| {
@@ -292,10 +292,10 @@ pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Resu
     node.shards
         .upsert(collection, *shard_id, points, *copy, tag)?;
     node.shards.advance(collection, *shard_id, clocks)?;
-    if !copy {
-        transfer::pass_on(node, what).await?;
+    match copy {
+        true => node.shards.flush_clocks(collection, *shard_id),
+        false => transfer::pass_on(node, what).await,
     }
-    Ok(())
 }
 
 /// Reads from this peer's own replica.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 
-use super::clocks::{Clocks, Tag, Ticks, WriterClocks};
+use super::clocks::{Clocks, FLUSHED, Tag, Ticks, WriterClocks};
 use super::remote::{PointId, ReadReply, ReadRequest, Select};
 use super::wal::{self, Wal};
 use crate::disk::Disk;
@@ -144,9 +144,20 @@ impl Shards {
         self.lock().get(&key).map_or(0, |it| it.wal.next_index())
     }
 
-    /// Deletes the log files that Qdrant would have flushed by now.
-    pub(crate) fn delete_flushed(&self) -> io::Result<()> {
-        (self.lock().values_mut()).try_for_each(|it| it.wal.delete_flushed())
+    /// Stores the clocks, and deletes the log files, that Qdrant would have flushed by now.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        self.lock().values_mut().try_for_each(|it| {
+            it.clocks.flush_if_due()?;
+            it.wal.delete_flushed()
+        })
+    }
+
+    /// Stores a replica's clocks at once, as loading a snapshot does.
+    pub(crate) fn flush_clocks(&self, collection: &str, shard_id: u32) -> Result<(), ApiError> {
+        let mut open = self.lock();
+        let shard = open.get_mut(&(collection.to_owned(), shard_id));
+        let shard = shard.ok_or_else(|| not_here(collection, shard_id))?;
+        shard.clocks.flush().map_err(ApiError::service)
     }
 
     /// Creates the directory of a collection.
@@ -170,6 +181,7 @@ impl Shards {
             fs::remove_dir_all(path.join("segments")),
             fs::remove_dir_all(path.join("wal")),
             fs::remove_file(path.join("clocks.jsonl")),
+            fs::remove_file(path.join(FLUSHED)),
         ];
         let mut errors = removed.into_iter().filter_map(Result::err);
         (errors.find(|why| why.kind() != io::ErrorKind::NotFound)).map_or(Ok(()), Err)

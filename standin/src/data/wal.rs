@@ -16,7 +16,7 @@ use super::clocks::{Ticks, peer_and_clock};
 /// Far less than Qdrant's 32 MiB, so that tests see files being closed and deleted.
 const CAPACITY: u64 = 32 << 10;
 /// Qdrant's default `flush_interval_sec`. After a flush, it deletes all closed files but the newest.
-const FLUSH: Duration = Duration::from_secs(5);
+pub(super) const FLUSH: Duration = Duration::from_secs(5);
 /// The content of a file without entries: the magic, the version and the seed.
 pub(crate) const EMPTY: &[u8] = b"wal\0seed";
 

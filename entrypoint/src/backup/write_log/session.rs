@@ -13,7 +13,7 @@ use planner::records::write_log::{Event, LoggedShard, Millis, Origin, Poll, Tick
 use repository::Repository;
 
 use super::object::{Draft, push_entry};
-use super::storage::{Collection, Shard, wal_directory};
+use super::storage::{Collection, Shard, flushed_clocks, wal_directory};
 use super::wal::{Next, Tail, tag};
 
 /// A poll stops reading entries at this size, and the next one follows at once.
@@ -31,23 +31,40 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// The oldest entry of a replica whose clocks have been read as `now`.
-    fn oldest(directory: &Path, mut now: Ticks) -> Result<Self> {
+    /// The oldest entry of a replica's log, and the replica's clocks at the end of that log.
+    ///
+    /// Failed attempts use up ticks, so the tick before a clock's first entry may be that of no write, and a start that
+    /// names it follows no stream. The clocks on disk are lower until Qdrant's next flush. They are enough for a whole
+    /// log, which has every write that came after them.
+    fn oldest(
+        directory: &Path,
+        read_clocks: impl FnOnce() -> Result<Ticks>,
+    ) -> Result<(Self, Ticks)> {
         let tail = Tail::open(directory)?;
-        let mut seen = BTreeSet::new();
+        let mut ticks = match tail.is_whole()? {
+            true => flushed_clocks(directory)?,
+            false => read_clocks()?,
+        };
+        let (mut now, mut seen) = (ticks.clone(), BTreeSet::new());
         read_to_end(&mut tail.try_clone()?, |entry| {
-            if let Some((clock, tick)) = tag(entry).filter(|(clock, _)| seen.insert(*clock)) {
-                now.0.insert(clock, tick.saturating_sub(1));
+            let Some((clock, tick)) = tag(entry) else {
+                return;
+            };
+            now.advance(clock, tick);
+            if let Some(before) = ticks.0.get_mut(&clock).filter(|_| seen.insert(clock)) {
+                *before = tick.saturating_sub(1).min(*before);
             }
         })?;
-        now.0.retain(|_, tick| *tick > 0);
+        ticks.0.retain(|_, tick| *tick > 0);
         let origin = (tail.index == 0).then_some(Origin::Empty);
-        let ticks = now;
-        Ok(Self {
-            tail,
-            ticks,
-            origin,
-        })
+        Ok((
+            Self {
+                tail,
+                ticks,
+                origin,
+            },
+            now,
+        ))
     }
 
     /// The end of the log of a replica that has just been loaded from `origin`.
@@ -233,15 +250,16 @@ impl Replica {
         let position = match loaded {
             Some(position) => position,
             None => {
-                let now = (look.read_clocks)(name, shard.1);
+                let directory = wal_directory(look.storage, name, shard.1);
+                let oldest = Position::oldest(&directory, || (look.read_clocks)(name, shard.1));
                 if let Some((former, after)) = self.former.take()
                     // A copy of another replica has all the writes that this one had.
-                    && (former.is_empty() || !now.as_ref().is_ok_and(|now| now.covers(&former)))
+                    && (former.is_empty() || !oldest.as_ref().is_ok_and(|(_, now)| now.covers(&former)))
                 {
                     let shard = shard.clone();
                     look.poll.events.push(Event::Replaced { shard, after });
                 }
-                Position::oldest(&wal_directory(look.storage, name, shard.1), now?)?
+                oldest?.0
             }
         };
         let began = look.poll.began;

@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::records::backup::{CollectionDescription, ShardKey, Sharding};
+use planner::records::write_log::Ticks;
 use planner::records::{JOB_TOKEN_FIELD, RESTORE_JOB_METADATA_KEY, RestoreJob};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -118,6 +119,23 @@ const KEYS: &str = "shard_key_mapping.json";
 pub(super) fn wal_directory(storage: &Path, name: &CollectionName, shard: ShardId) -> PathBuf {
     let collection = storage.join("collections").join(&name.0);
     collection.join(shard.0.to_string()).join("wal")
+}
+
+/// The clocks of the replica with this log as of its last flush, or else those that its snapshot brought.
+pub(super) fn flushed_clocks(wal: &Path) -> Result<Ticks> {
+    #[derive(Deserialize)]
+    struct Clock {
+        peer_id: u64,
+        clock_id: u32,
+        current_tick: u64,
+    }
+    #[derive(Default, Deserialize)]
+    struct File {
+        clocks: Vec<Clock>,
+    }
+    let file: File = read_json(&wal.with_file_name("newest_clocks.json"))?.unwrap_or_default();
+    let tick = |it: Clock| ((it.peer_id, it.clock_id), it.current_tick);
+    Ok(Ticks(file.clocks.into_iter().map(tick).collect()))
 }
 
 fn stamps<'a>(directory: &Path, shards: impl Iterator<Item = &'a ShardId>) -> Vec<Option<Stamp>> {

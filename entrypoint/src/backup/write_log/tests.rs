@@ -10,7 +10,7 @@ use planner::backup::write_log::history::History;
 use planner::ids::TaskId;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::write_log::{Millis, Ticks};
+use planner::records::write_log::Millis;
 use planner::time::Utc;
 use serde_json::json;
 
@@ -61,7 +61,11 @@ impl Task {
             client: qdrant_api::Client::new(url, None, Duration::ZERO).unwrap(),
             qdrant_version: "1.19.0".to_owned(),
         };
-        let mut worker = Worker::new(local, store.clone(), Box::new(|_, _| Ok(Ticks::default())));
+        let mut worker = Worker::new(
+            local,
+            store.clone(),
+            Box::new(|_, _| Ok(vec![((9, 2), 1000)].into())),
+        );
         worker.generation = Some(sample::manifest().provenance.generation);
         let mut task = Self {
             root,
@@ -259,6 +263,31 @@ async fn a_file_that_is_deleted_unread_is_a_gap() {
     task.log("open-3", 8..9, 1);
     task.poll();
     assert_eq!(task.folded().await, (vec![1, 2], true));
+}
+
+#[tokio::test]
+async fn a_copy_follows_its_source_although_failed_attempts_have_used_up_ticks() {
+    for (in_snapshot, expected) in [(2, (vec![1, 2, 6, 7], false)), (3, (vec![1, 2], true))] {
+        let mut task = Task::new();
+        task.log("open-1", 1..3, 1);
+        task.poll();
+        let state = "collections/notes/0/replica_state.json";
+        task.put(state, r#"{"is_local": false, "peers": {"8": "Active"}}"#);
+        fs::remove_dir_all(task.wal("")).unwrap();
+        task.commit(2);
+        task.poll();
+        task.create("notes");
+        task.log("closed-2", [], 0);
+        task.log("open-1", 6..8, 1);
+        let clock = json!({"peer_id": 9, "clock_id": 2, "current_tick": in_snapshot, "token": 1});
+        task.put(
+            "collections/notes/0/newest_clocks.json",
+            json!({"clocks": [clock]}).to_string(),
+        );
+        task.commit(3);
+        task.poll();
+        assert_eq!(task.folded().await, expected);
+    }
 }
 
 #[tokio::test]

@@ -178,6 +178,12 @@ impl Tail {
         })
     }
 
+    /// Whether a log that has just been opened has lost no file since the replica was created, or loaded from a
+    /// snapshot. A snapshot brings an empty file, which is the first to go.
+    pub(super) fn is_whole(&self) -> io::Result<bool> {
+        Ok(self.index == 0 || self.try_clone()?.next_in_file()?.is_none())
+    }
+
     pub(super) fn is_replaced(&self) -> bool {
         !fs::metadata(&self.directory).is_ok_and(|it| file_id(&it) == self.identity)
     }
