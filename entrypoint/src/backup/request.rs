@@ -250,10 +250,13 @@ pub(super) async fn read(client: &Client) -> Result<StoredRequest, MetadataError
     on_record(KEY.read(client).await)
 }
 
-/// Deletes the pending request from the cluster metadata, but only if it has this token.
-pub(crate) async fn remove(client: &Client, token: &Token) -> Result<(), MetadataError> {
+/// Deletes the pending request from the cluster metadata, but only if its token is the one that is meant.
+pub(crate) async fn remove(
+    client: &Client,
+    is_meant: impl FnOnce(&Token) -> bool,
+) -> Result<(), MetadataError> {
     match read(client).await? {
-        StoredRequest::Pending(stored) if stored.requester.request_token == *token => {}
+        StoredRequest::Pending(stored) if is_meant(&stored.requester.request_token) => {}
         _ => return Ok(()),
     }
     KEY.delete(client).await

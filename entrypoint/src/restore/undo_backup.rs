@@ -47,12 +47,8 @@ impl Restore<'_, RestoreJob> {
         if job.undo_backup != Some(UndoBackup::Pending) {
             return Ok(());
         }
-        for attempt in 1..=undo::MAX_ATTEMPTS {
-            let by = undo::backup_request(job, &[], attempt, job.requested_at).requester;
-            let removed = request::remove(&self.context.client, &by.request_token).await;
-            removed.map_err(|error| transient(&error))?;
-        }
-        Ok(())
+        let removed = request::remove(&self.context.client, |it| undo::is_request_of(job, it));
+        removed.await.map_err(|error| transient(&error))
     }
 
     async fn record_undo_backup(

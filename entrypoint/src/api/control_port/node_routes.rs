@@ -29,7 +29,7 @@ pub(super) const TASK_ROUTE: &str = "/v1/node-orders";
 /// How long an order waits for the one before, and then for the controller to read the cluster again.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(20);
 
-#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeRequest {
     pub owner: String,
@@ -91,11 +91,9 @@ pub(super) async fn on_leader(
     State(shared): State<Shared>,
     Json(request): Json<NodeRequest>,
 ) -> Response {
-    // The lock must be held until the order has ended, even if the calling task goes away.
-    match tokio::spawn(async move { decide(&shared, &request).await }).await {
-        Ok(Ok(outcome)) => Json(outcome).into_response(),
-        Ok(Err(why)) => conflict_response(&why),
-        Err(why) => conflict_response(&why.into()),
+    match decide(&shared, &request).await {
+        Ok(outcome) => Json(outcome).into_response(),
+        Err(why) => conflict_response(&why),
     }
 }
 
@@ -107,8 +105,14 @@ pub(super) async fn on_task(
     outcome.map_or_else(|why| conflict_response(&why), IntoResponse::into_response)
 }
 
-/// Orders follow each other, and each is checked on a view that shows the effect of the one before.
+/// An order keeps its turn until it has ended, even if its caller goes away.
 async fn decide(shared: &Shared, request: &NodeRequest) -> Result<NodeOutcome> {
+    let (shared, request) = (shared.clone(), request.clone());
+    tokio::spawn(async move { decide_in_turn(&shared, &request).await }).await?
+}
+
+/// Orders follow each other, and each is checked on a view that shows the effect of the one before.
+async fn decide_in_turn(shared: &Shared, request: &NodeRequest) -> Result<NodeOutcome> {
     if shared.backups.monitoring.config.repair_mode == RepairMode::DryRun {
         bail!("the controller changes nothing, because ENTRYPOINT_REPAIR is dry-run");
     }

@@ -1,12 +1,15 @@
 //! Takes a request to the task that it is about, and an order to that task's reconcile loop.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use planner::ids::TaskId;
+use planner::records::NodeReport;
 use qdrant_api::wire::Answer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -37,18 +40,17 @@ pub(super) async fn queue_order(shared: &Shared, task: &TaskId, order: Order) ->
         .to_owned())
 }
 
+pub(super) fn other_reports(shared: &Shared) -> Arc<BTreeMap<IpAddr, NodeReport>> {
+    let status = &shared.shared_state.borrow().status;
+    Arc::clone(&status.observations.other_node_reports)
+}
+
 /// Calls a route of all other reachable tasks at once.
 pub(super) async fn ask_others<T: DeserializeOwned>(
     shared: &Shared,
     route: &str,
 ) -> Vec<(TaskId, Result<T>)> {
-    let others = shared
-        .shared_state
-        .borrow()
-        .status
-        .observations
-        .other_node_reports
-        .clone();
+    let others = other_reports(shared);
     let answers = others.iter().map(|(address, report)| async move {
         let answer = async {
             let answer = call_other_task(shared, *address, route, &()).await?;

@@ -10,7 +10,7 @@ use planner::records::Remedy;
 use serde::{Deserialize, Serialize};
 
 use super::other_tasks::{
-    address_of_other_task, call_other_task, conflict_response, queue_order, text,
+    address_of_other_task, call_other_task, conflict_response, other_reports, queue_order, text,
 };
 use super::{Caller, OperatorNameQuery, Shared};
 use crate::task::Order;
@@ -65,13 +65,7 @@ pub(super) async fn rescue(
 
 async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<RescueOutcome>> {
     let own = shared.shared_state.borrow().status.node_report();
-    let others = shared
-        .shared_state
-        .borrow()
-        .status
-        .observations
-        .other_node_reports
-        .clone();
+    let others = other_reports(shared);
     let reports: Vec<_> = others.values().chain([&own]).collect();
     let targets = select_target_tasks(&request.remedy, &reports).map_err(anyhow::Error::msg)?;
     let mut tasks: Vec<_> = targets.iter().map(|report| report.task.clone()).collect();

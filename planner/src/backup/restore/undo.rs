@@ -47,17 +47,27 @@ pub fn collections_to_back_up(
     Ok(intact.cloned().collect())
 }
 
-/// The request for one attempt. Every controller derives the same token, so each attempt makes one backup.
+/// Every controller derives the same token, so each attempt makes one backup.
+fn request_token(job: &RestoreJob, attempt: u32) -> Token {
+    let prefix = Requester::UNDO_TOKEN_PREFIX;
+    Token(format!("{prefix}{attempt}{}", job.token))
+}
+
+/// Whether `token` is that of one of the job's attempts.
+pub fn is_request_of(job: &RestoreJob, token: &Token) -> bool {
+    (1..=MAX_ATTEMPTS).any(|attempt| request_token(job, attempt) == *token)
+}
+
+/// The request for one attempt.
 pub fn backup_request(
     job: &RestoreJob,
     names: &[CollectionName],
     attempt: u32,
     now: Utc,
 ) -> BackupRequest {
-    let prefix = Requester::UNDO_TOKEN_PREFIX;
     BackupRequest {
         requester: Requester {
-            request_token: Token(format!("{prefix}{attempt}{}", job.token)),
+            request_token: request_token(job, attempt),
             name: job.requested_by.clone(),
         },
         scope: match names {
