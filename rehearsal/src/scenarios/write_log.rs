@@ -3,16 +3,16 @@
 
 mod changes;
 mod damage;
+mod deaths;
 mod ledger;
 mod until;
 
 use std::fmt::Debug;
 use std::time::Instant;
 
-use anyhow::Context;
-
-use self::changes::{catalog, exact, recovered};
+use self::changes::{bulk, catalog, exact, recovered};
 use self::damage::{damaged, poisoned, store_hangs};
+use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::until::{released, until};
@@ -22,7 +22,6 @@ use super::prelude::*;
 use super::restore_beside::at_work;
 use super::restore_in_use::WEIGHT;
 use crate::direct::Direct;
-use crate::world::absence::Away;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "write-log",
@@ -30,6 +29,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         case!("killed", setup, killed),
         case!("sources-die", four_tasks, sources_die),
+        case!("source-first", setup, source_first),
+        case!("one-by-one", setup, one_by_one),
+        case!("revived", logged_transfers, revived),
+        case!("unacknowledged", real_partitions, unacknowledged),
+        case!("bulk", real_single, bulk),
         case!("rolled", setup, rolled, 3),
         case!("rolled-single", one_replica, rolled, 1),
         case!("leader-dies", four_tasks, leader_dies),
@@ -109,6 +113,22 @@ fn bucket(bucket: &mut Setup) {
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;
+}
+
+fn logged_transfers(logged: &mut Setup) {
+    real(logged);
+    let level = "INFO,collection::shards::transfer=DEBUG";
+    logged.env.push(("QDRANT__LOG_LEVEL", level.to_owned()));
+}
+
+fn real_single(single: &mut Setup) {
+    real(single);
+    (single.size, single.at_least) = (1, 1);
+}
+
+fn real_partitions(network: &mut Setup) {
+    partitions(network);
+    network.real = true;
 }
 
 fn with_release(release: &mut Setup) {
@@ -294,28 +314,6 @@ async fn password(world: &World) -> Result<(), Failure> {
     check(world, &ledger, killed).await
 }
 
-/// The replicas that were backed up die one by one.
-async fn sources_die(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    let deaths = async {
-        let manifest = made(world).await?.manifest.context("no manifest")?;
-        for file in manifest.collections.iter().flat_map(|it| &it.files) {
-            if let Some(task) = world
-                .ecs
-                .task(&file.source_task.0)
-                .filter(|it| it.running())
-            {
-                pass(Duration::from_secs(1)).await;
-                world.kill(&task, "a source of the backup").await?;
-                settled(world).await?;
-            }
-        }
-        Ok::<_, Failure>(())
-    };
-    ledger.during(world, deaths).await?;
-    lose(world, &ledger).await
-}
-
 /// A rolling update replaces every replica since the backup. The tasks die after it, and then in the middle of another.
 async fn rolled(world: &World, copies: usize) -> Result<(), Failure> {
     let ledger = begin(world, copies).await?;
@@ -335,23 +333,6 @@ async fn rolled(world: &World, copies: usize) -> Result<(), Failure> {
         check(world, &ledger, killed).await?;
     }
     Ok(())
-}
-
-/// A task that is cut off from its peers ships on, and its replicas still call themselves Active.
-async fn cut_off(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    let revival = async {
-        let absence = world.send_away(&[ordinary(world)?], Away::CutOff)?;
-        pass(timing::DEAD).await;
-        world.bring_back(absence);
-        settled(world).await
-    };
-    ledger.during(world, revival).await?;
-    let absence = world.send_away(&[ordinary(world)?], Away::CutOff)?;
-    let killed = kill(world, &ledger, WINDOW * 3).await?;
-    world.bring_back(absence);
-    recover(world).await?;
-    check(world, &ledger, killed).await
 }
 
 /// A test restore also folds the backup before, and compares the result with the same samples.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::ledger::{WINDOW, dump};
 use super::{NAME, WEIGHT, begin, expect, host, made, pass, replace_all};
-use crate::direct::Direct;
+use crate::direct::{Direct, Weight};
 use crate::scenarios::prelude::*;
 
 type Contents = (Value, BTreeMap<String, BTreeMap<u64, Value>>);
@@ -22,7 +22,7 @@ async fn contents(world: &World, names: &[&str]) -> Result<Contents, Failure> {
 }
 
 /// Loses all tasks when no client writes, and expects exactly what they had.
-async fn lose_nothing(world: &World, names: &[&str]) -> Result<(), Failure> {
+pub(super) async fn lose_nothing(world: &World, names: &[&str]) -> Result<(), Failure> {
     pass(WINDOW).await;
     let before = contents(world, names).await?;
     replace_all(world).await?;
@@ -203,6 +203,48 @@ pub(super) async fn exact(world: &World) -> Result<(), Failure> {
             &format!("{path}/points?wait=true"),
             &json!({"points": [point]}),
         )
+        .await?;
+    lose_nothing(world, &[NAME]).await
+}
+
+/// A bulk load closes several log files between two polls, one entry exceeds 32 MiB, and an operator drops the entries
+/// that Qdrant has not applied yet.
+pub(super) async fn bulk(world: &World) -> Result<(), Failure> {
+    const DIMENSIONS: usize = 1024;
+    form(world).await?;
+    let (direct, host, path) = (Direct::new()?, host(world)?, format!("/collections/{NAME}"));
+    world.repairing.unpromised(NAME);
+    let settings = json!({
+        "vectors": {"size": DIMENSIONS, "distance": "Dot"}, "shard_number": 1, "replication_factor": 1,
+        "wal_config": {"wal_capacity_mb": 1}, "optimizers_config": {"indexing_threshold": 0},
+    });
+    direct.put(&host, &path, &settings).await?;
+    pass(WINDOW / 2).await;
+    made(world).await?;
+    let weight = Weight {
+        dimensions: DIMENSIONS,
+        payload: 0,
+    };
+    for first in (0..4000).step_by(200) {
+        direct
+            .upsert(&host, NAME, first..first + 200, weight, "wait=true")
+            .await?;
+    }
+    // Each number takes four bytes in the request, and five in the log.
+    let vector = vec![0.1; DIMENSIONS];
+    let points = Vec::from_iter((4000..11_000).map(|id| json!({"id": id, "vector": vector})));
+    let upsert = format!("{path}/points?wait=false");
+    direct
+        .put(&host, &upsert, &json!({"points": points}))
+        .await?;
+    let unapplied = json!({"points": [{"id": 0, "vector": vector}]});
+    direct.put(&host, &upsert, &unapplied).await?;
+    let dropped = direct
+        .post(&host, &format!("{path}/truncate_unapplied_wal"), &json!({}))
+        .await?;
+    world.step(format!("Entries dropped from the log: {dropped}"));
+    direct
+        .upsert(&host, NAME, 0..10, weight, "wait=true")
         .await?;
     lose_nothing(world, &[NAME]).await
 }
