@@ -202,6 +202,24 @@ impl Direct {
         }
     }
 
+    /// Upserts each point by an operation of its own, so that each is an entry of the log. Does not wait for them.
+    pub(crate) async fn upsert_each(
+        &self,
+        host: &str,
+        name: &str,
+        ids: Range<u64>,
+        weight: Weight,
+    ) -> Result<()> {
+        let each = |id| format!(r#"{{"upsert":{}}}"#, points(id..id + 1, weight));
+        let operations = Vec::from_iter(ids.map(each)).join(",");
+        let request = self
+            .client
+            .post(url(host, &format!("/collections/{name}/points/batch")));
+        let request = request.header("content-type", "application/json");
+        let body = format!(r#"{{"operations":[{operations}]}}"#);
+        self.ask(request.body(body)).await.map(drop)
+    }
+
     /// Scrolls through the collection on `host` and returns all point ids.
     pub(crate) async fn ids(&self, host: &str, name: &str) -> Result<BTreeSet<u64>> {
         let path = format!("/collections/{name}/points/scroll");

@@ -1,11 +1,12 @@
 //! `bench-log`: what the write log costs and gives, against the same cluster without it. Each run backs up an empty
-//! collection, writes as fast as possible and then at a fixed rate, and kills all tasks.
+//! collection, writes as fast as possible and then at a fixed rate, and kills all tasks. `--times N` puts N more
+//! writes into the log first, without waiting for each.
 
 use std::cell::Cell;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ use crate::world::{Plan, World, backups};
 const NAME: &str = "bench";
 const CLIENTS: u32 = 8;
 const RATE: u32 = 500;
+const BATCH: u64 = 1000;
 const WINDOW: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(3600);
 const FIGURES: [&str; 7] = [
@@ -61,7 +63,8 @@ pub(crate) async fn main(
             ..plan.clone()
         };
         let world = World::build(&quiet, setup).await?;
-        let figures = measure(&world, amount).await;
+        let backlog = plan.times.filter(|_| has_log).unwrap_or(0);
+        let figures = measure(&world, amount, backlog as u64).await;
         world.end().await;
         if has_log { &mut with } else { &mut without }.push(figures?);
     }
@@ -123,13 +126,13 @@ fn last_logged(world: &World, event: &str) -> Result<Timestamp> {
 }
 
 /// The values of [`FIGURES`].
-async fn measure(world: &World, amount: Amount) -> Result<Vec<f64>> {
+async fn measure(world: &World, amount: Amount, backlog: u64) -> Result<Vec<f64>> {
     world.ecs.scale(world.size());
     world.rest(world.size()).await.map_err(broken)?;
     let (direct, leader, next) = (
         Direct::new()?,
         world.leader().map_err(broken)?,
-        Cell::new(0),
+        Cell::new(backlog),
     );
     let weight = Weight {
         dimensions: amount.dimensions,
@@ -147,6 +150,11 @@ async fn measure(world: &World, amount: Amount) -> Result<Vec<f64>> {
         .map_err(broken)?;
     world.observer.slow_down();
 
+    for first in (0..backlog).step_by(BATCH as usize) {
+        let last = backlog.min(first + BATCH) - 1;
+        direct.upsert_each(&host, NAME, first..last, weight).await?;
+        direct.write(&host, NAME, last, weight).await?;
+    }
     let fast = write(world, &next, weight, None).await?;
     let mut latencies: Vec<_> = fast
         .iter()
@@ -181,6 +189,11 @@ async fn measure(world: &World, amount: Amount) -> Result<Vec<f64>> {
     let recovery = last_logged(world, "restore.finished")?
         .duration_since(last_logged(world, "generation.formed")?);
     let ids = direct.ids(&task.address.to_string(), NAME).await?;
+    let kept = ids.range(..backlog).count();
+    ensure!(
+        kept as u64 == backlog,
+        "only {kept} of the first {backlog} writes are back"
+    );
     let lost = fast.iter().chain(&paced).filter(|it| !ids.contains(&it.0));
     Ok(vec![
         fast.len() as f64 / WINDOW.as_secs_f64(),
