@@ -131,6 +131,9 @@ pub enum Event {
     Replaced {
         shard: LoggedShard,
         after: Millis,
+        /// Between two polls, a transfer from another replica would have left the same traces.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        may_be_transfer: bool,
     },
     /// A stream begins: the unbroken log of one Active replica. `start` covers the writes before its first entry.
     Stream {

@@ -10,7 +10,7 @@ mod until;
 use std::fmt::Debug;
 use std::time::Instant;
 
-use self::changes::{bulk, catalog, exact, recovered};
+use self::changes::{bulk, catalog, exact, recovered, uploaded};
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 use self::ledger::Ledger;
@@ -45,6 +45,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("poisoned", setup, poisoned),
         case!("catalog", setup, catalog),
         case!("recovered", one_replica, recovered),
+        case!("uploaded", real, uploaded),
         case!("exact", real, exact),
         case!("until", setup, until),
         case!("released", with_release, released),
@@ -134,6 +135,10 @@ fn real_partitions(network: &mut Setup) {
 fn with_release(release: &mut Setup) {
     setup(release);
     release.released = true;
+    // The old names of the variables would select archives.
+    release
+        .env
+        .push(("ENTRYPOINT_BACKUP_FORMAT", "restic".to_owned()));
     release.allowed.events.extend(super::two_versions::EVENTS);
 }
 

@@ -101,8 +101,9 @@ struct Replica {
     stream: Option<Stream>,
     /// The Active peers as last recorded.
     active: BTreeSet<PeerId>,
-    /// The clocks that the replica had before a snapshot may have been loaded into it, and when it last had them.
-    former: Option<(Ticks, Millis)>,
+    /// The clocks that the replica had before its files were replaced, and when it last had them. There are none if it
+    /// is known that a user's snapshot replaces them.
+    former: Option<(Option<Ticks>, Millis)>,
 }
 
 /// What one task has recorded since its first checkpoint.
@@ -145,7 +146,11 @@ impl Session {
             for id in before.into_iter().flat_map(|it| it.shards.keys()) {
                 let (shard, after) = ((uuid.clone(), *id), look.poll.previous);
                 if before.is_some_and(|it| it.has_lost_key(*id, collection)) {
-                    look.poll.events.push(Event::Replaced { shard, after });
+                    look.poll.events.push(Event::Replaced {
+                        shard,
+                        after,
+                        may_be_transfer: false,
+                    });
                 }
             }
             for (id, shard) in &collection.shards {
@@ -190,7 +195,7 @@ impl Session {
             match state {
                 Some("Active") => {}
                 Some("ManualRecovery") => {
-                    (replica.former).get_or_insert((Ticks::default(), look.poll.previous));
+                    (replica.former).get_or_insert((None, look.poll.previous)).0 = None;
                 }
                 _ => replica.former = None,
             }
@@ -252,12 +257,18 @@ impl Replica {
             None => {
                 let directory = wal_directory(look.storage, name, shard.1);
                 let oldest = Position::oldest(&directory, || (look.read_clocks)(name, shard.1));
-                if let Some((former, after)) = self.former.take()
-                    // A copy of another replica has all the writes that this one had.
-                    && (former.is_empty() || !oldest.as_ref().is_ok_and(|(_, now)| now.covers(&former)))
-                {
+                if let Some((former, after)) = self.former.take() {
+                    // A copy of another replica has all the writes that this one had. But all collections number their
+                    // writes alike, so another one's snapshot can seem to have them too.
+                    let may_be_transfer = former.is_some_and(|former| {
+                        oldest.as_ref().is_ok_and(|(_, now)| now.covers(&former))
+                    });
                     let shard = shard.clone();
-                    look.poll.events.push(Event::Replaced { shard, after });
+                    look.poll.events.push(Event::Replaced {
+                        shard,
+                        after,
+                        may_be_transfer,
+                    });
                 }
                 oldest?.0
             }
@@ -311,7 +322,9 @@ impl Replica {
                 look.poll.is_partial = true;
                 return Ok(());
             }
-            Next::Replaced => self.former = Some((position.ticks.clone(), look.poll.previous)),
+            Next::Replaced => {
+                self.former = Some((Some(position.ticks.clone()), look.poll.previous))
+            }
             Next::End | Next::Gap => {}
         }
         self.stream = None;

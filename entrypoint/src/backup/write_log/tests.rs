@@ -44,6 +44,7 @@ struct Task {
     root: tempfile::TempDir,
     store: BackupStore,
     worker: Worker,
+    peer: u64,
     now: Millis,
 }
 
@@ -53,7 +54,14 @@ impl Task {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("store")).unwrap();
         let store = Arc::new(DirectoryStore::new(root.path().join("store")));
-        let store = BackupStore::new(store, Duration::from_secs(5), OPEN);
+        Self::of_peer(
+            9,
+            root,
+            BackupStore::new(store, Duration::from_secs(5), OPEN),
+        )
+    }
+
+    fn of_peer(peer: u64, root: tempfile::TempDir, store: BackupStore) -> Self {
         let url = "http://127.0.0.1:1".parse().unwrap();
         let local = Local {
             task: TaskId("task".to_owned()),
@@ -71,6 +79,7 @@ impl Task {
             root,
             store,
             worker,
+            peer,
             now: 1_800_000_001_900,
         };
         task.create("notes");
@@ -91,7 +100,7 @@ impl Task {
             &format!("collections/{name}/config.json"),
             config.to_string(),
         );
-        let state = r#"{"is_local": true, "peers": {"9": "Active"}}"#;
+        let state = r#"{"is_local": true, "peers": {"8": "Active", "9": "Active"}}"#;
         self.put(&format!("collections/{name}/0/replica_state.json"), state);
         self.put(
             &format!("collections/{name}/0/wal/open-1"),
@@ -101,7 +110,7 @@ impl Task {
 
     fn commit(&self, index: u64) {
         let state = json!({
-            "this_peer_id": 9, "state": {"hard_state": {"commit": index}}, "apply_progress_queue": [index + 1, index],
+            "this_peer_id": self.peer, "state": {"hard_state": {"commit": index}}, "apply_progress_queue": [index + 1, index],
             "padding": " ".repeat(index as usize),
         });
         self.put("raft_state.json", state.to_string());
@@ -119,6 +128,25 @@ impl Task {
             .for_each(|tick| file.append(&entry(tick, bytes)));
         file.bytes.extend([0; 64]);
         fs::write(self.wal(name), file.bytes).unwrap();
+    }
+
+    /// Replaces the log by that of a snapshot which has the writes up to `tick`.
+    fn load_snapshot(&self, tick: u64) {
+        fs::rename(self.wal(""), self.root.path().join("replaced")).unwrap();
+        self.create("notes");
+        self.log("closed-2", [], 0);
+        let clock = json!({"peer_id": 9, "clock_id": 2, "current_tick": tick, "token": 1});
+        self.put(
+            "collections/notes/0/newest_clocks.json",
+            json!({"clocks": [clock]}).to_string(),
+        );
+    }
+
+    /// Removes the local replica, and leaves that of `other`.
+    fn leave_to(&self, other: u64) {
+        let state = json!({"is_local": false, "peers": {other.to_string(): "Active"}});
+        self.put("collections/notes/0/replica_state.json", state.to_string());
+        self.commit(2);
     }
 
     fn close(&self, open: &str, closed: &str) {
@@ -271,22 +299,39 @@ async fn a_copy_follows_its_source_although_failed_attempts_have_used_up_ticks()
         let mut task = Task::new();
         task.log("open-1", 1..3, 1);
         task.poll();
-        let state = "collections/notes/0/replica_state.json";
-        task.put(state, r#"{"is_local": false, "peers": {"8": "Active"}}"#);
-        fs::remove_dir_all(task.wal("")).unwrap();
-        task.commit(2);
+        task.leave_to(8);
         task.poll();
-        task.create("notes");
-        task.log("closed-2", [], 0);
+        task.load_snapshot(in_snapshot);
         task.log("open-1", 6..8, 1);
-        let clock = json!({"peer_id": 9, "clock_id": 2, "current_tick": in_snapshot, "token": 1});
-        task.put(
-            "collections/notes/0/newest_clocks.json",
-            json!({"clocks": [clock]}).to_string(),
-        );
         task.commit(3);
         task.poll();
         assert_eq!(task.folded().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn files_that_are_replaced_between_two_polls_end_the_fold_unless_another_replica_stays() {
+    for (other_stays, expected) in [
+        (true, (vec![1, 2, 3, 4], false)),
+        (false, (vec![1, 2], true)),
+    ] {
+        let task = Task::new();
+        let other = Task::of_peer(8, tempfile::tempdir().unwrap(), task.store.clone());
+        let mut both = [task, other];
+        for task in &mut both {
+            task.log("open-1", 1..3, 1);
+            task.poll();
+            task.poll();
+        }
+        both[0].load_snapshot(2);
+        both[0].log("open-1", 3..5, 1);
+        match other_stays {
+            true => both[1].log("open-1", 1..5, 1),
+            false => both[1].leave_to(9),
+        }
+        // An idle task reports once a minute.
+        (0..32).for_each(|_| both.iter_mut().for_each(Task::poll));
+        assert_eq!(both[0].folded().await, expected);
     }
 }
 

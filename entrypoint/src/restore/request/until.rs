@@ -117,6 +117,13 @@ impl RestoreRequests {
                 "there was no collection {name} at {until}: check the name, or choose a time before it was deleted"
             )));
         }
+        let mut collections = manifest.collections.iter();
+        if let Some(lost) = collections.find(|it| is_fold && !it.has_all_shards) {
+            return Err(RequestError::NotFound(format!(
+                "no backup and log lead to {} at {until}: choose another time, or one of `entrypoint backup list` with --backup",
+                lost.name
+            )));
+        }
         if !request.allow_newer_qdrant_backup {
             let running = here.oldest_qdrant_version.known();
             let running = running.map_or(UNKNOWN_VERSION, String::as_str);

@@ -6,7 +6,7 @@
 
 use core::cmp::Reverse;
 
-use super::history::{Section, ShardHistory, Stream, StreamState};
+use super::history::{Replacement, Section, ShardHistory, Stream, StreamState};
 use crate::records::backup::ManifestSnapshotEntry;
 use crate::records::write_log::{Millis, Origin, Ticks, millis};
 
@@ -160,6 +160,21 @@ impl ShardHistory {
         without.map(|it| it.after).min()
     }
 
+    /// The replacements of the shard's points. One that may have been a transfer was one if another replica has stayed
+    /// Active, because loading a snapshot removes the others.
+    fn replaced(&self) -> impl Iterator<Item = &Replacement> {
+        let outlasts = |stream: &Stream, it: &Replacement| {
+            let ended = (stream.state == StreamState::Ended).then_some(stream.reached);
+            let mut ends = ended.into_iter().chain(self.left(stream, Millis::MAX));
+            stream.known_since < it.at
+                && stream.reached >= it.at.saturating_add(POLL_SLACK)
+                && ends.all(|end| end >= it.at.saturating_add(SETTLED))
+        };
+        (self.replacements.iter()).filter(move |it| {
+            !(it.may_be_transfer && self.streams.values().any(|stream| outlasts(stream, it)))
+        })
+    }
+
     /// Whether `ticks` has writes that most replicas logged after `until`, so that a slow clock has dated it.
     fn is_later(&self, ticks: &Ticks, until: Millis) -> bool {
         let known = self.streams.values().filter(|it| it.known_since <= until);
@@ -196,9 +211,9 @@ impl ShardHistory {
     pub(super) fn chain<'a>(&'a self, base: Base<'a>, until: Millis) -> Option<Chain<'a>> {
         let from = |own: &'a Stream, since: Millis| {
             // The log says nothing about the points that a snapshot brought.
-            let next = self.replacements.iter().filter(|(_, at)| *at > since);
-            let until = next.fold(until, |until, (after, _)| until.min(*after));
-            let follows_one = self.replacements.iter().any(|(_, at)| *at <= since);
+            let next = self.replaced().filter(|it| it.at > since);
+            let until = next.fold(until, |until, it| until.min(it.after));
+            let follows_one = self.replaced().any(|it| it.at <= since);
             let pieces: Vec<_> = (self.streams.values())
                 .filter(|it| it.known_since <= until)
                 .filter(|it| !follows_one || it.reached >= since || core::ptr::eq(*it, own))
@@ -223,15 +238,14 @@ impl ShardHistory {
     /// Whether a stream's origin is that of the shard. A collection is empty before a snapshot is loaded into it, and
     /// the task that loads it may not have seen it empty.
     fn is_sound(&self, stream: &Stream, until: Millis) -> bool {
-        let mut replacements = self.replacements.iter();
-        let is_replaced =
-            replacements.any(|(after, at)| *at > stream.origin_time() && *after < until);
+        let is_replaced = self
+            .replaced()
+            .any(|it| it.at > stream.origin_time() && it.after < until);
         let has_writes = !ticks_after(stream, &stream.sections).is_empty();
         let mut others = self.streams.values().filter(|it| it.known_since <= until);
-        !is_replaced
-            && (stream.origin != Some(Origin::Empty)
-                || has_writes
-                || others.all(|it| it.origin == stream.origin))
+        stream.origin != Some(Origin::Empty)
+            || has_writes
+            || (!is_replaced && others.all(|it| it.origin == stream.origin))
     }
 
     fn replay<'a>(

@@ -78,8 +78,15 @@ pub(super) struct ShardHistory {
     pub views: Vec<View>,
     /// Raft reached each position after that time, with changes that were in an object that is missing.
     pub unseen: Vec<(Position, Millis)>,
-    /// The spans of time in which the shard's points were replaced.
-    pub replacements: Vec<(Millis, Millis)>,
+    pub replacements: Vec<Replacement>,
+}
+
+/// A replica's points were replaced after `after`, and by `at`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replacement {
+    pub after: Millis,
+    pub at: Millis,
+    pub may_be_transfer: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -242,9 +249,17 @@ impl History {
                         peers,
                     });
                 }
-                Event::Replaced { shard, after } => {
+                Event::Replaced {
+                    shard,
+                    after,
+                    may_be_transfer,
+                } => {
                     let shard = self.shards.entry(shard).or_default();
-                    shard.replacements.push((after, poll.began));
+                    shard.replacements.push(Replacement {
+                        after,
+                        at: poll.began,
+                        may_be_transfer,
+                    });
                 }
                 Event::Stream { id, .. } if session.streams.contains_key(&id) => {}
                 Event::Stream {
@@ -352,7 +367,7 @@ impl History {
         self.shards.retain(|_, shard| {
             shard.views.retain(|it| it.ended >= time);
             shard.unseen.retain(|(_, at)| *at >= time);
-            shard.replacements.retain(|(_, at)| *at >= time);
+            shard.replacements.retain(|it| it.at >= time);
             (shard.streams).retain(|_, it| it.reached.max(it.known_since) >= time);
             for stream in shard.streams.values_mut() {
                 let old = stream.sections.partition_point(|it| it.ended < time);

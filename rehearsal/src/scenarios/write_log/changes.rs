@@ -119,6 +119,38 @@ pub(super) async fn recovered(world: &World) -> Result<(), Failure> {
     lose_nothing(world, &[NAME]).await
 }
 
+/// A user uploads another collection's snapshot, whose clocks are further, and all tasks die before the next backup.
+/// The collection comes back as it was before or after that, never as a mix.
+pub(super) async fn uploaded(world: &World) -> Result<(), Failure> {
+    const OTHER: &str = "other";
+    form(world).await?;
+    let (direct, host) = (Direct::new()?, host(world)?);
+    for (name, ids) in [(NAME, 0..10), (OTHER, 100..140)] {
+        world.repairing.unpromised(name);
+        direct.create(&host, name, WEIGHT, 2, 3).await?;
+        for id in ids {
+            direct.write(&host, name, id, WEIGHT).await?;
+        }
+    }
+    pass(WINDOW / 2).await;
+    made(world).await?;
+    direct.write(&host, NAME, 10, WEIGHT).await?;
+    pass(WINDOW).await;
+    let states = [dump(world, NAME).await?, dump(world, OTHER).await?];
+    let file = direct.snapshot(&host, OTHER).await?;
+    direct
+        .upload(&host, &format!("/collections/{NAME}"), "wait=true", &file)
+        .await?;
+    pass(WINDOW / 2).await;
+    replace_all(world).await?;
+    let found = dump(world, NAME).await?;
+    expect(
+        "the collection has a state that it had",
+        states.contains(&found),
+        found.keys(),
+    )
+}
+
 /// Serves a file on the test's own network, and returns its URL.
 async fn serve(world: &World, file: Vec<u8>) -> anyhow::Result<String> {
     let listener = tokio::net::TcpListener::bind((world.network.stranger(), 0)).await?;
