@@ -107,6 +107,7 @@ async fn others_start(
     shared: &Path,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let victim = ordinary(world)?;
+    let newest = world.ecs.tasks().iter().map(|task| task.number).max();
     let mut busy = world.ecs.running();
     busy.retain(|task| task.number != victim.number);
     let (gate, open) = watch::channel(false);
@@ -145,7 +146,15 @@ async fn others_start(
             "its replacement starts while the others take snapshots",
         )
         .await?;
-    world.rest(world.size()).await?;
+    // The replacement gets its replica only after the streams, because Qdrant takes one snapshot of a replica at a time.
+    let has_joined = || {
+        let sample = world.observer.latest();
+        let mut new = sample.running().filter(|view| Some(view.task) > newest);
+        new.any(|view| view.votes()).then_some(())
+    };
+    world
+        .aim("the replacement's start", START_TIMEOUT, has_joined)
+        .await?;
     if streams.iter().any(AbortOnDropHandle::is_finished) {
         return Err(Failure::new(
             "streams stay open while another task starts",
@@ -180,6 +189,7 @@ async fn others_start(
             return Err(Failure::new("no names collide", name));
         }
     }
+    world.rest(world.size()).await?;
     Ok(named)
 }
 
