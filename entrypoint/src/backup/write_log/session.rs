@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::{Event, LoggedShard, Millis, Origin, Poll, Ticks};
@@ -256,6 +256,8 @@ impl Replica {
             Some(position) => position,
             None => {
                 let directory = wal_directory(look.storage, name, shard.1);
+                // The replica may have been dropped since its state was read. The next poll tells.
+                ensure!(directory.try_exists()?, "its log is gone");
                 let oldest = Position::oldest(&directory, || (look.read_clocks)(name, shard.1));
                 if let Some((former, after)) = self.former.take() {
                     // A copy of another replica has all the writes that this one had. But all collections number their

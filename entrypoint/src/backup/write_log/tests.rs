@@ -299,8 +299,12 @@ async fn a_copy_follows_its_source_although_failed_attempts_have_used_up_ticks()
         let mut task = Task::new();
         task.log("open-1", 1..3, 1);
         task.poll();
+        // Its files are gone before the poll sees that the replica is.
+        fs::remove_dir_all(task.wal("")).unwrap();
+        task.poll();
         task.leave_to(8);
         task.poll();
+        task.create("notes");
         task.load_snapshot(in_snapshot);
         task.log("open-1", 6..8, 1);
         task.commit(3);

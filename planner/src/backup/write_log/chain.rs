@@ -166,7 +166,7 @@ impl ShardHistory {
         let outlasts = |stream: &Stream, it: &Replacement| {
             let ended = (stream.state == StreamState::Ended).then_some(stream.reached);
             let mut ends = ended.into_iter().chain(self.left(stream, Millis::MAX));
-            stream.known_since < it.at
+            stream.known_since <= it.after
                 && stream.reached >= it.at.saturating_add(POLL_SLACK)
                 && ends.all(|end| end >= it.at.saturating_add(SETTLED))
         };
