@@ -55,7 +55,7 @@ pub(crate) struct Args {
     pub repeat: u16,
     /// How many tasks `kill-any` kills [default: 3] and `thousand` replaces [default: 12]; how many
     /// collections `random-collections` has [default: 20], `bench-many` [default: 300] and `bench-idle` [default: 1];
-    /// how many days `recoveries/daily-keys` lasts [default: 12]
+    /// how many days `recoveries/daily-keys` lasts [default: 12]; how many minutes of writes `bench-log` adds [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=3000))]
     pub times: Option<u16>,
     /// Number of faults that `chaos` injects

@@ -1,6 +1,6 @@
 //! `bench-log`: what the write log costs and gives, against the same cluster without it. Each run backs up an empty
-//! collection, writes as fast as possible and then at a fixed rate, and kills all tasks. `--times N` puts N more
-//! writes into the log first, without waiting for each.
+//! collection, writes as fast as possible and then at a fixed rate, and kills all tasks. `--times N` first puts
+//! N minutes' worth of that rate into the log, without waiting for each write.
 
 use std::cell::Cell;
 use std::process::ExitCode;
@@ -63,8 +63,8 @@ pub(crate) async fn main(
             ..plan.clone()
         };
         let world = World::build(&quiet, setup).await?;
-        let backlog = plan.times.filter(|_| has_log).unwrap_or(0);
-        let figures = measure(&world, amount, backlog as u64).await;
+        let minutes = plan.times.filter(|_| has_log).unwrap_or(0) as u64;
+        let figures = measure(&world, amount, minutes * 60 * u64::from(RATE)).await;
         world.end().await;
         if has_log { &mut with } else { &mut without }.push(figures?);
     }

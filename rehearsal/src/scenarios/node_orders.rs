@@ -54,11 +54,12 @@ async fn until_all_agree(world: &World, since: f64) -> Result<(), Failure> {
     world.repaired("the order", since, world.size()).await?;
     let deadline = tokio::time::Instant::now() + world.patience(timing::REST);
     for task in world.ecs.running() {
-        while let Err(why) = command(&task, &["status", "--check"]).await
-            && !why.to_string().contains("Warning: disk high\n")
-        {
+        while let Err(why) = command(&task, &["status", "--check"]).await {
+            let shown = command(&task, &["status"]).await?;
+            if shown.contains("Warning: disk high\n") {
+                break;
+            }
             if tokio::time::Instant::now() > deadline {
-                let shown = command(&task, &["status"]).await?;
                 return Err(Failure::new("the verdict is ok", format!("{why}{shown}")));
             }
             tokio::time::sleep(timing::LOOK).await;
