@@ -264,8 +264,6 @@ fn setup_single(single: &mut Setup) {
         "alarm",
         "set.missed",
         "store.lost",
-        "set.given_up",
-        "set.not_taken",
         "generation.ended_unsaid",
         "peer.*",
     ]);

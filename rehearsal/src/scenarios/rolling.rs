@@ -25,6 +25,8 @@ pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
         .allowed
         .events
         .extend(["heal.failed", "handover.short", "protection.*"]);
+    // If backups are on, the write log asks for one soon after the first collection, and a stop can interrupt it.
+    (setup.allowed.events).extend(["set.given_up", "set.not_taken"]);
 }
 
 /// Like [`setup`], but without the ECS agent endpoint and the ECS API.
