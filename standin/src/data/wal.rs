@@ -86,11 +86,12 @@ fn numbered(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     Ok(all)
 }
 
+/// Also creates the next file ahead of time (segment_creator.rs).
 fn open_file(directory: &Path, number: u64) -> io::Result<(File, End)> {
-    let path = directory.join(format!("open-{number}"));
-    if !path.exists() {
+    let [path, ahead] = [number, number + 1].map(|it| directory.join(format!("open-{it}")));
+    for missing in [&path, &ahead].into_iter().filter(|it| !it.exists()) {
         fs::write(directory.join("tmp-open"), EMPTY)?;
-        fs::rename(directory.join("tmp-open"), &path)?;
+        fs::rename(directory.join("tmp-open"), missing)?;
     }
     let end = parse(&fs::read(&path)?)?.1;
     Ok((OpenOptions::new().write(true).open(path)?, end))

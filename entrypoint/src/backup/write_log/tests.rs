@@ -294,6 +294,21 @@ async fn a_file_that_is_deleted_unread_is_a_gap() {
 }
 
 #[tokio::test]
+async fn a_replica_that_begins_a_file_and_is_dropped_between_two_polls_is_read_to_its_end() {
+    let mut task = Task::new();
+    task.log("open-1", 1..3, 1);
+    task.log("open-2", [], 0);
+    task.poll();
+    task.log("open-1", 1..4, 1);
+    task.close("open-1", "closed-0");
+    task.log("open-2", 4..6, 1);
+    fs::remove_dir_all(task.wal("")).unwrap();
+    task.leave_to(8);
+    task.poll();
+    assert_eq!(task.folded().await.0, [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
 async fn a_copy_follows_its_source_although_failed_attempts_have_used_up_ticks() {
     for (in_snapshot, expected) in [(2, (vec![1, 2, 6, 7], false)), (3, (vec![1, 2], true))] {
         let mut task = Task::new();

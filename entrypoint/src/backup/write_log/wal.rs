@@ -2,7 +2,7 @@
 //!
 //! A file has a header with a seed, and then entries, each with a CRC that is chained to the one before. Qdrant appends
 //! to the `open-` file with the lowest number, renames it to `closed-FIRST_INDEX` when it is full, and deletes all but
-//! the newest closed file once their entries are flushed.
+//! the newest closed file once their entries are flushed. It creates the next `open-` file ahead of time.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -101,15 +101,20 @@ impl Listing {
         Ok(listing)
     }
 
-    /// Opens the closed file that begins at `index`, or else the open one. Fails with [`ErrorKind::NotFound`] if Qdrant
-    /// has changed the files meanwhile, because a listing can miss a file that is being renamed.
+    /// Opens the closed file that begins at `index`, or else the open one.
     fn open(&self, directory: &Path, index: Option<u64>) -> io::Result<(File, u32)> {
         let name = match (index, self.open.keys().next()) {
             (Some(index), _) => format!("closed-{index}"),
             (None, Some(number)) => format!("open-{number}"),
             (None, None) => return Err(ErrorKind::NotFound.into()),
         };
-        let file = File::open(directory.join(&name))?;
+        self.open_file(directory, &name)
+    }
+
+    /// Fails with [`ErrorKind::NotFound`] if Qdrant has changed the files meanwhile, because a listing can miss a file
+    /// that is being renamed.
+    fn open_file(&self, directory: &Path, name: &str) -> io::Result<(File, u32)> {
+        let file = File::open(directory.join(name))?;
         if Self::read(directory)? != *self {
             return Err(ErrorKind::NotFound.into());
         }
@@ -129,7 +134,7 @@ pub(super) enum Next {
     Unsettled,
     /// Entries have been deleted before they were read, or after.
     Gap,
-    /// The directory is gone or is another one. All entries of the current file have been read.
+    /// The directory is gone or is another one. All entries of the current file and the next have been read.
     Replaced,
 }
 
@@ -142,6 +147,8 @@ pub(super) struct Tail {
     file: File,
     offset: u64,
     crc: u32,
+    /// The file that Qdrant goes on in, and its seed. A replica that moves can get there and be deleted between two polls.
+    ahead: Option<(File, u32)>,
     /// The index of the next entry.
     pub index: u64,
 }
@@ -166,6 +173,7 @@ impl Tail {
             file,
             offset: HEADER,
             crc,
+            ahead: None,
             index: first.unwrap_or(0),
         })
     }
@@ -174,6 +182,7 @@ impl Tail {
         Ok(Self {
             directory: self.directory.clone(),
             file: self.file.try_clone()?,
+            ahead: None,
             ..*self
         })
     }
@@ -205,13 +214,25 @@ impl Tail {
                 found => Some(found?).filter(|it| file_id(it) == self.identity),
             };
             let Some(directory) = found else {
-                return Ok(self.next_in_file()?.unwrap_or(Next::Replaced));
+                if let Some(next) = self.next_in_file()? {
+                    return Ok(next);
+                }
+                let Some(ahead) = self.ahead.take() else {
+                    return Ok(Next::Replaced);
+                };
+                self.go_on_in(ahead);
+                continue;
             };
             if self.listed == Some(stamp(&directory)) {
                 return Ok(Next::End);
             }
             let (listing, own) = (Listing::read(&self.directory)?, self.file.metadata()?.ino());
-            if listing.open.values().any(|inode| *inode == own) {
+            let mut open = listing.open.iter();
+            if open.any(|(_, inode)| *inode == own) {
+                if let Some((number, _)) = open.next().filter(|_| self.ahead.is_none()) {
+                    self.ahead =
+                        Some(listing.open_file(&self.directory, &format!("open-{number}"))?);
+                }
                 // A change within the same tick of the file system's clock would leave the stamp as it is.
                 let age = directory.modified()?.elapsed().unwrap_or_default();
                 self.listed = (age.as_secs() > 0).then(|| stamp(&directory));
@@ -230,9 +251,12 @@ impl Tail {
                     Next::Unsettled
                 });
             }
-            (self.file, self.crc) = listing.open(&self.directory, is_next.then_some(self.index))?;
-            self.offset = HEADER;
+            self.go_on_in(listing.open(&self.directory, is_next.then_some(self.index))?);
         }
+    }
+
+    fn go_on_in(&mut self, (file, seed): (File, u32)) {
+        (self.file, self.crc, self.offset, self.ahead) = (file, seed, HEADER, None);
     }
 
     /// Returns `None` at the end of the file, or at an entry that is being written.
