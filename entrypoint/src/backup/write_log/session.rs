@@ -96,14 +96,20 @@ struct Stream {
     position: Position,
 }
 
+/// What a replica was before its files were replaced.
+struct Former {
+    /// When it was last seen so.
+    at: Millis,
+    /// Its clocks, or `None` if a user's snapshot is known to replace it.
+    ticks: Option<Ticks>,
+}
+
 #[derive(Default)]
 struct Replica {
     stream: Option<Stream>,
     /// The Active peers as last recorded.
     active: BTreeSet<PeerId>,
-    /// The clocks that the replica had before its files were replaced, and when it last had them. There are none if it
-    /// is known that a user's snapshot replaces them.
-    former: Option<(Option<Ticks>, Millis)>,
+    former: Option<Former>,
 }
 
 /// What one task has recorded since its first checkpoint.
@@ -195,7 +201,8 @@ impl Session {
             match state {
                 Some("Active") => {}
                 Some("ManualRecovery") => {
-                    (replica.former).get_or_insert((None, look.poll.previous)).0 = None;
+                    let at = (replica.former.as_ref()).map_or(look.poll.previous, |it| it.at);
+                    replica.former = Some(Former { at, ticks: None });
                 }
                 _ => replica.former = None,
             }
@@ -259,10 +266,10 @@ impl Replica {
                 // The replica may have been dropped since its state was read. The next poll tells.
                 ensure!(directory.try_exists()?, "its log is gone");
                 let oldest = Position::oldest(&directory, || (look.read_clocks)(name, shard.1));
-                if let Some((former, after)) = self.former.take() {
+                if let Some(Former { at: after, ticks }) = self.former.take() {
                     // A copy of another replica has all the writes that this one had. But all collections number their
                     // writes alike, so another one's snapshot can seem to have them too.
-                    let may_be_transfer = former.is_some_and(|former| {
+                    let may_be_transfer = ticks.is_some_and(|former| {
                         oldest.as_ref().is_ok_and(|(_, now)| now.covers(&former))
                     });
                     let shard = shard.clone();
@@ -325,7 +332,8 @@ impl Replica {
                 return Ok(());
             }
             Next::Replaced => {
-                self.former = Some((Some(position.ticks.clone()), look.poll.previous))
+                let (at, ticks) = (look.poll.previous, Some(position.ticks.clone()));
+                self.former = Some(Former { at, ticks });
             }
             Next::End | Next::Gap => {}
         }

@@ -209,11 +209,12 @@ impl ShardHistory {
 
     /// The furthest replay on `base` that has no write after `until`.
     pub(super) fn chain<'a>(&'a self, base: Base<'a>, until: Millis) -> Option<Chain<'a>> {
+        let replaced: Vec<_> = self.replaced().collect();
         let from = |own: &'a Stream, since: Millis| {
             // The log says nothing about the points that a snapshot brought.
-            let next = self.replaced().filter(|it| it.at > since);
+            let next = replaced.iter().filter(|it| it.at > since);
             let until = next.fold(until, |until, it| until.min(it.after));
-            let follows_one = self.replaced().any(|it| it.at <= since);
+            let follows_one = replaced.iter().any(|it| it.at <= since);
             let pieces: Vec<_> = (self.streams.values())
                 .filter(|it| it.known_since <= until)
                 .filter(|it| !follows_one || it.reached >= since || core::ptr::eq(*it, own))
@@ -227,9 +228,9 @@ impl ShardHistory {
         match base {
             Base::Backup(file) => from(self.source_of(file)?, millis(file.started)),
             Base::Origin(origin, _) => {
-                let own = self.streams.values();
-                let own = own.filter(|it| it.origin == Some(origin) && self.is_sound(it, until));
-                own.filter_map(|it| from(it, it.origin_time()))
+                let own = self.streams.values().filter(|it| it.origin == Some(origin));
+                own.filter(|it| self.is_sound(it, &replaced, until))
+                    .filter_map(|it| from(it, it.origin_time()))
                     .max_by_key(|it| (it.is_live, it.reached))
             }
         }
@@ -237,9 +238,9 @@ impl ShardHistory {
 
     /// Whether a stream's origin is that of the shard. A collection is empty before a snapshot is loaded into it, and
     /// the task that loads it may not have seen it empty.
-    fn is_sound(&self, stream: &Stream, until: Millis) -> bool {
-        let is_replaced = self
-            .replaced()
+    fn is_sound(&self, stream: &Stream, replaced: &[&Replacement], until: Millis) -> bool {
+        let is_replaced = replaced
+            .iter()
             .any(|it| it.at > stream.origin_time() && it.after < until);
         let has_writes = !ticks_after(stream, &stream.sections).is_empty();
         let mut others = self.streams.values().filter(|it| it.known_since <= until);
