@@ -177,9 +177,7 @@ async fn measure(world: &World, amount: Amount, backlog: u64) -> Result<Vec<f64>
     let last = tasks.iter().map(|task| task.number).max();
     let ready = || {
         let sample = world.observer.latest();
-        let view = sample
-            .running()
-            .find(|it| Some(it.task) > last && it.ready())?;
+        let view = sample.running_after(last).find(|it| it.ready())?;
         world.ecs.task(&view.id)
     };
     let task = world

@@ -112,6 +112,11 @@ impl Sample {
         self.views.iter().filter(|view| view.running)
     }
 
+    /// The running tasks that were launched after the task with the number `last`.
+    pub(crate) fn running_after(&self, last: Option<usize>) -> impl Iterator<Item = &View> {
+        self.running().filter(move |view| Some(view.task) > last)
+    }
+
     /// Summarizes each running task, for the message of a wait that timed out.
     pub(crate) fn describe(&self) -> String {
         let line = |view: &View| {

@@ -155,8 +155,8 @@ pub(super) async fn replace_all(world: &World) -> Result<(), Failure> {
     let ready = || {
         let sample = world.observer.latest();
         sample
-            .running()
-            .any(|view| Some(view.task) > last && view.ready())
+            .running_after(last)
+            .any(|view| view.ready())
             .then_some(())
     };
     let collections = world.times.unwrap_or(20) as u32;

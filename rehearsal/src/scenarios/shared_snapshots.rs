@@ -149,7 +149,7 @@ async fn others_start(
     // The replacement gets its replica only after the streams, because Qdrant takes one snapshot of a replica at a time.
     let has_joined = || {
         let sample = world.observer.latest();
-        let mut new = sample.running().filter(|view| Some(view.task) > newest);
+        let mut new = sample.running_after(newest);
         new.any(|view| view.votes()).then_some(())
     };
     world

@@ -238,7 +238,7 @@ async fn recover(world: &World) -> Result<(), Failure> {
 async fn recover_after(world: &World, lost: Option<usize>) -> Result<(), Failure> {
     let is_ready = || {
         let sample = world.observer.latest();
-        let mut new = sample.running().filter(|view| Some(view.task) > lost);
+        let mut new = sample.running_after(lost);
         new.any(|view| view.ready()).then_some(())
     };
     world.aim("the recovery", RESTORED * 2, is_ready).await?;

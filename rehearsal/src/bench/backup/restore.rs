@@ -75,7 +75,7 @@ pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
     let limit = Instant::now() + LIMIT;
     loop {
         let sample = world.observer.latest();
-        let new = sample.running().filter(|view| Some(view.task) > last);
+        let new = sample.running_after(last);
         if new.filter(|view| view.ready()).count() == wanted {
             break;
         }
