@@ -51,7 +51,7 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         false => submit(port, &request).await?,
     };
     if !json {
-        let lines = describe(&answer, request.dry_run);
+        let lines = describe(&answer, request.dry_run, request.until);
         lines.iter().for_each(|line| outln!("{line}"));
     }
     let done = match (request.dry_run, args.wait) {
@@ -92,7 +92,7 @@ async fn confirmed(port: &ControlPort, request: &RestoreRequest) -> Result<Confi
         request.backup = Some(job.backup);
     }
     if !dry_run.would_delete.is_empty() {
-        let lines = describe(&dry_run, true);
+        let lines = describe(&dry_run, true, request.until);
         lines.iter().for_each(|line| errln!("{line}"));
         errln!("Type yes to go on:");
         let mut reply = String::new();
@@ -108,7 +108,7 @@ async fn confirmed(port: &ControlPort, request: &RestoreRequest) -> Result<Confi
     })
 }
 
-fn describe(answer: &RestoreResponse, dry_run: bool) -> Vec<String> {
+fn describe(answer: &RestoreResponse, dry_run: bool, until: Option<Utc>) -> Vec<String> {
     let mut lines = match &answer.accepted {
         AcceptedRequest::ManualRestore(job) => job_lines(job),
         AcceptedRequest::OperatorDecision(decision) => vec![describe_decision(decision, dry_run)],
@@ -117,12 +117,26 @@ fn describe(answer: &RestoreResponse, dry_run: bool) -> Vec<String> {
         lines.push(format!("Would restore about {points} points into {name}"));
     }
     for (name, shards) in &answer.reaches {
-        let shard =
-            |(shard, time): &(ShardId, Utc)| format!("Shard {shard} of {name} reaches {time}");
-        lines.extend(shards.iter().map(shard));
+        lines.extend(shards.iter().map(|it| describe_reach(name, *it, until)));
     }
     lines.extend(answer.would_delete.iter().map(describe_deletion));
     lines
+}
+
+/// A shard that lacks nothing reaches the second before `until`.
+fn describe_reach(
+    name: &CollectionName,
+    (shard, time): (ShardId, Utc),
+    until: Option<Utc>,
+) -> String {
+    let line = format!("Shard {shard} of {name} reaches {time}");
+    match until.map(|it| it.since(time)).filter(|it| it.as_secs() > 1) {
+        Some(short) => format!(
+            "{line}; any writes of the last {} before your time are MISSING",
+            humantime::format_duration(short)
+        ),
+        None => line,
+    }
 }
 
 async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()> {
@@ -249,6 +263,17 @@ mod tests {
 
     use super::*;
     use crate::backup::tests::sample;
+
+    #[test]
+    fn a_shard_that_falls_short_of_the_time_says_so() {
+        let line = |reached| {
+            let (name, reached) = (CollectionName("notes".to_owned()), Utc::from_unix(reached));
+            describe_reach(&name, (ShardId(0), reached.unwrap()), Utc::from_unix(100))
+        };
+        assert_eq!(line(99), "Shard 0 of notes reaches 1970-01-01T00:01:39Z");
+        let short = "any writes of the last 1m 10s before your time are MISSING";
+        assert!(line(30).ends_with(short), "{}", line(30));
+    }
 
     #[test]
     fn a_cancellation_warns_if_the_live_collection_may_be_gone() {
