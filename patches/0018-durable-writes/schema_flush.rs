@@ -12,19 +12,24 @@ impl FlushMode {
     const Sync: bool = true;
 }
 
+/// Flushes all segments, and waits for it.
+pub(super) fn flush(segments: &shard::segment_holder::SegmentHolder) -> OperationResult<()> {
+    #[allow(unused_imports)]
+    use shard::segment_holder::*;
+
+    segments.flush_all(FlushMode::Sync, false).map(drop)
+}
+
 pub(super) fn before(
     segments: &shard::segment_holder::SegmentHolder,
     operation: &CollectionUpdateOperations,
 ) -> OperationResult<()> {
-    #[allow(unused_imports)]
-    use shard::segment_holder::*;
-
     if matches!(
         operation,
         CollectionUpdateOperations::VectorNameOperation(VectorNameOperations::DeleteVectorName(_))
             | CollectionUpdateOperations::FieldIndexOperation(FieldIndexOperations::CreateIndex(_))
     ) {
-        segments.flush_all(FlushMode::Sync, false)?;
+        flush(segments)?;
     }
     Ok(())
 }

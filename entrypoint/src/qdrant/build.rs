@@ -118,11 +118,11 @@ const EFFECTS_IF_MISSING: [(&str, &str); 28] = [
     ),
     (
         "request-limits",
-        "one request with extreme settings or a deeply nested payload, or a new collection on full disks, can crash every node",
+        "one request with extreme settings or a deeply nested payload, or a new collection on full disks, can crash every node, and a refused request can take effect",
     ),
     (
         "yielding-streams",
-        "changing a collection's settings during a backup or a transfer blocks writes until it ends",
+        "changing a collection's settings during a backup or a transfer blocks writes until it ends, and a vector that is added meanwhile can be refused",
     ),
     (
         "crash-causes",
@@ -135,6 +135,22 @@ const EFFECTS_IF_MISSING: [(&str, &str); 28] = [
     (
         "quiet-backups",
         "a write during a backup can make Qdrant rebuild an indexed segment, which the next backup stores again",
+    ),
+    (
+        "fixes-of-1-19-1",
+        "before Qdrant 1.19.1, a crash can end in a crash loop or a wrong list of replicas, and is_null depends on whether the field has an index",
+    ),
+    (
+        "fixes-of-1-19-2",
+        "before Qdrant 1.19.2, deleted points can come back when a setting changes, and a vector or an index that is added during a backup or an optimization can be missing",
+    ),
+    (
+        "fixes-of-1-20-0",
+        "before Qdrant 1.20, a datetime filter depends on whether the field has an index, and a crash can leave a transfer listed",
+    ),
+    (
+        "fixes-of-1-20-1",
+        "before Qdrant 1.20.1, a crash shortly after a backup or a canceled optimization can lose points that were updated meanwhile",
     ),
 ];
 

@@ -397,7 +397,7 @@ async fn an_alias_is_a_name(lab: Lab) {
     assert_eq!(node.count_in("a").await, Ok(7));
 }
 
-/// Invalid alias changes are rejected; earlier steps of the same request remain applied.
+/// Invalid alias changes are rejected; without the patch `request-limits`, earlier steps of the request remain applied.
 async fn refused_aliases(lab: Lab) {
     let node = lab.founder().await;
     node.filled("c", 0).await;
@@ -424,6 +424,10 @@ async fn refused_aliases(lab: Lab) {
         alias_name: "a".into(),
         collection_name: "c".into(),
     };
+    if lab.lists_patch("request-limits") {
+        assert_eq!(node.api().aliases().await.unwrap(), []);
+        node.alias(json!([give("a", "c")])).await.result();
+    }
     assert_eq!(node.api().aliases().await.unwrap(), [stayed]);
     let body = json!({"vectors": {"size": 1, "distance": "Dot"}});
     let refused = node.put("/collections/a", body).await;

@@ -1,0 +1,133 @@
+//! Refuses a client's write whose vectors a segment would refuse, with the same error, before any replica logs it.
+
+use std::collections::BTreeSet;
+
+use segment::common::operation_error::{OperationError, OperationResult};
+use segment::data_types::vectors::DEFAULT_VECTOR_NAME;
+use shard::operations::CollectionUpdateOperations;
+use shard::operations::point_ops::{
+    BatchVectorStructPersisted, PointInsertOperationsInternal, PointOperations, VectorPersisted, VectorStructPersisted,
+};
+use shard::operations::vector_ops::VectorOperations;
+
+use super::Collection;
+use crate::config::CollectionParams;
+use crate::operations::types::CollectionResult;
+
+/// What a write has under the name of a vector.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shape {
+    /// Only the name.
+    Any,
+    Sparse,
+    Dense(usize),
+    /// A row of a multivector.
+    Row(usize),
+}
+
+impl Shape {
+    pub fn of_rows(rows: &[Vec<f32>]) -> impl Iterator<Item = Self> {
+        rows.iter().map(Vec::len).chain(rows.is_empty().then_some(0)).map(Self::Row)
+    }
+}
+
+impl Collection {
+    /// Checks the name, kind and size of each vector that a write names.
+    pub async fn check_written_vectors(&self, operation: &CollectionUpdateOperations) -> CollectionResult<()> {
+        self.check_params(|params| check(params, operation)).await
+    }
+
+    /// The same for vectors that are not part of an operation yet.
+    pub async fn check_shapes(&self, shapes: &BTreeSet<(String, Shape)>) -> CollectionResult<()> {
+        self.check_params(|params| shapes.iter().try_for_each(|(name, shape)| check_shape(params, name, *shape))).await
+    }
+
+    async fn check_params(&self, check: impl Fn(&CollectionParams) -> OperationResult<()>) -> CollectionResult<()> {
+        let config = self.collection_config.read().await;
+        if check(&config.params).is_ok() {
+            return Ok(());
+        }
+        drop(config);
+        // This node may not have applied the Raft entry that creates the vector.
+        crate::fresh_reads::prove().await?;
+        let config = self.collection_config.read().await;
+        Ok(check(&config.params)?)
+    }
+}
+
+fn check(params: &CollectionParams, operation: &CollectionUpdateOperations) -> OperationResult<()> {
+    use CollectionUpdateOperations::{PointOperation, VectorOperation};
+    match operation {
+        PointOperation(PointOperations::UpsertPoints(points)) => check_points(params, points),
+        PointOperation(PointOperations::UpsertPointsConditional(upsert)) => check_points(params, &upsert.points_op),
+        VectorOperation(VectorOperations::UpdateVectors(update)) => {
+            update.points.iter().try_for_each(|point| check_point(params, &point.vector))
+        }
+        VectorOperation(VectorOperations::DeleteVectors(_, names) | VectorOperations::DeleteVectorsByFilter(_, names)) => {
+            names.iter().try_for_each(|name| check_shape(params, name, Shape::Any))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_points(params: &CollectionParams, points: &PointInsertOperationsInternal) -> OperationResult<()> {
+    let batch = match points {
+        PointInsertOperationsInternal::PointsList(list) => {
+            return list.iter().try_for_each(|point| check_point(params, &point.vector));
+        }
+        PointInsertOperationsInternal::PointsBatch(batch) => &batch.vectors,
+    };
+    match batch {
+        BatchVectorStructPersisted::Single(all) => {
+            all.iter().try_for_each(|vector| check_shape(params, DEFAULT_VECTOR_NAME, Shape::Dense(vector.len())))
+        }
+        BatchVectorStructPersisted::MultiDense(all) => {
+            all.iter().try_for_each(|rows| check_rows(params, DEFAULT_VECTOR_NAME, rows))
+        }
+        BatchVectorStructPersisted::Named(named) => named
+            .iter()
+            .try_for_each(|(name, all)| all.iter().try_for_each(|vector| check_named(params, name, vector))),
+    }
+}
+
+fn check_point(params: &CollectionParams, vectors: &VectorStructPersisted) -> OperationResult<()> {
+    match vectors {
+        VectorStructPersisted::Single(vector) => check_shape(params, DEFAULT_VECTOR_NAME, Shape::Dense(vector.len())),
+        VectorStructPersisted::MultiDense(rows) => check_rows(params, DEFAULT_VECTOR_NAME, rows),
+        VectorStructPersisted::Named(named) => named.iter().try_for_each(|(name, vector)| check_named(params, name, vector)),
+    }
+}
+
+fn check_named(params: &CollectionParams, name: &str, vector: &VectorPersisted) -> OperationResult<()> {
+    match vector {
+        VectorPersisted::Dense(vector) => check_shape(params, name, Shape::Dense(vector.len())),
+        VectorPersisted::MultiDense(rows) => check_rows(params, name, rows),
+        VectorPersisted::Sparse(_) => check_shape(params, name, Shape::Sparse),
+    }
+}
+
+fn check_rows(params: &CollectionParams, name: &str, rows: &[Vec<f32>]) -> OperationResult<()> {
+    Shape::of_rows(rows).try_for_each(|shape| check_shape(params, name, shape))
+}
+
+/// A multivector also takes a dense vector, as its only row.
+fn check_shape(params: &CollectionParams, name: &str, shape: Shape) -> OperationResult<()> {
+    let Some(dense) = params.vectors.get_params(name) else {
+        let is_sparse = params.sparse_vectors.as_ref().is_some_and(|sparse| sparse.contains_key(name));
+        return match shape {
+            _ if !is_sparse => Err(OperationError::vector_name_not_exists(name)),
+            Shape::Any | Shape::Sparse => Ok(()),
+            Shape::Dense(_) => Err(OperationError::WrongSparse),
+            Shape::Row(_) => Err(OperationError::WrongMulti),
+        };
+    };
+    let expected_dim = dense.size.get() as usize;
+    match shape {
+        Shape::Sparse => Err(OperationError::WrongSparse),
+        Shape::Dense(received_dim) | Shape::Row(received_dim) if received_dim != expected_dim => {
+            Err(OperationError::WrongVectorDimension { expected_dim, received_dim })
+        }
+        Shape::Row(_) if dense.multivector_config.is_none() => Err(OperationError::WrongMulti),
+        Shape::Any | Shape::Dense(_) | Shape::Row(_) => Ok(()),
+    }
+}
