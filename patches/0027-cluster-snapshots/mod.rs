@@ -10,5 +10,5 @@ mod replicas;
 
 pub use create::create;
 pub use offers::{ROUTE, is_claimed, stream_shard};
-pub use peers::set_client_factory;
+pub use peers::{set_client_factory, with_rest_port};
 pub use recover::recover;

@@ -1,10 +1,12 @@
-//! Calls the REST API of other peers. As for shard transfers, all of them use this node's port and API key.
+//! Calls the REST API of other peers. As for shard transfers, all of them use this node's API key.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use api::grpc::qdrant::GetConsensusCommitRequest;
 use collection::shards::channel_service::ChannelService;
 use collection::shards::shard::PeerId;
+use futures::FutureExt as _;
 use reqwest::{Client, Response};
 use url::Url;
 
@@ -16,6 +18,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_secs(30);
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
 
+/// The gRPC header in which a peer names the port of its REST API. Raft records only the internal port.
+const PORT_HEADER: &str = "x-rest-port";
+
 type ClientFactory = Box<dyn Fn() -> StorageResult<Client> + Send + Sync>;
 
 static CLIENT_FACTORY: OnceLock<ClientFactory> = OnceLock::new();
@@ -23,6 +28,12 @@ static CLIENT_FACTORY: OnceLock<ClientFactory> = OnceLock::new();
 /// Provides HTTP clients with this node's TLS settings.
 pub fn set_client_factory(factory: impl Fn() -> StorageResult<Client> + Send + Sync + 'static) {
     CLIENT_FACTORY.get_or_init(|| Box::new(factory));
+}
+
+/// Adds this node's REST port to its response to `GetConsensusCommit`.
+pub fn with_rest_port<T>(mut response: tonic::Response<T>, port: u16) -> tonic::Response<T> {
+    response.metadata_mut().insert(PORT_HEADER, port.into());
+    response
 }
 
 pub struct Peers {
@@ -41,18 +52,28 @@ impl Peers {
         self.channels.api_key.as_deref().or(self.channels.alt_api_key.as_deref())
     }
 
+    /// A peer of an earlier release names no port, and is taken to use this node's.
+    async fn rest_port(&self, peer: PeerId) -> StorageResult<u16> {
+        let response = self.channels.with_qdrant_client(peer, |mut client| async move {
+            client.get_consensus_commit(GetConsensusCommitRequest {}).await
+        });
+        let response = response.boxed().await?;
+        let port = response.metadata().get(PORT_HEADER).and_then(|port| port.to_str().ok()?.parse::<u16>().ok());
+        Ok(port.unwrap_or(self.channels.current_rest_port))
+    }
+
     /// The URL with this path on `peer`. Each part of the path is escaped.
-    pub fn url(&self, peer: PeerId, path: &[&str]) -> StorageResult<Url> {
+    pub async fn url(&self, peer: PeerId, path: &[&str]) -> StorageResult<Url> {
+        let invalid = |()| StorageError::service_error(format!("peer {peer} has no valid address"));
+        let port = self.rest_port(peer).await?;
         let mut url = self.channels.current_rest_address(peer)?;
-        url.path_segments_mut()
-            .map_err(|()| StorageError::service_error(format!("peer {peer} has no valid address")))?
-            .clear()
-            .extend(path);
+        url.set_port(Some(port)).map_err(invalid)?;
+        url.path_segments_mut().map_err(invalid)?.clear().extend(path);
         Ok(url)
     }
 
     pub async fn get(&self, peer: PeerId, path: &[&str]) -> StorageResult<Response> {
-        let mut request = self.client.get(self.url(peer, path)?);
+        let mut request = self.client.get(self.url(peer, path).await?);
         if let Some(key) = self.api_key() {
             request = request.header("api-key", key);
         }

@@ -141,7 +141,7 @@ impl Replacement<'_> {
             if shard.has_stand_in {
                 remote.wait_for_shard_state(name, shard.id, ManualRecovery, STATE_TIMEOUT).await?;
             }
-            let url = self.peers.url(this_peer, &[ROUTE[0], ROUTE[1], name, &shard.id_in_file.to_string()])?;
+            let url = self.peers.url(this_peer, &[ROUTE[0], ROUTE[1], name, &shard.id_in_file.to_string()]).await?;
             remote.recover_shard_snapshot_from_url(name, shard.id, &url, priority, self.peers.api_key()).await?;
             Ok(())
         };

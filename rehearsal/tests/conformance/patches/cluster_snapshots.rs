@@ -147,6 +147,23 @@ async fn a_snapshot_from_any_node_opens_in_a_single_qdrant(lab: Lab) {
     }
 }
 
+async fn peers_may_have_different_rest_ports(lab: Lab) {
+    let node = lab.founder().await;
+    let other = lab.node(2).join(&lab.uri(1));
+    let other = other.env("QDRANT__SERVICE__HTTP_PORT", "7333").start();
+    until("the other node has joined", s(60), async || {
+        ensure!(other.listens(7333), "{}", other.tail());
+        Ok(())
+    })
+    .await;
+    node.create(2, 1, 30).await;
+    node.write(IN_SNAPSHOT).await;
+    let file = snapshot(&node, "c").await;
+    node.write(LATER).await;
+    upload(&node, "c", "", &file).await.result();
+    assert_eq!(ids(&node, "c").await, IN_SNAPSHOT.collect());
+}
+
 async fn no_snapshot_is_made_while_a_shard_is_unreachable(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(3, 1, 10).await;
@@ -334,6 +351,7 @@ async fn a_snapshot_is_not_recovered_into_a_closed_name(lab: Lab) {
 
 super::proofs!("cluster-snapshots": [
     a_snapshot_from_any_node_opens_in_a_single_qdrant,
+    peers_may_have_different_rest_ports,
     no_snapshot_is_made_while_a_shard_is_unreachable,
     a_snapshot_replaces_every_replica_under_writes,
     a_file_that_lacks_shards_does_not_pass_for_a_whole_one,
