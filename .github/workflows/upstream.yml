@@ -1,5 +1,6 @@
 # Checks for a new Qdrant release, and whether our patches and probes still match Qdrant's development branch. The
-# daily run only checks that they apply, which takes seconds; weekly and manual runs also run the patches' tests.
+# daily run only checks that they apply, which takes seconds; weekly and manual runs also run the patches' tests,
+# and Qdrant's own tests on a new release.
 # A new release or a failure opens a pull request with the report as its description, for a maintainer to review.
 name: upstream
 
@@ -22,11 +23,14 @@ jobs:
     timeout-minutes: 360
     permissions:
       contents: read
+    outputs:
+      release: ${{ steps.reports.outputs.release }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - name: Reports
+        id: reports
         env:
           TEST: ${{ github.event.schedule != '17 4 * * 1-6' && '--test' || '' }}
           # Debug info and incremental builds would fill the runner's disk.
@@ -50,6 +54,7 @@ jobs:
           higher="$(printf '%s\n' "$(pinned tag)" "$newest" | sort --version-sort | tail -n 1)"
           names=(dev)
           if [ "$higher" != "$(pinned tag)" ]; then names+=("$newest"); fi
+          if [ -n "$TEST" ]; then echo "release=${names[1]:-}" >>"$GITHUB_OUTPUT"; fi
           mkdir reports
           # Create the status files first, so that the report job knows what was expected even if this step is killed.
           for name in "${names[@]}"; do echo missing >"reports/$name.status"; done
@@ -65,9 +70,51 @@ jobs:
           name: reports
           path: reports
 
-  # Runs even if the previous job failed, because a failed scheduled run would otherwise go unnoticed.
-  report:
+  # Runs Qdrant's own tests on a new release with our patches. It has the same single permission, for the same reason.
+  suites:
     needs: check
+    if: ${{ !cancelled() && needs.check.outputs.release != '' }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Build
+        env:
+          RELEASE: ${{ needs.check.outputs.release }}
+          CARGO_INCREMENTAL: "0"
+          CARGO_PROFILE_DEV_DEBUG: "0"
+        run: |
+          sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
+          rustup update stable
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends clang cmake libprotobuf-dev libunwind-dev pkg-config protobuf-compiler
+          repository="$(sed -n 's/^repository = "\(.*\)"$/\1/p' qdrant-src/pin.toml | head -n 1)"
+          git clone --quiet --depth 1 --branch "$RELEASE" "$repository" "$RUNNER_TEMP/qdrant"
+          cargo ci patch apply --any-release --tree "$RUNNER_TEMP/qdrant"
+          cargo build --locked --package entrypoint --bin entrypoint
+          cd "$RUNNER_TEMP/qdrant"
+          cargo build --locked --release --bin qdrant --config profile.release.opt-level=1 \
+            --config 'profile.release.lto="off"' --config profile.release.codegen-units=256
+          UV_PROJECT_ENVIRONMENT="$RUNNER_TEMP/venv" pipx run --spec uv==0.9.17 uv sync --frozen --project tests
+      - name: Test
+        run: |
+          mkdir suites
+          sudo PYTHON="$RUNNER_TEMP/venv/bin/python" ci/upstream-tests.sh "$RUNNER_TEMP/qdrant" \
+            target/debug/entrypoint "$RUNNER_TEMP/qdrant/target/release/qdrant" | tee suites/report.md
+        shell: bash # with pipefail
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        if: always()
+        with:
+          name: suites
+          path: suites
+
+  # Runs even if a previous job failed, because a failed scheduled run would otherwise go unnoticed.
+  report:
+    needs: [check, suites]
     if: always()
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -83,8 +130,15 @@ jobs:
         with:
           name: reports
           path: reports
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        if: needs.suites.result != 'skipped'
+        continue-on-error: true
+        with:
+          name: suites
+          path: suites
       - name: Pull requests
         env:
+          SUITES: ${{ needs.suites.result }}
           GH_TOKEN: ${{ github.token }}
           TESTED: ${{ github.event.schedule != '17 4 * * 1-6' }}
           RUN: ${{ github.server_url }}/${{ github.repository }}/actions/runs/${{ github.run_id }}
@@ -130,7 +184,11 @@ jobs:
             if [ "$name" = dev ]; then
               if [ "$verdict" = "all checks passed" ]; then continue; fi
             else
-              [ "$TESTED" = true ] || verdict="$verdict; not built or tested"
+              if [ "$TESTED" != true ]; then
+                verdict="$verdict; not built or tested"
+              elif [ "$SUITES" != success ]; then
+                verdict="${verdict/all checks/our checks}; Qdrant's own tests did not pass"
+              fi
               cargo ci pin set "$name" >>"reports/$name.log" 2>&1 || verdict="$verdict; the pin could not be set"
               cargo ci pin resolve >>"reports/$name.log" 2>&1 || verdict="$verdict; digests are missing"
             fi
@@ -138,6 +196,10 @@ jobs:
             {
               printf 'Qdrant %s: %s. [The run](%s)\n\n' "$name" "$verdict" "$RUN"
               head -c 48000 "reports/$name.md" || echo "**The report is missing**: the check crashed or timed out."
+              if [ "$name" != dev ] && [ "$TESTED" = true ]; then
+                printf "\n\n## Qdrant's own tests\n\n"
+                if [ -s suites/report.md ]; then head -c 8000 suites/report.md; else echo "**They did not run.**"; fi
+              fi
               printf '\n\n~~~\n%s\n~~~\n' "$(tail -c 8000 "reports/$name.log")"
             } >body.md
             propose "$name" "Qdrant $name: $verdict"
