@@ -30,6 +30,23 @@ const STEP: Duration = Duration::from_millis(100);
 const ASLEEP: Duration = Duration::from_millis(500);
 
 impl TransportChannelPool {
+    /// Whether the peer at `uri` responds to a health check.
+    ///
+    /// Upstream locks the whole pool while it first connects to a peer, so that a dead one blocks all calls. This does not.
+    pub async fn is_reachable(&self, uri: &Uri) -> bool {
+        let is_connected = self.uri_to_pool.read().await.contains_key(uri);
+        if !is_connected {
+            let Ok(channels) = self._init_pool_for_uri(uri.clone()).await else {
+                return false;
+            };
+            self.uri_to_pool.write().await.entry(uri.clone()).or_insert(channels);
+        }
+        let check = self.with_channel(uri, |channel| async move {
+            QdrantClient::new(channel).health_check(HealthCheckRequest {}).await
+        });
+        check.await.is_ok()
+    }
+
     /// Resolves to an error status once the peer at `uri` is unresponsive, and stays pending while it responds.
     ///
     /// Race it against a call. It also stays pending without a connection, because the call reports that itself.
@@ -177,6 +194,23 @@ mod tests {
         let pool = pool_with(&uri).await;
         let silence = timeout(Duration::from_secs(3), pool.silence(&uri)).await;
         assert_eq!(silence.unwrap().code(), Code::DeadlineExceeded);
+    }
+
+    #[tokio::test]
+    async fn a_check_of_a_dead_peer_delays_no_other() {
+        // Once the backlog is full, connection attempts get no response.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let dead = socket.listen(0).unwrap();
+        let address = dead.local_addr().unwrap();
+        let _queued = tokio::net::TcpStream::connect(address).await.unwrap();
+        let (dead, (live, _)) = (uri(address), peer(1).await);
+        let pool = TransportChannelPool::default();
+        select! {
+            biased;
+            _ = pool.is_reachable(&dead) => panic!("the live peer had to wait"),
+            reachable = pool.is_reachable(&live) => assert!(reachable),
+        }
     }
 
     #[tokio::test]

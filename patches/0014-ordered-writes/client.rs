@@ -23,6 +23,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct Client {
     deadline: Instant,
     gone: CancellationToken,
+    /// The client is gone, or may be gone without this node seeing it.
+    presumed_gone: CancellationToken,
     applied: CancellationToken,
 }
 
@@ -41,15 +43,17 @@ pub fn inherit<F: Future>(write: F) -> TaskLocalFuture<Option<Client>, F> {
 
 /// The error for a write whose client no longer waits for it.
 pub fn ended() -> CollectionError {
-    CollectionError::cancelled("The write has timed out, or its client has disconnected")
+    CollectionError::cancelled("The write has timed out, its client has disconnected, or this node has lost its quorum")
 }
 
 impl Client {
     /// The client of a request that has just been read.
     pub fn new(timeout: Option<Duration>) -> Self {
+        let gone = CancellationToken::new();
         Self {
             deadline: freezes::earliest_arrival() + timeout.unwrap_or(MAX_TIMEOUT).clamp(MIN_TIMEOUT, MAX_TIMEOUT),
-            gone: CancellationToken::new(),
+            presumed_gone: gone.child_token(),
+            gone,
             applied: CancellationToken::new(),
         }
     }
@@ -71,13 +75,19 @@ impl Client {
         CLIENT.scope(Some(self.clone()), handler).await
     }
 
+    /// Records that a disconnect may go unnoticed. The write is not sent or logged from now on, but if it is logged or
+    /// on its way already, it has its place in the order and still gets its response.
+    pub fn presume_gone(&self) {
+        self.presumed_gone.cancel();
+    }
+
     /// Checks that the write may be sent or logged now.
     ///
     /// # Errors
-    /// The client is gone, or the deadline has passed.
+    /// The client is presumed gone, or the deadline has passed.
     pub async fn check(&self) -> CollectionResult<()> {
         freezes::until_input_is_read().await;
-        if self.gone.is_cancelled() || Instant::now() >= self.deadline {
+        if self.presumed_gone.is_cancelled() || Instant::now() >= self.deadline {
             return Err(ended());
         }
         Ok(())
@@ -95,12 +105,12 @@ impl Client {
     /// Runs `work`, which must be cancel safe.
     ///
     /// # Errors
-    /// The client is gone, or the deadline passes, before `work` is complete.
+    /// The client is presumed gone, or the deadline passes, before `work` is complete.
     pub async fn unless_ended<F: Future>(&self, work: F) -> CollectionResult<F::Output> {
         tokio::select! {
             biased;
             output = work => Ok(output),
-            () = self.gone.cancelled() => Err(ended()),
+            () = self.presumed_gone.cancelled() => Err(ended()),
             () = sleep_until(self.deadline) => Err(ended()),
         }
     }

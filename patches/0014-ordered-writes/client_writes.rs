@@ -1,5 +1,5 @@
 //! Handles a client's ordered write on the node that receives it: limits how many run at once, responds by the
-//! deadline, and reports a failure that the client should retry as 503.
+//! deadline, ends a write that waits without a quorum, and reports a failure that the client should retry as 503.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use collection::operations::types::UpdateResult;
 use collection::write_order::client::{self, Client};
+use collection::write_order::quorum;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -81,9 +82,19 @@ impl TableOfContent {
         }
         let client = Client::new(timeout);
         let limited = client.serve(self.with_permits(collection, &client, write));
-        let result = timeout_at(client.deadline() + GRACE, limited).await;
+        let result = tokio::select! {
+            biased;
+            result = timeout_at(client.deadline() + GRACE, limited) => result,
+            never = self.end_without_quorum(&client) => match never {},
+        };
         let result = result.unwrap_or_else(|_| Err(client::ended().into()));
         result.map_err(|error| for_client(collection, error))
+    }
+
+    async fn end_without_quorum(&self, client: &Client) -> Infallible {
+        quorum::lost(&self.channel_service, self.this_peer_id).await;
+        client.presume_gone();
+        std::future::pending().await
     }
 
     async fn with_permits(

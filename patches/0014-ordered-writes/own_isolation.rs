@@ -5,14 +5,10 @@
 
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
-use tokio::time::timeout;
-
 use super::ShardReplicaSet;
 use crate::shards::remote_shard::RemoteShard;
 use crate::shards::shard::PeerId;
+use crate::write_order::quorum;
 
 /// The health check timeout for a peer that has not failed.
 const CHECK: Duration = Duration::from_secs(1);
@@ -26,25 +22,14 @@ impl ShardReplicaSet {
         RemoteShard::new(self.shard_id, self.collection_id.clone(), peer, self.channel_service.clone())
     }
 
-    async fn answers(&self, peer: PeerId, within: Duration) -> bool {
-        if peer == self.this_peer_id() {
-            return true;
-        }
-        let remote = self.remote_on(peer);
-        matches!(timeout(within, remote.health_check()).await, Ok(Ok(())))
-    }
-
     /// Whether at least `needed` of these peers respond to a health check.
     pub(super) async fn reaches(&self, peers: Vec<PeerId>, needed: usize) -> bool {
-        let checks: FuturesUnordered<_> = peers.into_iter().map(|peer| self.answers(peer, CHECK)).collect();
-        checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed
+        quorum::reaches(&self.channel_service, self.this_peer_id(), peers, needed, CHECK).await
     }
 
     /// Whether this node cannot reach a majority of the peers, in which case Raft cannot commit its failure reports.
     pub(super) async fn is_cut_off(&self) -> bool {
-        let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
-        let majority = peers.len() / 2 + 1;
-        !self.reaches(peers, majority).await
+        !quorum::reaches_majority(&self.channel_service, self.this_peer_id(), CHECK).await
     }
 
     /// Whether a write can succeed now: all replicas are reachable, or enough of them and a majority of the peers, which
@@ -60,7 +45,6 @@ impl ShardReplicaSet {
 
     /// Whether one of these failed peers is reachable now, as when this node has just returned from a partition.
     pub(super) async fn one_is_back(&self, failed: Vec<PeerId>) -> bool {
-        let checks = failed.into_iter().map(|peer| self.answers(peer, LAST_CHECK));
-        join_all(checks).await.contains(&true)
+        quorum::reaches(&self.channel_service, self.this_peer_id(), failed, 1, LAST_CHECK).await
     }
 }

@@ -6,6 +6,8 @@ pub mod client;
 pub mod freezes;
 #[path = "write_order_point_locks.rs"]
 pub mod point_locks;
+#[path = "write_order_quorum.rs"]
+pub mod quorum;
 #[path = "write_order_spread.rs"]
 pub mod spread;
 #[path = "write_order_terms.rs"]

@@ -1,5 +1,7 @@
 //! Tests that an ordered write is not applied after its client has stopped waiting and may have written newer values.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use serde_json::json;
 
@@ -9,6 +11,8 @@ use super::tap::method;
 use super::waiting_writes::behind_a_stuck_write;
 use crate::cluster::points;
 use crate::subject::{Lab, SLACK, holds, s, until};
+
+const UPSERT: &str = "/collections/c/points?wait=true";
 
 /// Sends a request, and disconnects once `sent` is complete.
 async fn abandon<T>(request: impl Future, sent: impl Future<Output = T>) -> T {
@@ -65,6 +69,52 @@ async fn a_former_first_replica_does_not_repeat_an_abandoned_write(lab: Lab) {
     drop((cut_off, lost));
     peers[2].until_replica(0, 3, "Dead", 10).await;
     assert_keeps(&peers[0], 0).await;
+}
+
+/// How long a node may take to notice that it has lost its quorum.
+const QUORUM_LOST: Duration = s(4);
+
+/// The client stays connected, as it seems to across a partition. The point is deleted through the other node.
+async fn a_node_without_a_quorum_does_not_forward_a_write_later(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    peers[1].write(0..1).await;
+    let cut_off = peers[1].tap.reject(|_| true);
+    let mut waiting = Box::pin(peers[0].put(UPSERT, points(0..1)));
+    let answer = tokio::time::timeout(QUORUM_LOST + SLACK, &mut waiting).await;
+    let path = "/collections/c/points/delete?wait=true";
+    peers[1].post(path, json!({"points": [0]})).await.result();
+    drop(cut_off);
+    assert_keeps(&peers[1], 0).await;
+    assert_eq!(answer.expect("the write still waits").status, 503);
+    peers[0].write(0..1).await;
+}
+
+async fn a_first_replica_without_a_quorum_keeps_only_the_logged_write(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    let mut writes = peers[0].tap.reject(method("Upsert"));
+    let cut_off = peers[0].tap.reject(|_| true);
+    let queue_another = async {
+        writes.next().await;
+        let queued = peers[1].put(UPSERT, points(0..2));
+        let answer = tokio::time::timeout(QUORUM_LOST + SLACK, queued).await;
+        assert_eq!(answer.expect("the write still waits").status, 503);
+        drop((writes, cut_off));
+    };
+    tokio::join!(peers[1].write(0..1), queue_another);
+    assert_keeps(&peers[0], 1).await;
+}
+
+async fn a_write_keeps_waiting_while_a_majority_responds(lab: Lab) {
+    let peers = cluster::<3>(&lab).await;
+    place(&peers, &[1, 2]).await;
+    let [first, second, third] = peers;
+    third.pause();
+    let peers = [first, second];
+    let mut queued = Box::pin(peers[1].write(0..2));
+    behind_a_stuck_write(&peers, stays_pending(&mut queued, QUORUM_LOST + s(1))).await;
+    promptly(queued).await;
 }
 
 /// The sender still waits, as when its clock is behind.
@@ -124,6 +174,9 @@ super::proofs!("ordered-writes": [
     a_disconnect_cancels_a_forwarded_write,
     a_disconnect_ends_a_write_that_waits_on_the_first_replica,
     a_former_first_replica_does_not_repeat_an_abandoned_write,
+    a_node_without_a_quorum_does_not_forward_a_write_later,
+    a_first_replica_without_a_quorum_keeps_only_the_logged_write,
+    a_write_keeps_waiting_while_a_majority_responds,
     a_delayed_forward_is_refused_and_sent_again,
     a_resumed_node_drops_the_writes_that_have_ended,
     a_lost_proposal_times_out_after_its_client_has_disconnected,

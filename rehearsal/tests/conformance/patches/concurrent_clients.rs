@@ -120,8 +120,9 @@ async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
         // Wait long enough for one attempt of the write to fail.
         let early = tokio::time::timeout(s(4), &mut write).await;
         others.iter().for_each(|node| node.resume());
-        assert!(early.is_err(), "{early:?}");
-        assert!(write.await);
+        assert_ne!(early, Ok(true));
+        // Unless this node holds the first replica, the write ends for lack of a quorum, so send another.
+        assert!(upsert(alone, 0, 2).await);
         // A deactivation would have been decided before the write was acknowledged.
         let states = alone.replicas().await.unwrap();
         assert!(states.values().all(|state| state == "Active"), "{states:?}");
