@@ -147,10 +147,13 @@ async fn an_optimizer_that_has_waited_keeps_a_replaced_vector(lab: Lab) {
     write(&node, LOADED..LOADED + MANY).await;
     delete_vector(&node, "b").await;
     create_vector(&node, "b", json!({"dense": dense(3)})).await;
-    // The optimization starts between the two streams.
+    // The optimization is planned after the first stream, and starts after the second.
     let second = Stream::queue(&node).await;
     first.finish().await;
+    let second = second.begun().await;
+    let third = Stream::queue(&node).await;
     second.finish().await;
+    third.finish().await;
     until_optimized(&node).await;
     assert_usable(&node, "b", json!([1, 1, 1])).await;
     assert!(!node.log().contains("ERROR"), "{}", node.tail());
@@ -191,41 +194,22 @@ async fn a_stream_lacks_a_vector_and_an_index_deleted_during_an_optimization(lab
     }
 }
 
-async fn a_null_deletes_its_key_in_any_segment(lab: Lab) {
+async fn a_deleted_index_is_not_listed_during_a_snapshot(lab: Lab) {
     let node = loaded(&lab).await;
-    let (moved, in_place) = (LOADED, LOADED + 1);
-    let points = [moved, in_place].map(|id| json!({"id": id, "vector": {}}));
-    upsert(&node, json!(points)).await.result();
-    let payload_after_a_null = async |id: u64| {
-        let change = json!({"points": [id], "payload": {"key": null}});
-        (node
-            .post("/collections/c/points/payload?wait=true", change)
-            .await)
-            .result();
-        let point = node.get(&format!("/collections/c/points/{id}")).await;
-        point.result()["payload"].clone()
-    };
-    assert_eq!(payload_after_a_null(in_place).await, json!({}));
+    create_index(&node).await;
     let _stream = Stream::start(&node).await;
-    assert_eq!(payload_after_a_null(moved).await, json!({}));
-}
-
-async fn an_update_can_name_a_point_twice(lab: Lab) {
-    let node = loaded(&lab).await;
-    let _stream = Stream::start(&node).await;
-    let deletion = json!({"points": [0, 0, 1], "vector": ["b"]});
-    let deleted = node.post("/collections/c/points/vectors/delete?wait=true", deletion);
-    deleted.await.result();
-    assert_eq!(found(&node, "b", json!([1, 1])).await as u64, LOADED - 2);
+    (node.delete("/collections/c/index/n?wait=true").await).result();
+    let info = node.get("/collections/c").await.result();
+    assert_eq!(info["payload_schema"], json!({}));
 }
 
 super::proofs!(
-    "durable-writes": [a_null_deletes_its_key_in_any_segment, an_update_can_name_a_point_twice],
     "pending-deletions": [a_stream_lacks_a_vector_and_an_index_deleted_during_an_optimization],
     "yielding-streams": [
         a_snapshot_that_has_waited_accepts_a_new_vector,
         an_optimizer_that_has_waited_keeps_a_replaced_vector,
         a_new_vector_can_be_read_during_a_snapshot,
+        a_deleted_index_is_not_listed_during_a_snapshot,
     ],
     "fixes-of-1-19-2": [
         a_canceled_optimization_keeps_the_changes_made_meanwhile,

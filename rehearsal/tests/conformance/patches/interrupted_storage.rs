@@ -96,49 +96,49 @@ async fn points_that_moved_in_both_directions_survive_a_crash(lab: Lab) {
     assert_eq!(node.count().await.unwrap(), LOADED + MANY);
 }
 
-/// The flush would record the update as stored, and the rest of it would never be flushed.
-async fn a_snapshot_does_not_flush_half_an_update(lab: Lab) {
-    const POINTS: u64 = 20_000;
-    let node = loaded(&lab).await;
-    let settings = json!({"indexing_threshold": 0, "flush_interval_sec": 600});
-    optimize_with(&node, settings).await;
-    let ids = Vec::from_iter(LOADED..LOADED + POINTS);
-    let points = ids.iter().map(|id| json!({"id": id, "vector": {}}));
-    upsert(&node, points.collect()).await.result();
-    let first = Stream::start(&node).await;
-    let before = segments(&node);
-    let second = Stream::queue(&node).await;
-    // The next update starts while the second snapshot releases the lock under which it has installed its proxies.
+/// Pauses the threads that take snapshots whenever they have woken another thread.
+fn slow_down_snapshots(node: &Node) -> Option<Tracer> {
     let tasks = fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
     let threads = tasks.map(Result::unwrap).filter_map(|thread| {
         let name = fs::read_to_string(thread.path().join("comm")).ok()?;
-        (name.starts_with("actix-rt")).then(|| thread.file_name().into_string().unwrap())
+        let id = thread.file_name().into_string().ok();
+        id.filter(|_| name.starts_with("tokio"))
     });
-    let options = ["--trace=futex", "--inject=futex:delay_exit=20ms"];
-    let Some(_slow) = Tracer::attach(&Vec::from_iter(threads).join(","), &options) else {
-        return;
+    let options = ["--trace=futex", "--inject=futex:delay_exit=40ms"];
+    Tracer::attach(&Vec::from_iter(threads).join(","), &options)
+}
+
+/// The flush would record the update as stored, and the rest would never be flushed. Without the patch, only some
+/// snapshots meet an update.
+async fn a_snapshot_does_not_flush_half_an_update(lab: Lab) {
+    let node = loaded(&lab).await;
+    optimize_with(&node, json!({"flush_interval_sec": 600})).await;
+    let change = json!({"payload": {"marked": true}, "points": Vec::from_iter(0..LOADED)});
+    let update = async || {
+        loop {
+            let changed = node.post("/collections/c/points/payload?wait=true", change.clone());
+            changed.await.result();
+        }
     };
-    let update = async || loop {
-        let change = json!({"payload": {"marked": true}, "points": ids});
-        (node
-            .post("/collections/c/points/payload?wait=true", change)
-            .await)
-            .result();
-    };
-    let snapshot = async {
+    let mut stream = Stream::start(&node).await;
+    for _ in 0..12 {
         mark(&node, 0).await;
-        drop(first);
-        second.begun().await
-    };
-    let _second = tokio::select! {
-        biased;
-        _ = futures::future::join_all([update(), update(), update()]) => unreachable!(),
-        begun = snapshot => begun,
-    };
-    let temporary = (&segments(&node) - &before).pop_first().unwrap();
-    let versions = fs::metadata(temporary.join("mutable_id_tracker.versions"));
-    let flushed = versions.map_or(0, |file| file.len() / 8);
-    assert!([0, POINTS].contains(&flushed), "{flushed} points");
+        let before = segments(&node);
+        let next = Stream::queue(&node).await;
+        mark(&node, 0).await;
+        let Some(_slow) = slow_down_snapshots(&node) else {
+            return;
+        };
+        drop(stream);
+        stream = tokio::select! {
+            begun = next.begun() => begun,
+            ((), ()) = futures::future::join(update(), update()) => unreachable!(),
+        };
+        let temporary = (&segments(&node) - &before).pop_first().unwrap();
+        let versions = fs::metadata(temporary.join("mutable_id_tracker.versions"));
+        let flushed = versions.map_or(0, |file| file.len() / 8);
+        assert!([0, LOADED].contains(&flushed), "{flushed} points");
+    }
 }
 
 async fn points_survive_the_deletion_of_the_last_indexed_vector(lab: Lab) {

@@ -5,6 +5,7 @@
 
 mod abandoned_writes;
 mod access;
+mod any_segment;
 mod cluster_snapshots;
 mod concurrent_clients;
 mod crash_recovery;
