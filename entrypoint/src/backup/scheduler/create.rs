@@ -43,6 +43,26 @@ pub(super) struct RunningBackup {
     pub(super) newest_automatic_backup: BackupId,
     /// The part records read so far.
     pub(super) upload_results: Vec<UploadResultRecord>,
+    /// Whether the tasks are asked to upload. They cannot for another generation's plan, which is only adopted to be
+    /// aborted.
+    pub(super) is_announced: bool,
+}
+
+impl RunningBackup {
+    /// Takes over the unfinished plan of a former controller.
+    pub(super) fn adopt(
+        plan: &BackupPlan,
+        catalog: &BackupCatalog,
+        cluster: &ClusterContext,
+    ) -> Self {
+        Self {
+            plan: plan.clone(),
+            started_or_adopted_at: Instant::now(),
+            newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
+            upload_results: Vec::new(),
+            is_announced: plan.provenance.generation == cluster.generation,
+        }
+    }
 }
 
 impl BackupScheduler {
@@ -122,6 +142,7 @@ impl BackupScheduler {
                     started_or_adopted_at: Instant::now(),
                     newest_automatic_backup: backup,
                     upload_results: Vec::new(),
+                    is_announced: true,
                 });
                 if let Some(request) = &request {
                     // If this fails, the next iteration or the next controller removes the request.

@@ -236,12 +236,7 @@ impl BackupScheduler {
         let catalog = &state.catalog;
         // Resume the backups that a former controller started, oldest first.
         if let Some(plan) = catalog.oldest_unfinished_plan() {
-            self.running_backup = Some(RunningBackup {
-                plan: plan.clone(),
-                started_or_adopted_at: Instant::now(),
-                newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
-                upload_results: Vec::new(),
-            });
+            self.running_backup = Some(RunningBackup::adopt(plan, catalog, &cluster));
             return Ok(());
         }
         let off = paused.map(|_| HoldReason::PausedOrDisabled);
@@ -440,6 +435,7 @@ impl BackupScheduler {
             running: self
                 .running_backup
                 .as_ref()
+                .filter(|running_backup| running_backup.is_announced)
                 .map(|running_backup| running_backup.plan.backup),
             wait_reason: self
                 .wait_reason

@@ -10,6 +10,7 @@ use planner::records::backup::BackupScope;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
+use super::create::RunningBackup;
 use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
 use crate::api::control_port::tests::shared_status;
 use crate::backup::catalog::BackupCatalog;
@@ -74,6 +75,26 @@ async fn a_repetition_stays_due_if_planning_fails() {
         .await;
     assert!(begun.is_err());
     assert!(scheduler.due_backup_retry(&catalog, now).is_some());
+}
+
+#[tokio::test]
+async fn an_adopted_backup_is_announced_only_in_its_own_generation() {
+    let mut fixture = fixture();
+    let (scheduler, plan) = (&mut fixture.scheduler, sample::plan(1));
+    let source = plan.provenance.clone();
+    let mut cluster = ClusterContext {
+        store: source.store_id,
+        generation: source.generation,
+        qdrant: source.qdrant_version,
+    };
+    for expected in [Some(plan.backup), None] {
+        let adopted = RunningBackup::adopt(&plan, &BackupCatalog::default(), &cluster);
+        scheduler.running_backup = Some(adopted);
+        scheduler.publish_status();
+        let announced = scheduler.shared_state.borrow().status.backups.running;
+        assert_eq!(announced, expected);
+        cluster.generation.number += 1;
+    }
 }
 
 #[tokio::test]
