@@ -12,7 +12,7 @@ use clap::Parser;
 use crate::bench;
 use crate::ecs::process;
 use crate::report;
-use crate::run::{self, Outcome};
+use crate::run;
 use crate::scenario::Scenario;
 use crate::scenarios::ALL;
 use crate::template::Template;
@@ -142,7 +142,7 @@ fn exit_code(result: Result<ExitCode>) -> ExitCode {
     })
 }
 
-/// Runs the command; the exit code is 0 for pass and skipped, 1 for fail.
+/// Runs the command; the exit code is 0 for pass and skipped, 1 for a violation, and 75 for missed deadlines alone.
 ///
 /// # Errors
 /// The arguments are invalid, or the run cannot start.
@@ -233,15 +233,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     }
     report.print();
     println!("{}", report.verdict);
-    let failed = report
-        .cases
-        .iter()
-        .any(|case| matches!(case.outcome, Outcome::Fail(_)));
-    Ok(if failed {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    Ok(report::exit_code(&report.cases).into())
 }
 
 /// Maps the scenario and benchmark names of the first release to the current ones.

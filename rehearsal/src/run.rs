@@ -12,7 +12,7 @@ use crate::older;
 use crate::report::figures::{Figures, figures};
 use crate::scenario::{Case, Scenario, Setup};
 use crate::timeline::{Event, Kind};
-use crate::verdict::{Failure, visible};
+use crate::verdict::{Failure, FailureKind, visible};
 use crate::world::balancer::Balancer;
 use crate::world::{Plan, World};
 
@@ -25,7 +25,7 @@ const TRIES: usize = 5;
 pub(crate) enum Outcome {
     /// No invariant was violated.
     Pass,
-    /// The case failed, with these invariant violations.
+    /// The case failed, for these reasons. Violations come first.
     Fail(Vec<Failure>),
     /// The case cannot run on this machine or at this cluster size.
     Skipped(String),
@@ -48,7 +48,7 @@ pub(crate) struct CaseReport {
     pub story: Story,
     /// The timeline's events.
     pub events: Vec<Event>,
-    /// Allowlisted WARN and ERROR log events, with their counts.
+    /// The allowed events and alarms that were logged at WARN or ERROR, with their counts.
     pub excused: std::collections::BTreeMap<String, usize>,
 }
 
@@ -236,14 +236,18 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         // With a deployment template's production timeouts, detecting a total loss takes minutes, so skip the check
         // that the fault shows in the metrics.
         let sign = visible::sign_of(scenario.name, case.name).filter(|_| plan.template.is_none());
-        let missed = play(&world, case, sign).await;
-        if missed && try_number < TRIES {
+        play(&world, case, sign).await;
+        let mut broken = world.judge.broken();
+        if only_missed_its_window(&broken) && try_number < TRIES {
+            world
+                .timeline
+                .push(Kind::Step, &[], "the fault missed its window: retrying");
             world.end().await;
             continue;
         }
         report.story = world.observer.story();
         report.figures = figures(&world, &report.story);
-        let broken = world.judge.broken();
+        broken.sort_by_key(|failure| !failure.is_violation());
         report.outcome = if broken.is_empty() {
             Outcome::Pass
         } else {
@@ -260,8 +264,13 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
     report
 }
 
-/// Runs a case and reports any failure to the judge. Returns true if the fault missed its timing window.
-async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
+/// Whether the case starts again. That would discard any other failure.
+fn only_missed_its_window(failures: &[Failure]) -> bool {
+    matches!(failures, [only] if only.kind == FailureKind::MissedWindow)
+}
+
+/// Runs a case and reports any failure to the judge.
+async fn play(world: &World, case: &Case, sign: Option<&str>) {
     let shown = async {
         match sign {
             Some(figure) => visible::shows(world, figure).await,
@@ -279,7 +288,7 @@ async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
         _ = tokio::signal::ctrl_c() => {
             let failure = Failure::new("the rehearsal runs to completion", "interrupted");
             world.judge.fail(failure, &[], &world.timeline);
-            return false;
+            return;
         }
     };
     let failure = match result {
@@ -288,21 +297,29 @@ async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
         Ok(Err(_)) => Some(Failure::new("harness error", "the scenario panicked")),
         Err(_) => {
             let state = world.observer.latest().describe();
-            Some(Failure::new("the cluster stabilizes in time", state))
+            // It is unknown what the case was waiting for, so this is no missed deadline.
+            Some(Failure::new("the case ends", state))
         }
     };
     if let Some(failure) = failure {
-        if failure.is_missed() {
-            world
-                .timeline
-                .push(Kind::Step, &[], format!("{failure}: retrying"));
-        }
-        let missed = failure.is_missed();
         world.judge.fail(failure, &[], &world.timeline);
-        if missed {
-            return true;
-        }
     }
-    world.finish();
-    false
+    world.finish().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missed_window_does_not_discard_another_failure() {
+        let missed = || Failure::missed("the claim");
+        assert!(only_missed_its_window(&[missed()]));
+        assert!(!only_missed_its_window(&[]));
+        assert!(!only_missed_its_window(&[Failure::late("in time", "")]));
+        assert!(!only_missed_its_window(&[
+            Failure::new("one generation serves", ""),
+            missed()
+        ]));
+    }
 }

@@ -46,7 +46,7 @@ impl<'a> Managed<'a> {
         setup.env = env
             .map(|(name, value)| (*name, (*value).to_owned()))
             .collect();
-        setup.allowed.events = vec!["*"];
+        setup.allowed = super::any_warning();
         // A rolling update starts one new task at a time, as the baseline does.
         setup.policy.percent.maximum = 100 + 100_usize.div_ceil(final_tasks);
         let quiet = Plan {

@@ -17,10 +17,21 @@ pub(crate) mod verification;
 pub(crate) mod write_log;
 
 use anyhow::anyhow;
+use planner::alarms::AlarmName;
 use serde::Serialize;
 
 use crate::report::figures::Spread;
-use crate::verdict::Failure;
+use crate::verdict::{Allowed, Failure};
+
+/// A benchmark saturates the machine, so it tolerates every warning and alarm. A crash of Qdrant still ends it.
+fn any_warning() -> Allowed {
+    let events = entrypoint::events::ALL.iter().map(|(name, _)| *name);
+    Allowed {
+        events: events.filter(|name| *name != "qdrant.exited").collect(),
+        alarms: AlarmName::ALL.to_vec(),
+        ..Allowed::default()
+    }
+}
 
 /// A measurement of the entrypoint and of the baseline.
 #[derive(Debug, Serialize)]

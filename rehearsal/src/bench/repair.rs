@@ -169,7 +169,7 @@ async fn measure_entrypoint(plan: &Plan, tasks: usize) -> Result<(Times, Times)>
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()))
         .collect();
-    setup.allowed.events = vec!["*"];
+    setup.allowed = super::any_warning();
     let world = World::build(plan, setup).await?;
     world.ecs.scale(tasks);
     world.rest(tasks).await.map_err(broken)?;

@@ -57,7 +57,7 @@ pub(crate) async fn main(plan: &Plan, runs: usize, amount: Amount) -> Result<Exi
     setup.env = env
         .map(|(name, value)| (*name, (*value).to_owned()))
         .collect();
-    setup.allowed.events = vec!["*"];
+    setup.allowed = super::any_warning();
     let world = World::build(
         &Plan {
             quiet: true,

@@ -57,7 +57,7 @@ pub(crate) async fn main(
             ),
         ];
         setup.env = own.map(|(name, value)| (name, value.to_owned())).into();
-        (setup.allowed.events, setup.generations) = (vec!["*"], 2);
+        (setup.allowed, setup.generations) = (super::any_warning(), 2);
         let quiet = Plan {
             quiet: true,
             ..plan.clone()

@@ -8,7 +8,10 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::Value;
 
-/// One structured log line of an entrypoint.
+/// The event name given to a panic message, which is plain text.
+pub(crate) const PANIC: &str = "panic";
+
+/// One structured log line of an entrypoint, or a panic message of any process of the task.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Line {
     /// Task number.
@@ -37,7 +40,7 @@ struct Tail {
 
 impl Tails {
     /// The entrypoint's new complete lines in a task's log file. Qdrant's lines in the same file have no `event` and
-    /// are skipped. An unreadable file yields no lines.
+    /// are skipped, unless they report a panic. An unreadable file yields no lines.
     pub(crate) fn read(&mut self, task: usize, path: &Path) -> Vec<Line> {
         let tail = self.tails.entry(task).or_default();
         let mut fresh = Vec::new();
@@ -59,17 +62,23 @@ impl Tails {
     }
 }
 
-fn parse(task: usize, line: &str) -> Option<Line> {
-    // Rust's panic message is not JSON, but must count as an error.
-    if line.starts_with("thread '") && line.contains("panicked at") && !line.contains("qdrant") {
-        return Some(Line {
+/// Parses an entrypoint's event or a panic message.
+pub(crate) fn parse(task: usize, line: &str) -> Option<Line> {
+    parse_event(task, line).or_else(|| {
+        // Qdrant's panic hook writes the first form, and Rust's default hook the second.
+        let is_panic = line.contains("Panic occurred")
+            || (line.contains("thread '") && line.contains("panicked at"));
+        is_panic.then(|| Line {
             task,
             level: "ERROR".into(),
-            event: "panic".into(),
+            event: PANIC.into(),
             timestamp: String::new(),
             text: line.into(),
-        });
-    }
+        })
+    })
+}
+
+fn parse_event(task: usize, line: &str) -> Option<Line> {
     let value: Value = serde_json::from_str(line.trim()).ok()?;
     let text_of = |name: &str| value.get(name).and_then(Value::as_str).map(str::to_owned);
     Some(Line {
@@ -85,6 +94,19 @@ fn parse(task: usize, line: &str) -> Option<Line> {
 mod tests {
     use super::*;
     use std::io::Write;
+
+    #[test]
+    fn every_form_of_a_panic_is_found() {
+        for text in [
+            "2026-01-01T00:00:00Z ERROR qdrant::startup: Panic occurred in file a.rs at line 1: why",
+            r#"{"level":"ERROR","fields":{"message":"Panic occurred in file a.rs at line 1: why"}}"#,
+            "thread 'main' (7) panicked at /src/qdrant/src/main.rs:1:1:",
+        ] {
+            assert_eq!(parse(1, text).unwrap().event, PANIC, "{text}");
+        }
+        let quoted = r#"{"level":"INFO","event":"decision","reason":"Panic occurred"}"#;
+        assert_eq!(parse(1, quoted).unwrap().event, "decision");
+    }
 
     #[test]
     fn a_partial_line_is_buffered_until_complete() {

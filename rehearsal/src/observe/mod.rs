@@ -16,10 +16,11 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::logs::Tails;
+use self::logs::{Line, Tails};
 use self::sample::Sample;
 use self::story::Story;
 use crate::ecs::Ecs;
+use crate::ecs::task::Task;
 use crate::lock;
 use crate::timeline::Timeline;
 use crate::timing;
@@ -29,8 +30,35 @@ use crate::verdict::Judge;
 pub(crate) struct Observer {
     latest: watch::Receiver<Arc<Sample>>,
     story: Arc<Mutex<Story>>,
+    logs: Arc<Mutex<Logs>>,
     looks: AbortOnDropHandle<()>,
     interval: Arc<Mutex<Option<Duration>>>,
+}
+
+/// How far the tasks' logs have been read.
+#[derive(Default)]
+struct Logs {
+    tails: Tails,
+    /// The tasks that have exited, and whose logs have been read to the end.
+    finished: BTreeSet<usize>,
+}
+
+impl Logs {
+    fn new_lines(&mut self, tasks: &[Arc<Task>]) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for task in tasks {
+            // Check for exit before reading the log, so that the final read includes the task's last lines.
+            let over = task.ended().is_some();
+            if self.finished.contains(&task.number) {
+                continue;
+            }
+            lines.extend(self.tails.read(task.number, &task.log));
+            if over {
+                self.finished.insert(task.number);
+            }
+        }
+        lines
+    }
 }
 
 impl Observer {
@@ -45,9 +73,9 @@ impl Observer {
         let keep = story.clone();
         let interval = Arc::new(Mutex::new(None));
         let longer = interval.clone();
+        let logs = Arc::new(Mutex::new(Logs::default()));
+        let read = logs.clone();
         let looks = tokio::spawn(async move {
-            let mut tails = Tails::default();
-            let mut read_up = BTreeSet::new();
             let mut tick = tokio::time::interval(timing::LOOK);
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
@@ -59,21 +87,14 @@ impl Observer {
                 let tasks = ecs.tasks();
                 let views = join_all(tasks.iter().map(|task| ask::look(&client, task))).await;
                 let sample = Arc::new(Sample { at, views });
-                let mut lines = Vec::new();
-                for task in &tasks {
-                    // Check for exit before reading the log, so that the final read includes the task's last lines.
-                    let over = task.ended().is_some();
-                    if read_up.contains(&task.number) {
-                        continue;
-                    }
-                    lines.extend(tails.read(task.number, &task.log));
-                    if over {
-                        read_up.insert(task.number);
-                    }
+                {
+                    // Hold the lock until the lines are judged, so that `judge_last_lines` cannot overtake them.
+                    let mut logs = lock(&read);
+                    let lines = logs.new_lines(&tasks);
+                    lock(&keep).add(&sample, &lines, &timeline);
+                    judge.sample(&sample, &timeline);
+                    judge.lines(&lines, &timeline);
                 }
-                lock(&keep).add(&sample, &lines, &timeline);
-                judge.sample(&sample, &timeline);
-                judge.lines(&lines, &timeline);
                 if publish.send(sample).is_err() {
                     return;
                 }
@@ -82,9 +103,17 @@ impl Observer {
         Ok(Self {
             latest,
             story,
+            logs,
             interval,
             looks: AbortOnDropHandle::new(looks),
         })
+    }
+
+    /// Passes the lines that were logged since the latest sample to `judge`.
+    pub(crate) fn judge_last_lines(&self, ecs: &Ecs, judge: &Judge, timeline: &Timeline) {
+        let tasks = ecs.tasks();
+        let lines = lock(&self.logs).new_lines(&tasks);
+        judge.lines(&lines, timeline);
     }
 
     /// Stops sampling so that it does not distort a measurement: twenty samples a second use more CPU than an idle

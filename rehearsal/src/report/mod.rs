@@ -6,9 +6,13 @@ use serde::Serialize;
 
 use crate::cli::Args;
 use crate::run::{CaseReport, Outcome, summary};
+use crate::verdict::Failure;
 use crate::world::Plan;
 
 use self::figures::Spread;
+
+/// The exit code of a run whose only failures are missed deadlines: `EX_TEMPFAIL`. `.ci/run` retries no other.
+const MISSED_DEADLINE: u8 = 75;
 
 /// The report, as `--json` writes it.
 #[derive(Debug, Clone, Serialize)]
@@ -75,18 +79,34 @@ impl Report {
     }
 }
 
+/// The first violation of any case, or else the first failure.
+fn worst_failure(cases: &[CaseReport]) -> Option<(&CaseReport, &Failure)> {
+    let failures = cases.iter().flat_map(|case| {
+        let failures = match &case.outcome {
+            Outcome::Fail(failures) => failures.as_slice(),
+            Outcome::Pass | Outcome::Skipped(_) => &[],
+        };
+        failures.iter().map(move |failure| (case, failure))
+    });
+    failures.min_by_key(|(_, failure)| !failure.is_violation())
+}
+
+/// Returns 0 if no case failed, 1 if any had a violation, and otherwise [`MISSED_DEADLINE`].
+pub(crate) fn exit_code(cases: &[CaseReport]) -> u8 {
+    match worst_failure(cases) {
+        None => 0,
+        Some((_, failure)) if failure.is_violation() => 1,
+        Some(_) => MISSED_DEADLINE,
+    }
+}
+
 /// Returns `verdict: pass`, `verdict: fail: …`, or `verdict: skipped: …` if no case could run.
 fn verdict(cases: &[CaseReport]) -> String {
-    for case in cases {
-        if let Outcome::Fail(failures) = &case.outcome {
-            let first = failures
-                .first()
-                .map_or("unknown".into(), ToString::to_string);
-            return format!(
-                "verdict: fail: {first} (in {} #{})",
-                case.name, case.repetition
-            );
-        }
+    if let Some((case, failure)) = worst_failure(cases) {
+        return format!(
+            "verdict: fail: {failure} (in {} #{})",
+            case.name, case.repetition
+        );
     }
     let skipped = cases.iter().find_map(|case| match &case.outcome {
         Outcome::Skipped(why) => Some(why),
@@ -97,5 +117,47 @@ fn verdict(cases: &[CaseReport]) -> String {
             format!("verdict: skipped: {why}")
         }
         _ => "verdict: pass".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn case(outcome: Outcome) -> CaseReport {
+        CaseReport {
+            name: "case".into(),
+            about: String::new(),
+            repetition: 1,
+            size: 3,
+            outcome,
+            figures: Default::default(),
+            story: Default::default(),
+            events: Vec::new(),
+            excused: Default::default(),
+        }
+    }
+
+    fn failed(failures: &[&Failure]) -> CaseReport {
+        case(Outcome::Fail(failures.iter().copied().cloned().collect()))
+    }
+
+    #[test]
+    fn only_a_run_without_any_violation_may_be_retried() {
+        let late = Failure::late("the cluster stabilizes in time", "45 s");
+        let lost = Failure::new("no acknowledged point is lost", "point 7");
+        let (pass, skipped) = (case(Outcome::Pass), case(Outcome::Skipped("why".into())));
+        assert_eq!(exit_code(&[pass.clone(), skipped]), 0);
+        assert_eq!(exit_code(&[pass, failed(&[&late])]), MISSED_DEADLINE);
+        let missed = Failure::missed("the claim");
+        assert_eq!(exit_code(&[failed(&[&missed])]), MISSED_DEADLINE);
+        for cases in [
+            vec![failed(&[&lost])],
+            vec![failed(&[&late, &lost])],
+            vec![failed(&[&late]), failed(&[&lost])],
+        ] {
+            assert_eq!(exit_code(&cases), 1);
+            assert!(verdict(&cases).contains("point 7"));
+        }
     }
 }

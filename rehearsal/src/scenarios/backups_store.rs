@@ -71,7 +71,12 @@ fn setup(setup: &mut Setup) {
     setup
         .env
         .push(("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()));
-    let events = ["store.*", "action.failed", "set.kept", "set.incomplete"];
+    let events = [
+        "store.unchecked",
+        "action.failed",
+        "set.kept",
+        "set.incomplete",
+    ];
     setup.allowed.events.extend(events);
 }
 

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use anyhow::Context;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use planner::alarms::AlarmName;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -108,14 +109,14 @@ fn just_formed_setup(setup: &mut Setup) {
     setup.at_least = 3;
     setup.generations = 2;
     // Abandoning a cluster raises an alarm, even if the cluster was empty.
-    setup.allowed.events = vec!["alarm"];
+    setup.allowed.alarms = vec![AlarmName::ClusterLost];
 }
 
-/// At least three tasks must have joined, so that the quorum survives the death of the bootstrap node. The remaining
-/// tasks may raise an alarm while they wait for timeouts, and the controller logs the lost peer.
+/// At least three tasks must have joined, so that the quorum survives the death of the bootstrap node. The controller
+/// logs the lost peer.
 fn mid_join_setup(setup: &mut Setup) {
     setup.at_least = 4;
-    setup.allowed.events = vec!["alarm", "peer.gone"];
+    setup.allowed.events = vec!["peer.gone"];
 }
 
 async fn before_claim(world: &World) -> Result<(), Failure> {
@@ -166,7 +167,7 @@ async fn qdrant_up(world: &World) -> Result<(), Failure> {
     let limit = std::time::Instant::now() + timing::REST;
     while !world.leads_itself(&claimant).await {
         if std::time::Instant::now() > limit {
-            return Err(Failure::new(
+            return Err(Failure::late(
                 "the first peer elects itself leader",
                 world.observer.latest().describe(),
             ));
@@ -301,7 +302,8 @@ pub(super) const FOUNDER_SLEEPS: Scenario = Scenario {
 
 fn founder_sleeps_setup(setup: &mut Setup) {
     setup.at_least = 3;
-    setup.allowed.events = vec!["alarm"];
+    // The frozen task does not answer probes, and finds on resuming that it has held its claim for too long.
+    setup.allowed.alarms = vec![AlarmName::NodeUnreadable, AlarmName::FoundingFails];
 }
 
 async fn founder_sleeps(world: &World) -> Result<(), Failure> {

@@ -13,13 +13,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |uneven| {
             setup(uneven);
-            // Four tasks join at once while collections are created. Qdrant silently drops one of two concurrent
-            // membership changes, and each drop causes a ten-second delay (docs/qdrant.md). The delays can add up to
-            // three of this test's short loss timeouts and raise an alarm, so `alarm` is allowed.
             // `ENTRYPOINT_COPIES=off` stops the controller from raising the replication factor of the test's
             // collections.
             uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
-            uneven.allowed.events.extend(["alarm", "heal.failed"]);
+            // Four tasks join at once while collections are created, and Qdrant silently drops one of two concurrent
+            // membership changes (docs/qdrant.md).
+            uneven.allowed.events.push("heal.failed");
         },
         run: |world| Box::pin(run(world)),
     }],

@@ -2,6 +2,7 @@
 //! and that disaster recovery skips corrupt backups.
 
 use anyhow::Context;
+use planner::alarms::AlarmName;
 use planner::records::backup::VerificationLevel;
 
 use super::lose_everything::{lose, restored};
@@ -49,11 +50,13 @@ fn setup(setup: &mut Setup) {
         // Syncing a large file can also make a file read time out.
         "set.not_lent",
         "proof.failed",
-        // A corrupt backup and a lost cluster both raise an alarm.
-        "alarm",
-        "restore.*",
+        // The restore passes over the corrupt backups.
+        "restore.skipped",
+        "restore.counts",
     ];
     setup.allowed.events.extend(events);
+    setup.allowed.alarms.push(AlarmName::VerificationFails);
+    super::lose_everything::allow_total_loss(setup);
 }
 
 async fn corrupted(world: &World) -> Result<(), Failure> {
@@ -108,7 +111,8 @@ async fn good(
     };
     world
         .aim("a test restore of every shard", TIMEOUT, all)
-        .await?;
+        .await
+        .map_err(|late| late.violates("an intact backup passes verification"))?;
     let took = world.timeline.now() - since;
     world.step(format!(
         "backup {} passed every verification level after {took:.1} s",
@@ -152,6 +156,7 @@ async fn found(
     world
         .aim("a verification result", TIMEOUT, find_result)
         .await
+        .map_err(|late| late.violates("verification tells corrupt backups from intact ones"))
 }
 
 fn reload(world: &World, backup: &Backup) -> Option<Backup> {

@@ -2,6 +2,7 @@
 //! next empty task restores it before serving, without waiting for the loss timeout.
 
 use anyhow::ensure;
+use planner::alarms::AlarmName;
 use planner::records::backup::BackupTrigger;
 
 use super::lose_everything::end_without_stale_reads;
@@ -25,6 +26,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "killed",
             setup: |killed| {
                 setup(killed);
+                allow_unclean_end(killed);
                 killed
                     .env
                     .push(("ENTRYPOINT_BACKUP_INTERVAL", "6s".to_owned()));
@@ -61,7 +63,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "same-disk",
             setup: |same| {
                 setup(same);
-                same.allowed.events.push("requorum.*");
+
                 // No ECS stop timeout applies here, so the task can have more time to shut down.
                 same.env.push(("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()));
             },
@@ -76,7 +78,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                     .env
                     .push(("ENTRYPOINT_BACKUP_INTERVAL", "6s".to_owned()));
                 hangs.env.push(("ENTRYPOINT_LOSS_TIMEOUT", "6s".to_owned()));
-                let events = ["store.*", "set.last_failed", "log.waits"];
+                allow_unclean_end(hangs);
+                let events = ["store.unchecked", "set.last_failed", "log.waits"];
                 hangs.allowed.events.extend(events);
             },
             run: |world| Box::pin(store_hangs(world)),
@@ -113,19 +116,28 @@ fn setup(setup: &mut Setup) {
         ),
     ];
     setup.allowed.events = vec![
-        // Scaling to zero and losing the cluster both raise an alarm.
-        "alarm",
         "peer.gone",
         // ECS refuses to protect more tasks than the desired count.
-        "protection.*",
+        "protection.refused",
         "set.missed",
         // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "set.given_up",
         "set.part_failed",
         "set.not_taken",
-        "restore.*",
+        "restore.finished",
+        "restore.waits",
     ];
+    setup.allowed.alarms = vec![AlarmName::NoTaskWanted];
+}
+
+/// Without a final backup the cluster is lost, and a scheduled backup may be left unfinished.
+fn allow_unclean_end(setup: &mut Setup) {
+    super::lose_everything::allow_total_loss(setup);
+    setup
+        .allowed
+        .events
+        .extend(["restore.skipped", "restore.counts"]);
 }
 
 fn overlapping(overlapping: &mut Setup, agent: agent::Mode, api: api::Mode) {

@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 use planner::records::backup::BackupTrigger;
 
 use super::prelude::*;
@@ -49,10 +50,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "frozen-for-good",
-            setup: |frozen| {
-                setup(frozen);
-                frozen.allowed.events.extend(["alarm"]);
-            },
+            setup,
             run: |world| Box::pin(frozen_for_good(world)),
         },
         Case {
@@ -69,6 +67,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "single-replacement-hangs",
             setup: |hangs| {
                 setup_single(hangs);
+                hangs.allowed.alarms.push(AlarmName::QuorumLost);
                 // A replication factor of 1 prevents the replacement task from receiving a replica.
                 hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
             },
@@ -261,11 +260,11 @@ fn setup_single(single: &mut Setup) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
     ]);
     single.allowed.events.extend([
-        "alarm",
         "set.missed",
         "store.lost",
         "generation.ended_unsaid",
-        "peer.*",
+        // The write log asks for a backup soon after the first collection, and the stop can interrupt it.
+        "set.given_up",
     ]);
 }
 

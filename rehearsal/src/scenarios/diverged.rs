@@ -45,11 +45,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
+/// The events of finding and repairing a difference between replicas.
+pub(super) const EVENTS: [&str; 4] = [
+    "divergence.suspect",
+    "divergence.found",
+    "divergence.saved",
+    "divergence.rewritten",
+];
+
 fn setup(setup: &mut Setup) {
     repairing::setup(setup);
     setup.env = vec![("ENTRYPOINT_DIVERGENCE_INTERVAL", "500ms".to_owned())];
-    let events = ["divergence.*", "peer.back", "steward.paused"];
-    setup.allowed.events.extend(events);
+    setup.allowed.events.extend(EVENTS);
+    setup.allowed.events.push("steward.paused");
 }
 
 fn setup_with_failures(failing: &mut Setup) {
@@ -64,6 +72,8 @@ const ONE_SHARD: Wanted = Wanted {
 /// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. A transfer
 /// before the repair may stall on a dead peer's address (docs/qdrant.md).
 const DIVERGENCE_TIMEOUT: Duration = timing::REPAIRED;
+/// The invariant that a wait for the alarm checks.
+const DETECTED: &str = "replicas that differ raise an alarm";
 
 async fn run(world: &World, another_dies: bool) -> Result<(), Failure> {
     form(world).await?;
@@ -110,7 +120,8 @@ async fn run(world: &World, another_dies: bool) -> Result<(), Failure> {
     };
     let found = world
         .until("the missing writes are detected", DIVERGENCE_TIMEOUT, found)
-        .await?;
+        .await
+        .map_err(|late| late.violates(DETECTED))?;
     let peer = found.views.iter().find(|view| view.task == older.number);
     let peer = peer.and_then(|view| view.raft.as_ref());
     let peer = peer.ok_or_else(|| {
@@ -257,7 +268,8 @@ async fn nothing_differs(world: &World) -> Result<(), Failure> {
                 Some(alarm) => bail!(alarm),
             },
         )
-        .await?;
+        .await
+        .map_err(|late| late.violates("replicas converge"))?;
     world
         .never(
             "identical replicas raise no alarm",

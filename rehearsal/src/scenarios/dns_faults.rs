@@ -74,15 +74,10 @@ pub(super) const DNS_EMPTY: Scenario = Scenario {
     about: "DNS is empty or failing, at bootstrap and in a running cluster",
     cases: &[
         case!("from-the-start", |_| (), empty_at_start),
-        case!("living", failing_setup, fails_later, Mode::NxDomain),
-        case!("servfail", failing_setup, fails_later, Mode::ServFail),
+        case!("living", three_tasks, fails_later, Mode::NxDomain),
+        case!("servfail", three_tasks, fails_later, Mode::ServFail),
     ],
 };
-
-fn failing_setup(setup: &mut Setup) {
-    setup.at_least = 3;
-    setup.allowed.events = vec!["dns.*"];
-}
 
 async fn empty_at_start(world: &World) -> Result<(), Failure> {
     set_dns(world, Mode::Empty, "DNS returns no records");
@@ -116,7 +111,7 @@ enum Back {
 fn both_out_setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_store = true;
-    setup.allowed.events.extend(["store.*", "dns.*", "alarm"]);
+    setup.allowed.events.push("store.lost");
 }
 
 async fn both_out(world: &World, back: Back) -> Result<(), Failure> {

@@ -16,7 +16,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             (setup.size, setup.real) = (2, true);
             // Disable automatic repair, because the scenario starts the shard transfers itself.
             setup.env = vec![("ENTRYPOINT_REPAIR", "dry-run".to_owned())];
-            setup.allowed.events = vec!["entrypoint.warning"];
         },
         run: |world| Box::pin(run(world)),
     }],

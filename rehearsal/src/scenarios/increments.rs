@@ -50,7 +50,7 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
     ];
-    setup.allowed.events = vec!["set.missed", "store.*"];
+    setup.allowed.events = vec!["set.missed", "store.lost"];
 }
 
 async fn begin(world: &World) -> Result<(Direct, String), Failure> {

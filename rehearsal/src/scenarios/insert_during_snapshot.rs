@@ -67,7 +67,7 @@ fn setup(setup: &mut Setup) {
         ),
     ];
     // Writing gigabytes to the disk can make store operations time out.
-    setup.allowed.events = vec!["set.missed", "store.*"];
+    setup.allowed.events = vec!["set.missed", "store.lost"];
 }
 
 /// A single Qdrant and the client that inserts into it.

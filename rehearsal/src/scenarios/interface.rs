@@ -26,12 +26,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
                 ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
             ];
-            setup.allowed.events.extend([
-                "steward.paused",
-                "set.missed",
-                "restore.*",
-                "store.lost",
-            ]);
+            setup
+                .allowed
+                .events
+                .extend(["steward.paused", "set.missed", "store.lost"]);
+            setup.allowed.events.extend(super::restore_beside::EVENTS);
         },
         run: |world| Box::pin(run(world)),
     }],

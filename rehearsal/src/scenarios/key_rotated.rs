@@ -1,6 +1,8 @@
 //! Checks that a 401 response counts as a live peer: new tasks with a different API key wait, report why, and never
 //! bootstrap. With the correct key they join.
 
+use planner::alarms::AlarmName;
+
 use super::prelude::*;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -10,7 +12,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |setup| {
             setup.at_least = 3;
-            setup.allowed.events = vec!["peer.*", "discovery.*", "alarm*"];
+            setup.allowed.events = vec!["peer.gone"];
+            setup.allowed.alarms = vec![AlarmName::NodeUnreadable];
             setup.allowed.blocked = vec!["key", "401", "403"];
         },
         run: |world| Box::pin(run(world)),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use entrypoint::restore::request::RestoreRequest;
+use planner::alarms::AlarmName;
 use planner::records::RESTORE_PROGRESS_KEY;
 use planner::records::backup::FOLDED;
 use planner::records::backup::ids::BackupId;
@@ -43,7 +44,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |bad| {
                 setup(bad);
                 bad.archives();
-                bad.allowed.events.push("restore.*");
+                allow_corrupt_backup(bad);
             },
             run: |world| Box::pin(newest_is_bad(world, Backup::spoil)),
         },
@@ -51,13 +52,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "newest-packs-are-bad",
             setup: |bad| {
                 setup(bad);
-                bad.allowed.events.extend([
-                    "restore.*",
-                    "set.not_lent",
-                    "set.mended",
-                    "set.kept",
-                    "proof.failed",
-                ]);
+                allow_corrupt_backup(bad);
+                bad.allowed
+                    .events
+                    .extend(["set.mended", "set.kept", "proof.failed"]);
             },
             run: |world| Box::pin(newest_is_bad(world, Backup::spoil_packs)),
         },
@@ -76,8 +74,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 setup(refused);
                 refused.without_write_log();
                 // A backup may be under way when the second collection is created.
-                let events = ["restore.*", "set.incomplete"];
-                refused.allowed.events.extend(events);
+                refused.allowed.events.push("set.incomplete");
             },
             run: |world| Box::pin(one_is_refused(world)),
         },
@@ -85,7 +82,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "a-person-chooses",
             setup: |choice| {
                 setup(choice);
-                choice.allowed.events.push("restore.*");
+                choice.allowed.events.push("restore.asked");
+                choice.allowed.alarms.push(AlarmName::RestoreFails);
             },
             run: |world| Box::pin(operator_chooses(world)),
         },
@@ -120,14 +118,35 @@ pub(super) fn setup(setup: &mut Setup) {
         "set.given_up",
         "set.part_failed",
         "set.not_taken",
-        // Losing the cluster raises an alarm.
-        "alarm",
-        "restore.finished",
-        "restore.waits",
+        // A client may delete a point while its shard is backed up.
+        "restore.counts",
         // The loss may interrupt a backup. The scenario checks which backup is restored.
         "restore.skipped",
     ];
     setup.allowed.events.extend(events);
+    allow_total_loss(setup);
+}
+
+/// Allows what every disaster recovery without a final backup reports.
+pub(super) fn allow_total_loss(setup: &mut Setup) {
+    setup
+        .allowed
+        .events
+        .extend(["restore.finished", "restore.waits"]);
+    // The second alarm says from when writes are missing.
+    setup
+        .allowed
+        .alarms
+        .extend([AlarmName::ClusterLost, AlarmName::BackupsNeedAttention]);
+}
+
+/// Allows what a restore reports when it finds that a backup is corrupt.
+pub(super) fn allow_corrupt_backup(setup: &mut Setup) {
+    setup
+        .allowed
+        .events
+        .extend(["restore.failed", "restore.skipped", "set.not_lent"]);
+    setup.allowed.alarms.push(AlarmName::VerificationFails);
 }
 
 /// Sets up one task on a real Qdrant, with on-demand backups only.
@@ -138,13 +157,8 @@ pub(super) fn quiet_setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
     ];
-    setup.allowed.events = vec![
-        "set.missed",
-        "store.*",
-        "alarm",
-        "restore.finished",
-        "restore.waits",
-    ];
+    setup.allowed.events = vec!["set.missed", "store.lost"];
+    allow_total_loss(setup);
 }
 
 /// Kills every task, and waits until the replacement tasks are serving requests.

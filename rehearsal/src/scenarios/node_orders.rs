@@ -24,7 +24,6 @@ fn restarting(restarting: &mut Setup) {
     restarting.size = 4;
     let minimum = ("ENTRYPOINT_REPLICATION_FACTOR", "off".into());
     restarting.env.push(minimum);
-    restarting.allowed.events.extend(super::returns::EVENTS);
 }
 
 fn replacing(replacing: &mut Setup) {
@@ -36,7 +35,6 @@ fn replacing(replacing: &mut Setup) {
 fn three_without_permission(three: &mut Setup) {
     replacing(three);
     (three.size, three.at_least) = (3, 3);
-    three.allowed.events.push("entrypoint.warning");
 }
 
 fn expect_refusal(answer: anyhow::Result<String>, reason: &str) -> Result<(), Failure> {
@@ -60,7 +58,7 @@ async fn until_all_agree(world: &World, since: f64) -> Result<(), Failure> {
                 break;
             }
             if tokio::time::Instant::now() > deadline {
-                return Err(Failure::new("the verdict is ok", format!("{why}{shown}")));
+                return Err(Failure::late("the verdict is ok", format!("{why}{shown}")));
             }
             tokio::time::sleep(timing::LOOK).await;
         }

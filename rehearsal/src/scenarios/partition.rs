@@ -30,15 +30,9 @@ const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_network = true;
-    // Events that the partitioned tasks log when they reconnect and learn that they were removed.
-    let after_return = [
-        "alarm",
-        "store.*",
-        "qdrant.killed",
-        "disk.set_aside",
-        "peer.back",
-    ];
-    setup.allowed.events.extend(after_return);
+
+    setup.allowed.events.extend(super::returns::EVENTS);
+    setup.allowed.alarms.extend(super::returns::ALARMS);
 }
 
 async fn run(world: &World, leader: bool) -> Result<(), Failure> {

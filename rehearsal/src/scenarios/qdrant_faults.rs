@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 
 use super::prelude::*;
 use super::repairing::{begin, end, setup_of_several};
@@ -10,7 +11,23 @@ use crate::world::qdrants::who;
 fn outage(setup: &mut Setup) {
     super::repairing::setup(setup);
     // A long period without Raft commits raises an alarm.
-    setup.allowed.events = vec!["alarm", "qdrant.*", "action.failed"];
+    setup.allowed.alarms = vec![AlarmName::QuorumLost];
+    setup.allowed.events = vec!["action.failed"];
+}
+
+fn killed_setup(setup: &mut Setup) {
+    outage(setup);
+    setup.allowed.events.push("qdrant.exited");
+}
+
+/// Allows that the scenario kills Qdrant, which then exits on every start.
+pub(super) fn allow_crash_loop(setup: &mut Setup) {
+    setup.allowed.events.push("qdrant.exited");
+    setup.allowed.crashes.push("exited with code 101");
+    setup
+        .allowed
+        .alarms
+        .extend([AlarmName::QdrantRestarts, AlarmName::DataCannotRun]);
 }
 
 /// Checks that a fault affecting all tasks causes no data loss. While every Qdrant fails to start, each task keeps its
@@ -26,6 +43,7 @@ const BROKEN: Duration = timing::LOSS.saturating_mul(2);
 
 fn breakable_outage(setup: &mut Setup) {
     outage(setup);
+    allow_crash_loop(setup);
     setup.breakable_qdrant = true;
 }
 
@@ -62,12 +80,11 @@ pub(super) const CRASH_LOOP_ONE: Scenario = Scenario {
 fn crash_loop_one_setup(setup: &mut Setup) {
     super::repairing::setup(setup);
     setup.breakable_qdrant = true;
+    allow_crash_loop(setup);
     let more = [
-        "alarm",
-        "qdrant.*",
+        "qdrant.killed",
         "action.failed",
         "disk.set_aside",
-        "heal.refused",
         "heal.failed",
     ];
     setup.allowed.events.extend(more);
@@ -124,7 +141,10 @@ async fn crash_loop_one(world: &World) -> Result<(), Failure> {
 pub(super) const BUSY_EVERYWHERE: Scenario = Scenario {
     name: "busy-everywhere",
     about: "every Qdrant is killed or frozen at once: ECS replaces no task, and all recover",
-    cases: &[case!("killed", outage, killed), case!("busy", outage, busy)],
+    cases: &[
+        case!("killed", killed_setup, killed),
+        case!("busy", outage, busy),
+    ],
 };
 
 /// How long every Qdrant is unresponsive. It exceeds the loss timeout, after which a generation may be declared lost.
@@ -171,7 +191,7 @@ const UNREADY: Duration = Duration::from_secs(180);
 
 fn hangs_setup(setup: &mut Setup) {
     setup_of_several(setup);
-    let more = ["alarm", "qdrant.*", "handover.short"];
+    let more = ["qdrant.killed", "handover.short"];
     setup.allowed.events.extend(more);
 }
 

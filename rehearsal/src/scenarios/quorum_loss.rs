@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use anyhow::Context;
+use planner::alarms::AlarmName;
 
 use super::prelude::*;
 use super::repairing::{Points, begin, end, setup_of_several};
@@ -124,8 +125,8 @@ fn returns_setup(returns: &mut Setup) {
     setup(returns);
     returns.breakable_network = true;
     returns.allowed.overlap = FENCING_TIMEOUT.as_secs_f64();
-    let after_return = ["store.*", "peer.back", "disk.set_aside"];
-    returns.allowed.events.extend(after_return);
+    returns.allowed.events.extend(super::returns::EVENTS);
+    returns.allowed.alarms.extend(super::returns::ALARMS);
 }
 
 async fn majority_returns(world: &World) -> Result<(), Failure> {
@@ -169,13 +170,17 @@ fn setup(setup: &mut Setup) {
     setup.at_least = 6;
     setup.generations = 2;
     let more = [
-        "alarm",
-        "requorum.*",
-        "qdrant.*",
+        "requorum.claimed",
+        "requorum.rests",
+        "requorum.formed",
+        "qdrant.killed",
         "action.failed",
-        "heal.refused",
     ];
     setup.allowed.events.extend(more);
+    setup
+        .allowed
+        .alarms
+        .extend([AlarmName::QuorumLost, AlarmName::QuorumRecovery]);
 }
 
 /// Returns all tasks in the given number of `zones`, plus `more` tasks from the next zone. Replicas are spread over the

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use entrypoint::restore::request::RestoreRequest;
+use planner::alarms::AlarmName;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
@@ -35,7 +36,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("twice", setup, twice),
         case!("other-store", two_clusters, other_store),
         case!("long-name", real, long_name),
-        case!("sources", real, sources),
+        case!("sources", scaled_to_zero, sources),
     ],
 };
 
@@ -59,7 +60,8 @@ fn setup(setup: &mut Setup) {
 fn bad_backup(bad: &mut Setup) {
     setup(bad);
     bad.without_write_log();
-    bad.allowed.events.extend(["restore.*", "set.mended"]);
+    super::lose_everything::allow_corrupt_backup(bad);
+    bad.allowed.events.push("set.mended");
 }
 
 fn two_clusters(two: &mut Setup) {
@@ -67,12 +69,18 @@ fn two_clusters(two: &mut Setup) {
     // These events are expected, because all tasks of the first cluster stop at once.
     let events = ["peer.gone", "heal.failed", "set.last_absent"];
     two.allowed.events.extend(events);
+    two.allowed.alarms.push(AlarmName::NoTaskWanted);
 }
 
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;
     real.allowed.events.extend(["peer.gone", "heal.failed"]);
+}
+
+fn scaled_to_zero(scaled: &mut Setup) {
+    real(scaled);
+    scaled.allowed.alarms.push(AlarmName::NoTaskWanted);
 }
 
 async fn begin(world: &World) -> Result<Direct, Failure> {

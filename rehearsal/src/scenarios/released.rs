@@ -36,12 +36,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 setup(world);
                 (world.env, world.size, world.at_least) = (often, 3, 3);
                 world.policy.percent.maximum = 200;
-                world.allowed.events.extend([
-                    "set.given_up",
-                    "set.incomplete",
-                    "set.part_failed",
-                    "set.not_taken",
-                ]);
             },
             run: |world| Box::pin(pruned(world)),
         },
@@ -69,6 +63,7 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h".to_owned()),
     ];
     setup.allowed.events.extend(EVENTS);
+    setup.allowed.events.extend(super::restore_beside::EVENTS);
 }
 
 /// Revision 1 of the task definition always runs the version under test.
@@ -163,7 +158,8 @@ async fn pruned(world: &World) -> Result<(), Failure> {
             BACKUP_TIMEOUT,
             only_the_pinned,
         )
-        .await?;
+        .await
+        .map_err(|late| late.violates("exactly the pinned backup is kept"))?;
     pinned.verify().context("the pinned backup")?;
     end(world, points).await
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 use serde_json::{Value, json};
 
 use super::prelude::*;
@@ -17,8 +18,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     name: "rescue",
     about: "every Qdrant crashes on one collection or Raft entry: an operator sets it aside",
     cases: &[
-        case!("undone", setup, undone),
-        case!("waiting", setup, waiting),
+        case!("undone", crash_loop, undone),
+        case!("waiting", lost_claim, waiting),
         case!("collection", real, collection),
         case!("config", real, config),
         case!("entry", real, entry),
@@ -36,22 +37,40 @@ fn setup(setup: &mut Setup) {
         .env
         .push(("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()));
     let events = [
-        "alarm",
-        "qdrant.*",
+        "qdrant.exited",
+        "qdrant.killed",
         "action.failed",
         "disk.rescued",
-        "heal.*",
-        "set.*",
-        "restore.replaced",
-        "restore.done",
+        "heal.failed",
+        // The write log asks for a backup soon after the first collection, and the fault can interrupt it.
+        "set.missed",
+        "set.given_up",
+        "set.part_failed",
+        "set.not_taken",
+        "set.incomplete",
     ];
     setup.allowed.events.extend(events);
 }
 
+fn crash_loop(setup: &mut Setup) {
+    self::setup(setup);
+    super::qdrant_faults::allow_crash_loop(setup);
+    // The Qdrant that runs again first has no quorum.
+    setup.allowed.alarms.push(AlarmName::QuorumLost);
+}
+
+fn lost_claim(lost: &mut Setup) {
+    setup(lost);
+    lost.allowed.alarms.push(AlarmName::QuorumRecoveryStuck);
+}
+
 /// Only a patched Qdrant records what it crashes on.
 fn real(real: &mut Setup) {
-    setup(real);
+    crash_loop(real);
     real.real = true;
+    real.allowed
+        .events
+        .extend(["restore.replaced", "restore.done", "restore.waits"]);
 }
 
 /// Runs a command as from a laptop, and returns its output.

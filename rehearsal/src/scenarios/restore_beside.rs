@@ -34,7 +34,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "called-off",
-            setup,
+            setup: cancelling,
             run: |world| Box::pin(called_off(world)),
         },
     ],
@@ -48,6 +48,10 @@ const EVERY: Duration = Duration::from_secs(6);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Time limit for a restore. It includes placing the replicas, which the controller does one at a time.
 const RESTORED: Duration = Duration::from_secs(90);
+
+/// The warnings of a manual restore that succeeds. A client may delete a point while its shard is backed up, so that the
+/// restored count differs from the recorded ones.
+pub(super) const EVENTS: [&str; 3] = ["restore.done", "restore.waits", "restore.counts"];
 
 pub(super) fn setup(setup: &mut Setup) {
     setup_of_several(setup);
@@ -67,10 +71,14 @@ pub(super) fn setup(setup: &mut Setup) {
         "set.part_failed",
         "set.not_taken",
         "set.not_lent",
-        // A restore logs its normal completion as a warning.
-        "restore.*",
     ];
     setup.allowed.events.extend(events);
+    setup.allowed.events.extend(EVENTS);
+}
+
+fn cancelling(cancelling: &mut Setup) {
+    setup(cancelling);
+    cancelling.allowed.events.push("restore.undone");
 }
 
 /// A cluster under write load, one of its backups, and the writes acknowledged before that backup.
@@ -145,7 +153,7 @@ async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<()
         }
         if std::time::Instant::now() > limit {
             let detail = format!("{}: {there:?}", task.name());
-            return Err(Failure::new("every task sees the job end", detail));
+            return Err(Failure::late("every task sees the job end", detail));
         }
         world.check()?;
         tokio::time::sleep(timing::LOOK).await;
@@ -162,7 +170,7 @@ pub(super) async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob,
         }
         if std::time::Instant::now() > limit {
             let detail = format!("{there:?}");
-            return Err(Failure::new("a manual restore ends", detail));
+            return Err(Failure::late("a manual restore ends", detail));
         }
         world.check()?;
         tokio::time::sleep(timing::LOOK).await;

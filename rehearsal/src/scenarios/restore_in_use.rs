@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use anyhow::{Context, ensure};
 use entrypoint::restore::request::RestoreRequest;
+use planner::alarms::AlarmName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout;
 use planner::records::{RestoreJob, RestoreJobState};
@@ -32,7 +33,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("deleted", setup, deleted),
         case!("replace", setup, replace, false),
         case!("keep-name", setup, replace, true),
-        case!("cancelled", setup, cancelled),
+        case!("cancelled", cancelling, cancelled),
         case!("total-loss", setup, total_loss),
         case!("chosen", waiting, chosen),
         case!("unindexed", one_real_task, unindexed),
@@ -57,12 +58,21 @@ fn setup(setup: &mut Setup) {
     setup
         .env
         .push(("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()));
-    setup.allowed.events.push("restore.*");
+    setup
+        .allowed
+        .events
+        .extend(["restore.done", "restore.replaced"]);
+}
+
+fn cancelling(cancelling: &mut Setup) {
+    setup(cancelling);
+    cancelling.allowed.events.push("restore.undone");
 }
 
 fn waiting(waiting: &mut Setup) {
     setup(waiting);
     waiting.env.push(("ENTRYPOINT_RESTORE", "wait".to_owned()));
+    waiting.allowed.alarms.push(AlarmName::RestoreWaits);
     waiting.allowed.blocked = vec!["see the alarm"];
 }
 

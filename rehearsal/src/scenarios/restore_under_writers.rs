@@ -21,12 +21,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "replace",
-            setup,
+            setup: replacing,
             run: |world| Box::pin(replace(world, false)),
         },
         Case {
             name: "replace-controller-dies",
-            setup,
+            setup: replacing,
             run: |world| Box::pin(replace(world, true)),
         },
     ],
@@ -34,6 +34,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// An alias of the collection.
 const ALIAS: &str = "live";
+
+fn replacing(replacing: &mut Setup) {
+    setup(replacing);
+    replacing.allowed.events.push("restore.replaced");
+}
 
 async fn switch(world: &World) -> Result<(), Failure> {
     let Begun {

@@ -5,6 +5,7 @@
 //! and checks that no other write is lost.
 
 use futures::future::LocalBoxFuture;
+use planner::alarms::AlarmName;
 
 use super::prelude::*;
 use super::repairing::{begin_under, end, setup_of_several};
@@ -51,17 +52,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Events that are logged when a task is partitioned, when it learns that it was removed, and when lost writes make
-/// replicas diverge.
-pub(super) const EVENTS: [&str; 7] = [
-    "alarm",
-    "disk.*",
-    "divergence.*",
-    "dns.*",
-    "peer.*",
-    "qdrant.*",
-    "store.*",
-];
+/// Events that are logged when a task is partitioned or frozen, and when it learns that it was removed.
+pub(super) const EVENTS: [&str; 3] = ["store.lost", "qdrant.killed", "disk.set_aside"];
+
+/// The alarms of a task that cannot reach its peers, and of one that was removed with its data.
+pub(super) const ALARMS: [AlarmName; 2] = [AlarmName::QuorumLost, AlarmName::DataFenced];
 
 type Run = for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>;
 
@@ -78,6 +73,9 @@ fn setup(setup: &mut Setup) {
     let compared = ("ENTRYPOINT_DIVERGENCE_INTERVAL", "12s".to_owned());
     setup.env.push(compared);
     setup.allowed.events.extend(EVENTS);
+    setup.allowed.alarms.extend(ALARMS);
+    // A write that a returning task does not acknowledge may reach only some replicas.
+    setup.allowed.events.extend(super::diverged::EVENTS);
 }
 
 fn setup_store(store: &mut Setup) {

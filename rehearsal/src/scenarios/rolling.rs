@@ -21,12 +21,12 @@ pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
     // Allow these warnings. Tasks start and stop constantly, so a repair step may already be done. ECS refuses to
     // protect a new task while it has old ones to stop. A stopping task may have to exit before its replicas have
     // moved; a separate invariant limits how many replicas may be missing.
-    setup
-        .allowed
-        .events
-        .extend(["heal.failed", "handover.short", "protection.*"]);
-    // If backups are on, the write log asks for one soon after the first collection, and a stop can interrupt it.
-    (setup.allowed.events).extend(["set.given_up", "set.not_taken"]);
+    setup.allowed.events.extend([
+        "heal.failed",
+        "handover.short",
+        "protection.refused",
+        "protection.lost",
+    ]);
 }
 
 /// Like [`setup`], but without the ECS agent endpoint and the ECS API.

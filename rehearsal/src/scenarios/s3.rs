@@ -35,8 +35,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |lost| {
                 setup(lost);
                 lost.generations = 2;
-                let events = ["alarm", "restore.finished", "restore.waits"];
-                lost.allowed.events.extend(events);
+                super::lose_everything::allow_total_loss(lost);
+                // The loss may interrupt a backup, and a client may delete a point while its shard is backed up.
+                lost.allowed
+                    .events
+                    .extend(["restore.skipped", "restore.counts"]);
             },
             run: |world| Box::pin(lose_everything(world)),
         },
@@ -77,7 +80,8 @@ fn setup(setup: &mut Setup) {
     ];
     (setup.env).extend(backups.map(|(name, value)| (name, value.to_owned())));
     let events = [
-        "store.*",
+        "store.lost",
+        "store.unchecked",
         "action.failed",
         "set.missed",
         "set.given_up",

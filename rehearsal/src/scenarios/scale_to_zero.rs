@@ -1,6 +1,7 @@
 //! Checks scaling to zero under writes: every task exits cleanly and in time, with or without task protection and the
 //! ECS API. After scaling out again, every acknowledged write is present.
 
+use planner::alarms::AlarmName;
 use planner::records::backup::BackupTrigger;
 
 use super::lose_everything::{end_without_stale_reads, newest};
@@ -80,15 +81,17 @@ fn setup_back(back: &mut Setup) {
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
     ]);
     back.allowed.events.extend([
-        // Scaling to zero and losing the cluster both raise an alarm.
-        "alarm",
+        // The write log asks for a backup soon after the first collection, and a stop can interrupt it.
+        "set.given_up",
         "set.missed",
         // A task that has just been drained may still be listed as a peer.
         "set.last_absent",
         // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
-        "restore.*",
+        "restore.finished",
+        "restore.waits",
     ]);
+    back.allowed.alarms.push(AlarmName::NoTaskWanted);
 }
 
 async fn run(world: &World, apart: Duration) -> Result<(), Failure> {

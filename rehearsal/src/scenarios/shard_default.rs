@@ -98,7 +98,7 @@ async fn page_says(world: &World, expected: &str) -> Result<(), Failure> {
         }
         if Instant::now() > deadline {
             let detail = format!("expected `{expected}`, found {note:?}");
-            return Err(Failure::new(
+            return Err(Failure::late(
                 "the status page says when more tasks cannot help",
                 detail,
             ));

@@ -61,7 +61,7 @@ fn setup(setup: &mut Setup) {
     setup.at_least = 4;
     setup.longest = Duration::from_secs(600);
     // Writing gigabytes can make store operations time out, and a busy machine can make peers time out.
-    setup.allowed.events = vec!["store.*", "peer.*"];
+    setup.allowed.events = vec!["store.lost", "peer.gone"];
     setup.env = vec![("QDRANT__STORAGE__SNAPSHOTS_PATH", SHARED.to_owned())];
 }
 

@@ -29,7 +29,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup
                 .allowed
                 .events
-                .extend(["set.missed", "restore.*", "store.lost"]);
+                .extend(["set.missed", "set.given_up", "store.lost"]);
+            setup.allowed.events.extend(super::restore_beside::EVENTS);
         },
         run: |world| Box::pin(run(world)),
     }],

@@ -1,12 +1,14 @@
 //! Scenarios in which the store is slow, hangs, refuses writes, is emptied or belongs to another service.
 
+use planner::alarms::AlarmName;
+
 use super::prelude::*;
 use crate::efs::Fault;
 
 fn breakable(setup: &mut Setup) {
     setup.at_least = 3;
     setup.breakable_store = true;
-    setup.allowed.events = vec!["store.*"];
+    setup.allowed.events = vec!["store.lost"];
 }
 
 fn set_store(world: &World, fault: Fault, text: &str) {
@@ -117,7 +119,7 @@ pub(super) const STORE_EMPTIED: Scenario = Scenario {
 
 fn emptied_setup(setup: &mut Setup) {
     setup.at_least = 3;
-    setup.allowed.events = vec!["store.*", "generation.recreated"];
+    setup.allowed.events = vec!["store.lost", "generation.recreated"];
 }
 
 async fn emptied(world: &World) -> Result<(), Failure> {
@@ -149,7 +151,8 @@ pub(super) const STORE_OF_ANOTHER_SERVICE: Scenario = Scenario {
 
 fn foreign_setup(setup: &mut Setup) {
     setup.at_least = 3;
-    setup.allowed.events = vec!["store.*", "alarm"];
+    setup.allowed.events = vec!["store.lost"];
+    setup.allowed.alarms = vec![AlarmName::StoreForeign];
     setup.allowed.blocked = vec!["another service", "other service", "somebody-else"];
 }
 

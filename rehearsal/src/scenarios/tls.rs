@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use planner::alarms::AlarmName;
 use qdrant_api::wire::Tls;
 use qdrant_api::{
     ApiKey, Client, CreateCollection, Distance, Payload, Point, PointId, VectorParams,
@@ -49,7 +50,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 rolling::setup(world, 100, 134);
                 world.real = true;
                 world.longest = Duration::from_secs(900);
-                world.allowed.events.extend(["alarm", "action.failed"]);
+                // The task that is deployed too early refuses to join.
+                world.allowed.events.push("action.failed");
+                world.allowed.alarms.push(AlarmName::KeyRefused);
             },
             run: |world| Box::pin(on_and_off(world)),
         },

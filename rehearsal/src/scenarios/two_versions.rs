@@ -38,7 +38,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |lost| {
                 setup(lost, "1s");
                 lost.generations = 2;
-                lost.allowed.events.push("alarm");
+                super::lose_everything::allow_total_loss(lost);
             },
             run: |world| Box::pin(lost_after_a_rollback(world)),
         },
@@ -51,8 +51,7 @@ const BINARY: &str = "ENTRYPOINT_QDRANT_BIN";
 const TRIED_AND_RESTORED: Duration = Duration::from_secs(150);
 
 /// Warnings that backups and restores may log while tasks are replaced.
-pub(super) const EVENTS: [&str; 8] = [
-    "restore.*",
+pub(super) const EVENTS: [&str; 7] = [
     "set.missed",
     "set.part_failed",
     "set.given_up",
@@ -78,9 +77,10 @@ fn setup(setup: &mut Setup, verifications: &str) {
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
         ("ENTRYPOINT_BACKUP_VERIFY", verifications.to_owned()),
     ];
-    let events = ["handover.short", "protection.*"];
+    let events = ["handover.short", "protection.refused", "protection.lost"];
     setup.allowed.events.extend(events);
     setup.allowed.events.extend(EVENTS);
+    setup.allowed.events.extend(super::restore_beside::EVENTS);
 }
 
 fn runs(program: &Path) -> Change {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 use serde_json::{Value, json};
 
 use super::prelude::*;
@@ -40,13 +41,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn setup(setup: &mut Setup) {
     super::repairing::setup(setup);
     let events = [
-        "alarm",
-        "qdrant.*",
+        "qdrant.exited",
+        "qdrant.killed",
         "disk.set_aside",
-        "heal.refused",
         "heal.failed",
     ];
     setup.allowed.events.extend(events);
+    setup.allowed.alarms.push(AlarmName::DataCannotRun);
 }
 
 /// The setup for cases that damage a file which only a real Qdrant has.

@@ -46,14 +46,10 @@ fn setup(setup: &mut Setup) {
     repairing::setup(setup);
     (setup.size, setup.at_least) = (3, 3);
     setup.env = vec![("STANDIN_UNPATCHED", "true".to_owned())];
-    setup.allowed.events.extend([
-        "alarm",
-        "qdrant.*",
-        "peer.back",
-        "steward.paused",
-        "heal.refused",
-        "heal.failed",
-    ]);
+    setup
+        .allowed
+        .events
+        .extend(["qdrant.killed", "steward.paused", "heal.failed"]);
 }
 
 /// A cluster with a paused controller, in which the user works on [`COLLECTION`].

@@ -29,7 +29,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "store",
             setup: |setup| {
                 setup.breakable_store = true;
-                setup.allowed.events = vec!["store.*"];
+                setup.allowed.events = vec!["store.lost"];
             },
             run: |world| Box::pin(store(world)),
         },
@@ -174,7 +174,7 @@ async fn wait_for_metric(
             let detail = format!(
                 "{metric} does not have the expected value after {METRIC_TIMEOUT:?}: {last}"
             );
-            return Err(Failure::new("the metrics show the fault", detail));
+            return Err(Failure::late("the metrics show the fault", detail));
         }
         let mut wrong = Vec::new();
         for task in left {
@@ -212,11 +212,12 @@ async fn canary(world: &World) -> Result<(), Failure> {
         }
     };
     let all = outcome.steps.len() == 5 && outcome.checked_nodes == world.size();
-    match all && outcome.succeeded() && outcome.seconds <= CANARY {
-        true => {
-            world.step(format!("a canary took {:.2} s", outcome.seconds));
-            Ok(())
-        }
-        false => Err(wrong(format!("{outcome:?}"))),
+    if !all || !outcome.succeeded() {
+        return Err(wrong(format!("{outcome:?}")));
     }
+    if outcome.seconds > CANARY {
+        return Err(Failure::late("a canary is quick", format!("{outcome:?}")));
+    }
+    world.step(format!("a canary took {:.2} s", outcome.seconds));
+    Ok(())
 }

@@ -10,6 +10,8 @@ mod until;
 use std::fmt::Debug;
 use std::time::Instant;
 
+use planner::alarms::AlarmName;
+
 use self::changes::{bulk, catalog, exact, recovered, uploaded};
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
@@ -29,12 +31,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         case!("killed", setup, killed),
         case!("sources-die", four_tasks, sources_die),
-        case!("source-first", setup, source_first),
-        case!("one-by-one", setup, one_by_one),
+        case!("source-first", with_deaths, source_first),
+        case!("one-by-one", without_quorum, one_by_one),
         case!("revived", logged_transfers, revived),
         case!("unacknowledged", real_partitions, unacknowledged),
         case!("bulk", real_single, bulk),
-        case!("rolled", setup, rolled, 3),
+        case!("rolled", rolling, rolled, 3),
         case!("rolled-single", one_replica, rolled, 1),
         case!("leader-dies", four_tasks, leader_dies),
         case!("password", with_password, password),
@@ -42,12 +44,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("cut-off", partitions, cut_off),
         case!("store-hangs", breakable_store, store_hangs),
         case!("damaged", setup, damaged),
-        case!("poisoned", setup, poisoned),
+        case!("poisoned", with_poison, poisoned),
         case!("catalog", setup, catalog),
         case!("recovered", one_replica, recovered),
         case!("uploaded", real, uploaded),
-        case!("exact", real, exact),
-        case!("until", setup, until),
+        case!("exact", real_kills, exact),
+        case!("until", restoring, until),
         case!("released", with_release, released),
         case!("verified", verifying, verified),
         case!("chaos", many_losses, chaos),
@@ -65,42 +67,68 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()),
     ];
-    setup.allowed.events.extend(super::returns::EVENTS);
-    setup.allowed.events.extend([
-        "restore.*",
-        "set.incomplete",
-        "log.waits",
-        "protection.*",
-        "handover.short",
-    ]);
+    setup.allowed.events.extend(["set.incomplete", "log.waits"]);
+}
+
+/// For cases in which single tasks end. The clients do not repeat a failed write, so it may stay on only some replicas.
+fn with_deaths(deaths: &mut Setup) {
+    setup(deaths);
+    deaths.allowed.events.extend(super::diverged::EVENTS);
+}
+
+fn rolling(rolling: &mut Setup) {
+    with_deaths(rolling);
+    rolling
+        .allowed
+        .events
+        .extend(["handover.short", "protection.refused", "protection.lost"]);
+}
+
+fn without_quorum(minority: &mut Setup) {
+    with_deaths(minority);
+    minority.allowed.alarms.push(AlarmName::QuorumLost);
+}
+
+fn restoring(restoring: &mut Setup) {
+    setup(restoring);
+    restoring
+        .allowed
+        .events
+        .extend(["restore.done", "restore.replaced"]);
+}
+
+fn with_poison(poisoned: &mut Setup) {
+    setup(poisoned);
+    poisoned.allowed.events.push("restore.failed");
 }
 
 fn four_tasks(four: &mut Setup) {
-    setup(four);
+    with_deaths(four);
     four.size = 4;
 }
 
 fn one_replica(one: &mut Setup) {
-    setup(one);
+    rolling(one);
     one.env
         .push(("ENTRYPOINT_REPLICATION_FACTOR", "1".to_owned()));
 }
 
 fn partitions(network: &mut Setup) {
-    setup(network);
+    with_deaths(network);
     network.breakable_network = true;
+    network.allowed.events.extend(super::returns::EVENTS);
+    network.allowed.alarms.extend(super::returns::ALARMS);
 }
 
 fn breakable_store(store: &mut Setup) {
     setup(store);
     store.breakable_store = true;
-    store.allowed.events.push("store.*");
+    store.allowed.events.push("store.unchecked");
 }
 
 fn with_password(first: &mut Setup) {
-    setup(first);
+    rolling(first);
     first.env.push((PASSWORD, "the first password".to_owned()));
-    first.allowed.events.push("store.*");
 }
 
 fn bucket(bucket: &mut Setup) {
@@ -108,7 +136,7 @@ fn bucket(bucket: &mut Setup) {
     let own = std::mem::take(&mut bucket.env);
     super::s3::use_bucket(bucket);
     bucket.env.extend(own);
-    bucket.allowed.events.push("store.*");
+    bucket.allowed.events.push("store.unchecked");
 }
 
 fn real(real: &mut Setup) {
@@ -116,8 +144,14 @@ fn real(real: &mut Setup) {
     real.real = true;
 }
 
+fn real_kills(kills: &mut Setup) {
+    with_deaths(kills);
+    kills.real = true;
+    kills.allowed.events.push("qdrant.exited");
+}
+
 fn logged_transfers(logged: &mut Setup) {
-    real(logged);
+    real_kills(logged);
     let level = "INFO,collection::shards::transfer=DEBUG";
     logged.env.push(("QDRANT__LOG_LEVEL", level.to_owned()));
 }
@@ -143,12 +177,14 @@ fn with_release(release: &mut Setup) {
 }
 
 fn verifying(verifying: &mut Setup) {
-    setup(verifying);
+    rolling(verifying);
     verifying.env = vec![("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned())];
 }
 
 fn many_losses(many: &mut Setup) {
-    four_tasks(many);
+    rolling(many);
+    many.size = 4;
+    many.allowed.events.push("qdrant.exited");
     (many.generations, many.longest) = (1000, Duration::from_secs(3600));
     many.env
         .insert(0, ("ENTRYPOINT_BACKUP_KEEP_ALL", "2m".to_owned()));

@@ -150,6 +150,9 @@ impl Template {
             ..setup.policy
         };
         setup.env.clear();
+        // Backups are on in the templates, and any fault can interrupt one.
+        let interrupted = ["set.given_up", "set.part_failed", "set.not_taken"];
+        setup.allowed.events.extend(interrupted);
         let store = self.environment.get("ENTRYPOINT_STORE");
         setup.bucket = store.is_some_and(|store| store.starts_with("s3://"));
         setup.longest *= PATIENCE;

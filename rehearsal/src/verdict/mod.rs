@@ -1,7 +1,9 @@
 //! The invariants that are checked on every sample, on log lines, and once the cluster is stable.
 
+mod allowed;
 pub(crate) mod contents;
 pub(crate) mod copies;
+mod failure;
 pub(crate) mod repaired;
 #[cfg(test)]
 mod repaired_tests;
@@ -11,83 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use anyhow::{Result, anyhow};
-use planner::alarms::AlarmName;
-use serde::Serialize;
 
+pub(crate) use self::allowed::Allowed;
+pub(crate) use self::failure::{Failure, FailureKind};
 use crate::lock;
 use crate::observe::logs::Line;
 use crate::observe::sample::Sample;
 use crate::timeline::{Kind, Timeline};
-
-/// A violated invariant, or an error in the harness itself.
-#[derive(Debug, Clone, PartialEq, Serialize, thiserror::Error)]
-#[error("{invariant}: {detail}")]
-pub(crate) struct Failure {
-    /// A short, stable statement of what should have been true.
-    pub invariant: String,
-    /// What was observed instead.
-    pub detail: String,
-}
-
-impl Failure {
-    pub(crate) fn new(invariant: &str, detail: impl Into<String>) -> Self {
-        Self {
-            invariant: invariant.into(),
-            detail: detail.into(),
-        }
-    }
-}
-
-/// The invariant name used when a scenario misses the window in which it must inject a fault.
-const MISSED: &str = "the fault is injected in time";
-
-impl Failure {
-    /// Reports that the scenario missed the time window in which to inject its fault. The case is then retried.
-    pub(crate) fn missed(moment: &str) -> Self {
-        Self::new(MISSED, format!("missed {moment}"))
-    }
-
-    /// Whether the case missed its fault window and should be retried.
-    pub(crate) fn is_missed(&self) -> bool {
-        self.invariant == MISSED
-    }
-}
-
-impl From<anyhow::Error> for Failure {
-    fn from(error: anyhow::Error) -> Self {
-        Self::new("harness error", format!("{error:#}"))
-    }
-}
-
-/// Exceptions to the default invariants that a scenario allows.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Allowed {
-    /// A task may be `blocked` if its reason contains one of these strings.
-    pub blocked: Vec<&'static str>,
-    /// Events that may be logged at WARN or ERROR. A trailing `*` matches any suffix.
-    pub events: Vec<&'static str>,
-    /// Alarms that may be raised even if `events` does not allow the `alarm` event in general.
-    pub alarms: Vec<AlarmName>,
-    /// How many seconds a resumed task may keep reporting that it is a member of a generation that has ended.
-    pub overlap: f64,
-}
-
-/// Events that every scenario may log as warnings.
-const ALWAYS_ALLOWED: &[&str] = &[
-    // The harness uses shorter timeouts than are safe in production.
-    "entrypoint.warning",
-    // A premature join makes Qdrant exit with code 101, and is retried.
-    "qdrant.exited",
-    "join.failed",
-];
-
-/// Matches the alarm for a task that has been outside a working cluster for three loss timeouts. It is always allowed,
-/// because the timeouts are much shorter than in production and each scenario has its own deadlines.
-const NO_CLUSTER_ALARM: [&str; 2] = [
-    "has not been a member of a working cluster for",
-    // The same alarm as worded by released versions, which the `released` scenario runs.
-    "has not belonged to a working cluster for",
-];
 
 /// Checks samples and log lines, and collects the violations.
 #[derive(Debug)]
@@ -119,17 +51,17 @@ impl Judge {
         std::mem::take(&mut lock(&self.broken))
     }
 
-    /// Returns how often each allowed WARN or ERROR event was logged.
+    /// Returns how often each allowed event or alarm was logged.
     pub(crate) fn excused(&self) -> BTreeMap<String, usize> {
         lock(&self.excused).clone()
     }
 
-    /// Records a failure, unless its invariant has already failed.
+    /// Records a failure, unless its invariant has already failed in the same way.
     pub(crate) fn fail(&self, failure: Failure, tasks: &[usize], timeline: &Timeline) {
         let mut broken = lock(&self.broken);
         if broken
             .iter()
-            .all(|known| known.invariant != failure.invariant)
+            .all(|known| (known.kind, &known.invariant) != (failure.kind, &failure.invariant))
         {
             timeline.push(Kind::Violation, tasks, failure.to_string());
             broken.push(failure);
@@ -172,43 +104,18 @@ impl Judge {
         }
     }
 
-    fn allows_alarm(&self, line: &Line) -> bool {
-        let named = |name: &AlarmName| {
-            let fields = serde_json::from_str::<serde_json::Value>(&line.text);
-            fields.is_ok_and(|fields| fields.get("name") == Some(&name.to_string().into()))
-        };
-        let allows_all = self.allowed.events.contains(&"alarm");
-        matches!(line.event.as_str(), "alarm" | "alarm.warning")
-            && (allows_all || self.allowed.alarms.iter().any(named))
-    }
-
-    /// Checks that every WARN or ERROR line is allowed.
+    /// Checks that no process has crashed, and that every WARN or ERROR line is allowed.
     pub(crate) fn lines(&self, lines: &[Line], timeline: &Timeline) {
-        for line in lines
-            .iter()
-            .filter(|line| line.level == "WARN" || line.level == "ERROR")
-        {
-            let listed = ALWAYS_ALLOWED
-                .iter()
-                .chain(&self.allowed.events)
-                .any(|pattern| match pattern.strip_suffix('*') {
-                    Some(start) => line.event.starts_with(start),
-                    None => line.event == *pattern,
-                });
-            let no_cluster = NO_CLUSTER_ALARM.iter().any(|text| line.text.contains(text));
-            if listed || self.allows_alarm(line) || no_cluster {
-                *lock(&self.excused).entry(line.event.clone()).or_default() += 1;
-                continue;
+        for line in lines {
+            match self.allowed.check(line) {
+                Ok(None) => {}
+                Ok(Some(name)) => *lock(&self.excused).entry(name).or_default() += 1,
+                Err(failure) => {
+                    let text = format!("{} {}", line.level, line.event);
+                    timeline.push(Kind::Log, &[line.task], text);
+                    self.fail(failure, &[line.task], timeline);
+                }
             }
-            let text: String = line.text.chars().take(300).collect();
-            timeline.push(
-                Kind::Log,
-                &[line.task],
-                format!("{} {}", line.level, line.event),
-            );
-            let invariant = format!("no unlisted {} line", line.level);
-            let detail = format!("t{} logged {}: {text}", line.task, line.event);
-            self.fail(Failure::new(&invariant, detail), &[line.task], timeline);
         }
     }
 }
@@ -406,44 +313,12 @@ mod tests {
     }
 
     #[test]
-    fn allowing_one_alarm_does_not_allow_others() {
-        for (name, failures) in [("backups_need_attention", 0), ("store_fails", 1)] {
-            let judge = Judge::new(Allowed {
-                alarms: vec![AlarmName::BackupsNeedAttention],
-                ..Allowed::default()
-            });
-            let line = Line {
-                task: 1,
-                level: "ERROR".into(),
-                event: "alarm".into(),
-                timestamp: String::new(),
-                text: serde_json::json!({"event": "alarm", "name": name}).to_string(),
-            };
-            judge.lines(&[line], &Timeline::new(true));
-            assert_eq!(judge.broken().len(), failures, "{name}");
+    fn a_missed_deadline_does_not_hide_a_later_violation() {
+        let (judge, timeline) = (Judge::new(Allowed::default()), Timeline::new(true));
+        let (late, lost) = (Failure::late("same", "slow"), Failure::new("same", "lost"));
+        for failure in [&late, &lost, &lost] {
+            judge.fail(failure.clone(), &[], &timeline);
         }
-    }
-
-    #[test]
-    fn unlisted_warnings_are_violations() {
-        let timeline = Timeline::new(true);
-        let judge = Judge::new(Allowed {
-            events: vec!["store.*"],
-            ..Allowed::default()
-        });
-        let line = |event: &str, level: &str| Line {
-            task: 1,
-            level: level.into(),
-            event: event.into(),
-            timestamp: String::new(),
-            text: String::new(),
-        };
-        judge.lines(
-            &[line("store.slow", "WARN"), line("other", "INFO")],
-            &timeline,
-        );
-        assert_eq!(judge.broken(), []);
-        judge.lines(&[line("other", "ERROR")], &timeline);
-        assert_eq!(judge.broken()[0].invariant, "no unlisted ERROR line");
+        assert_eq!(judge.broken(), [late, lost]);
     }
 }

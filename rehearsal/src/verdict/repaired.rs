@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::Failure;
 use crate::observe::copies::{Collection, Holder, Look};
 
 /// The shard and replica counts that a scenario expects of a collection.
@@ -66,7 +67,9 @@ pub(crate) fn whole_with(
             }
             if placement.shards.len() != wanted.shards {
                 let (seen, all) = (placement.shards.len(), wanted.shards);
-                bail!("t{task} sees {seen} of {all} shards of {name}");
+                return Err(lost(format!(
+                    "t{task} sees {seen} of {all} shards of {name}"
+                )));
             }
             for (shard, holders) in &placement.shards {
                 for (peer, copy) in holders {
@@ -100,11 +103,12 @@ pub(crate) fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Resul
     let newest = look.newest().context("no task reports its collections")?;
     for (name, wanted) in wanted {
         let placement = collection(newest, name)?;
-        ensure!(
-            placement.shards.len() == wanted.shards,
-            "{name} has {} shards",
-            placement.shards.len()
-        );
+        if placement.shards.len() != wanted.shards {
+            return Err(lost(format!(
+                "{name} has {} shards",
+                placement.shards.len()
+            )));
+        }
         for (shard, holders) in &placement.shards {
             let active = holders
                 .iter()
@@ -200,5 +204,10 @@ fn collection<'a>(holder: &'a Holder, name: &str) -> Result<&'a Collection> {
     let all = holder.collections.as_ref();
     let all = all.with_context(|| format!("t{task} does not report its collections"))?;
     let placement = all.get(name);
-    placement.with_context(|| format!("t{task} has no collection {name}"))
+    placement.ok_or_else(|| lost(format!("t{task} has no collection {name}")))
+}
+
+/// A complaint that makes a wait end in a violation instead of a missed deadline.
+fn lost(detail: String) -> anyhow::Error {
+    Failure::new("no collection or shard is lost", detail).into()
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::repaired::{Wanted, spread, voters, whole};
+use super::Failure;
+use super::repaired::{Wanted, elsewhere, spread, voters, whole};
 use crate::observe::copies::{Collection, Copy, Holder, Look, Transfer};
 use crate::observe::sample::Raft;
 
@@ -116,6 +117,23 @@ fn only_active_replicas_on_live_tasks_count() {
         revives: false,
     });
     assert!(error_text(whole(&moving, &wanted)).contains("is being transferred"));
+}
+
+#[test]
+fn a_wait_that_ends_without_a_shard_or_collection_is_a_violation() {
+    let wanted = wanted(2, 3);
+    let short = look("abcabc", &[(0, &[1, 2]), (1, &[4, 5, 6])]);
+    let no_shard = look("abcabc", &[(0, &[1, 2, 3])]);
+    let mut no_collection = look("abcabc", SIX);
+    for holder in &mut no_collection.holders {
+        holder.collections.as_mut().unwrap().clear();
+    }
+    for (look, is_violation) in [(short, false), (no_shard, true), (no_collection, true)] {
+        for complaint in [whole(&look, &wanted), elsewhere(&look, &wanted)] {
+            let failure = Failure::timed_out(String::new(), &complaint.unwrap_err());
+            assert_eq!(failure.is_violation(), is_violation, "{failure}");
+        }
+    }
 }
 
 #[test]

@@ -142,7 +142,7 @@ pub(crate) async fn shows(world: &World, metric: &str) -> Result<(), Failure> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(Failure::new(
+    Err(Failure::late(
         "the metrics show the fault",
         format!("{metric} did not rise after \"{}\"", fault.text),
     ))

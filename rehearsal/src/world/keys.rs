@@ -82,7 +82,7 @@ fn was_created(what: &str, limit: Instant, answer: Result<(), RestError>) -> Res
         Err(error) if Instant::now() > limit => {
             let why = anyhow::Error::from(error);
             let detail = format!("{what}: {why:#}");
-            Err(Failure::new("shards can be created", detail))
+            Err(Failure::late("shards can be created", detail))
         }
         Err(_) => Ok(false),
     }

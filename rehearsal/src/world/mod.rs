@@ -114,6 +114,8 @@ pub(crate) struct World {
     pub seed: u64,
     /// Extra state for repair scenarios.
     pub repairing: repair::Repairing,
+    /// The workloads whose writes have not been audited yet.
+    unaudited: points::Unaudited,
     template: Option<Arc<Template>>,
     client: reqwest::Client,
     _server: Server,
@@ -265,6 +267,7 @@ impl World {
             rate: plan.rate,
             seed: plan.seed,
             repairing,
+            unaudited: points::Unaudited::default(),
             template: plan.template.clone(),
             client,
             _server,
@@ -377,7 +380,7 @@ impl World {
                     "timed out after {:.0} s waiting for `{what}`: {last:#}",
                     bound.as_secs_f64()
                 );
-                return Err(Failure::new("the cluster stabilizes in time", detail));
+                return Err(Failure::timed_out(detail, &last));
             }
             let sample = samples.borrow_and_update().clone();
             match condition(&sample) {
@@ -478,7 +481,7 @@ impl World {
                 "timed out after {:.0} s waiting for `{what}` [{state}]",
                 bound.as_secs_f64()
             );
-            return Err(Failure::new("the cluster stabilizes in time", detail));
+            return Err(Failure::late("the cluster stabilizes in time", detail));
         }
         tokio::time::sleep(timing::AIM).await;
         Ok(())
@@ -542,12 +545,22 @@ impl World {
     }
 
     /// Checks the final invariants after the scenario has run.
-    pub(crate) fn finish(&self) {
+    pub(crate) async fn finish(&self) {
         let formed = self.efs.all_formed();
         if formed.len() > self.setup.generations {
             let detail = format!("{formed:?} were formed, {} allowed", self.setup.generations);
             let failure = Failure::new("no needless generation", detail);
             self.judge.fail(failure, &[], &self.timeline);
         }
+        // A missed deadline ends the scenario before its audit, and may be retried, so it must not hide a lost write.
+        let failures = self.judge.broken();
+        if !failures.is_empty()
+            && !failures.iter().any(Failure::is_violation)
+            && let Err(lost) = self.unaudited.audit().await
+        {
+            self.judge.fail(lost, &[], &self.timeline);
+        }
+        self.observer
+            .judge_last_lines(&self.ecs, &self.judge, &self.timeline);
     }
 }

@@ -198,7 +198,7 @@ impl World {
                 Err(error) if Instant::now() > limit => {
                     let why = anyhow::Error::from(error);
                     let detail = format!("{name} through {}: {why:#}", through.name());
-                    return Err(Failure::new("a collection can be created", detail));
+                    return Err(Failure::late("a collection can be created", detail));
                 }
                 Err(_) => tokio::time::sleep(timing::LOOK).await,
             }
@@ -288,7 +288,7 @@ impl World {
                 let detail = format!(
                     "timed out after {bound:.0} s waiting for `{what}`: {last:#} [{state}]"
                 );
-                return Err(Failure::new("the cluster stabilizes in time", detail));
+                return Err(Failure::timed_out(detail, &last));
             }
             let look = looks.borrow_and_update().clone();
             match condition(&look) {

@@ -154,7 +154,7 @@ async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
     setup
         .env
         .extend(env.map(|(name, value)| (name, value.to_owned())));
-    setup.allowed.events = vec!["*"];
+    setup.allowed = super::any_warning();
     let world = World::build(&quiet, setup).await?;
     world.ecs.scale(tasks);
     world.rest(tasks).await.map_err(broken)?;

@@ -135,6 +135,10 @@ pub(super) async fn limits(world: &World) -> Result<(), Failure> {
     let strict = json!({"strict_mode_config": strict});
     (shard.direct.change(&host(first), COLLECTION, &strict)).await?;
     shard.damage(&[(damaged, &lost)]).await?;
+    // The alarm is raised only after the points are written, so it must be seen before its end means anything.
+    shard
+        .alarm(|alarm| alarm.contains("disagrees with the majority on"))
+        .await?;
     eventually("every point that Qdrant accepts is repaired", async || {
         let count = shard
             .direct

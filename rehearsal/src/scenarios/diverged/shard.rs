@@ -165,6 +165,7 @@ impl<'w> Shard<'w> {
             .until("the alarm names the points", DIVERGENCE_TIMEOUT, raised)
             .await
             .map(drop)
+            .map_err(|late| late.violates(super::DETECTED))
     }
 
     /// Checks that the alarm is raised and then clears while a client writes, and that no write is lost.

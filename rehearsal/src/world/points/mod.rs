@@ -4,6 +4,7 @@
 mod copies;
 pub(crate) mod ledger;
 pub(crate) mod rest;
+mod unaudited;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::ledger::{Difference, Write};
 use self::rest::Target;
+pub(super) use self::unaudited::Unaudited;
 use self::workers::Shared;
 use super::World;
 use crate::ecs::task::Task;
@@ -112,6 +114,7 @@ impl Points {
         load.rate = world.rate.unwrap_or(load.rate);
         let shared = Shared::new(world, target.into()).context("build the HTTP client")?;
         let shared = Arc::new(shared);
+        world.unaudited.add(&shared);
         lock(&shared.ledger).turnover = load.turnover;
         let mut left = load.first;
         while left > 0 {
@@ -174,7 +177,7 @@ impl Points {
                 let open = lock(&self.shared.ledger).open();
                 let why = self.shared.complaint();
                 let detail = format!("{open} writes are unacknowledged; last error: {why}");
-                return Err(Failure::new(
+                return Err(Failure::late(
                     "every write is eventually acknowledged",
                     detail,
                 ));
@@ -230,6 +233,7 @@ impl Points {
                 }
             }
         }
+        world.unaudited.remove(&self.shared);
         let tally = self.shared.tally();
         world.step(format!(
             "{} points of {} read through every task; {} writes retried, longest write outage {:.2} s; \

@@ -78,14 +78,19 @@ impl Shared {
         self.rest.all(task, &self.target).await
     }
 
-    /// Picks the next task round-robin, as a load balancer would, among those that are ready and not stopping.
-    fn next(&self) -> Option<Arc<Task>> {
+    /// The tasks that are ready and not stopping.
+    pub(super) fn serving(&self) -> Vec<Arc<Task>> {
         let sample = self.samples.borrow().clone();
         let ready = sample.running().filter(|view| view.ready() && !view.paused);
-        let ready: Vec<Arc<Task>> = ready
+        ready
             .filter_map(|view| self.ecs.task(&view.id))
             .filter(|task| usable(task) && task.stopping().is_none())
-            .collect();
+            .collect()
+    }
+
+    /// Picks the next serving task round-robin, as a load balancer would.
+    fn next(&self) -> Option<Arc<Task>> {
+        let ready = self.serving();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let at = turn.checked_rem(ready.len())?;
         ready.get(at).cloned()
@@ -135,7 +140,7 @@ impl Shared {
             return Ok(());
         }
         let written = tokio::time::timeout(SETTLE, self.write(writes)).await;
-        written.map_err(|_| Failure::new("points can be written", self.complaint()))
+        written.map_err(|_| Failure::late("points can be written", self.complaint()))
     }
 
     /// Whether a write through this task was acknowledged.
