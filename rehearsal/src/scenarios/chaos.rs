@@ -69,8 +69,12 @@ fn setup(setup: &mut Setup) {
     ];
     // Allow the events that a returning node logs when it learns that it was removed.
     setup.allowed.events.extend(super::returns::EVENTS);
+    setup.allowed.alarms.extend(super::returns::ALARMS);
+    // One of the faults kills Qdrant.
+    setup.allowed.events.push("qdrant.exited");
     // Faults and collection deletions interrupt backups. Test restores check that the backups are still correct.
     setup.allowed.events.extend([
+        "store.unchecked",
         "set.kept",
         "set.missed",
         "set.given_up",
@@ -81,10 +85,14 @@ fn setup(setup: &mut Setup) {
     ]);
     // Faults and cancellations interrupt restores, and clients change a backup's point count while it is made. The
     // outcome of each restore is checked instead.
-    setup.allowed.events.push("restore.*");
+    setup.allowed.events.extend(super::restore_beside::EVENTS);
+    setup
+        .allowed
+        .events
+        .extend(["restore.replaced", "restore.undone", "restore.failed"]);
     // An operator's request may meet a store that hangs.
     setup.allowed.events.push("api.change_log_failed");
     // `causes` checks each reported difference between replicas against the fault.
-    setup.allowed.events.push("divergence.*");
+    setup.allowed.events.extend(super::diverged::EVENTS);
     setup.allowed.alarms.push(AlarmName::CopiesDiverged);
 }
