@@ -107,8 +107,8 @@ impl Qdrant {
     pub(super) fn env(&self, how: StartMode<'_>) -> env::Variables {
         let bootstraps = (how == StartMode::Bootstrap).then_some(ALLOW_BOOTSTRAP_VARIABLE);
         let restores = self.restoring.then_some(SNAPSHOT_URL_RECOVERY_VARIABLE);
-        // The record is in Raft's log, so any other start has it, or gets it before any collection.
-        let closes = bootstraps.and(restores).map(|_| EXPECTS_RECOVERY_VARIABLE);
+        // Any peer can start before the leader has written the record, and a client can create a collection before that.
+        let closes = self.restoring.then_some(EXPECTS_RECOVERY_VARIABLE);
         let allowed = [bootstraps, closes, restores].into_iter().flatten();
         let mut env = self.start.env.clone();
         env.extend(allowed.map(|name| (name.into(), "true".into())));

@@ -42,6 +42,25 @@ fn a_restore_enables_url_recovery_regardless_of_the_users_setting() {
     assert_eq!(qdrant.env(StartMode::Restart).last(), Some(&allowed));
 }
 
+#[test]
+fn every_start_during_a_recovery_refuses_writes() {
+    let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
+    let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
+    let closed = (
+        super::start::EXPECTS_RECOVERY_VARIABLE.into(),
+        "true".into(),
+    );
+    let join = StartMode::Join {
+        uri: "http://127.0.0.2:6335",
+    };
+    for is_restoring in [false, true] {
+        qdrant.set_began_with_restore(is_restoring);
+        for mode in [StartMode::Bootstrap, join, StartMode::Restart] {
+            assert_eq!(qdrant.env(mode).contains(&closed), is_restoring, "{mode:?}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn joining_peers_with_another_tls_setting_is_refused() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
