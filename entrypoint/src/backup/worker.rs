@@ -149,7 +149,12 @@ impl BackupWorker {
             let shards = collection.shard_sources.iter();
             for (shard, _) in shards.filter(|(_, holder)| **holder == own) {
                 if self.is_aborted(call.backup).await? {
-                    log_not_uploading(call.backup, "the backup was aborted");
+                    // The leader has already warned of the abort.
+                    tracing::info!(
+                        event = events::BACKUP_NOT_TAKEN,
+                        "Backup {}: this task is not uploading its shards: the backup was aborted",
+                        call.backup
+                    );
                     return Ok(());
                 }
                 self.part(&plan, collection, *shard, &own).await?;
