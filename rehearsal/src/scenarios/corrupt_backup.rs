@@ -112,7 +112,7 @@ async fn good(
     world
         .aim("a test restore of every shard", TIMEOUT, all)
         .await
-        .map_err(|late| late.violates("an intact backup passes verification"))?;
+        .map_err(|late| misjudged(world, &backup, late))?;
     let took = world.timeline.now() - since;
     world.step(format!(
         "backup {} passed every verification level after {took:.1} s",
@@ -156,7 +156,26 @@ async fn found(
     world
         .aim("a verification result", TIMEOUT, find_result)
         .await
-        .map_err(|late| late.violates("verification tells corrupt backups from intact ones"))
+        .map_err(|late| misjudged(world, backup, late))
+}
+
+/// A wait for a verification result has only missed its deadline if the backup's verification is unfinished.
+fn misjudged(world: &World, backup: &Backup, late: Failure) -> Failure {
+    let is_unfinished = || {
+        let verifications = reload(world, backup)?.verifications().ok()?;
+        let mut checked = verifications.iter().flat_map(|it| &it.checked_files);
+        let restored = verifications
+            .iter()
+            .filter(|it| it.level == VerificationLevel::L2);
+        Some(
+            checked.all(|it| it.corruption.is_none())
+                && restored.count() < backup.files().ok()?.len(),
+        )
+    };
+    match is_unfinished() {
+        Some(true) => late,
+        _ => late.violates("verification tells corrupt backups from intact ones"),
+    }
 }
 
 fn reload(world: &World, backup: &Backup) -> Option<Backup> {

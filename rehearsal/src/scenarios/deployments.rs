@@ -67,7 +67,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "single-replacement-hangs",
             setup: |hangs| {
                 setup_single(hangs);
-                hangs.allowed.alarms.push(AlarmName::QuorumLost);
+
                 // A replication factor of 1 prevents the replacement task from receiving a replica.
                 hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
             },
@@ -259,13 +259,13 @@ fn setup_single(single: &mut Setup) {
         ("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()),
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
     ]);
-    single.allowed.events.extend([
-        "set.missed",
-        "store.lost",
-        "generation.ended_unsaid",
-        // The write log asks for a backup soon after the first collection, and the stop can interrupt it.
-        "set.given_up",
-    ]);
+    single
+        .allowed
+        .events
+        .extend(["set.missed", "store.lost", "generation.ended_unsaid"]);
+    single.allowed.events.extend(rolling::INTERRUPTED_BACKUP);
+    // Neither of the two voters can commit without the other.
+    single.allowed.alarms.push(AlarmName::QuorumLost);
 }
 
 /// Starts a single-task service. Returns the task and the number of points it has acknowledged.

@@ -24,6 +24,8 @@ fn restarting(restarting: &mut Setup) {
     restarting.size = 4;
     let minimum = ("ENTRYPOINT_REPLICATION_FACTOR", "off".into());
     restarting.env.push(minimum);
+    // A write that the restart interrupts advances the clocks of only some replicas.
+    restarting.allowed.events.push("divergence.suspect");
 }
 
 fn replacing(replacing: &mut Setup) {

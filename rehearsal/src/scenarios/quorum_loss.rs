@@ -181,6 +181,8 @@ fn setup(setup: &mut Setup) {
         .allowed
         .alarms
         .extend([AlarmName::QuorumLost, AlarmName::QuorumRecovery]);
+    // The survivors rejoin one at a time, which can take longer than the short loss timeout.
+    setup.allowed.alarms.push(AlarmName::QuorumRecoveryStuck);
 }
 
 /// Returns all tasks in the given number of `zones`, plus `more` tasks from the next zone. Replicas are spread over the

@@ -42,14 +42,13 @@ fn setup(setup: &mut Setup) {
         "action.failed",
         "disk.rescued",
         "heal.failed",
-        // The write log asks for a backup soon after the first collection, and the fault can interrupt it.
         "set.missed",
-        "set.given_up",
-        "set.part_failed",
-        "set.not_taken",
-        "set.incomplete",
     ];
     setup.allowed.events.extend(events);
+    setup
+        .allowed
+        .events
+        .extend(super::rolling::INTERRUPTED_BACKUP);
 }
 
 fn crash_loop(setup: &mut Setup) {

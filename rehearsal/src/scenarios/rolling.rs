@@ -13,6 +13,10 @@ use crate::world::points::HEAVY;
 /// A dummy environment variable that makes a new revision differ from the previous one. Qdrant ignores it.
 const MARK: &str = "REVISION_OF_THE_REHEARSAL";
 
+/// If backups are on, the write log asks for one soon after the first collection, and a stop can interrupt it.
+pub(super) const INTERRUPTED_BACKUP: [&str; 3] =
+    ["set.given_up", "set.part_failed", "set.incomplete"];
+
 /// The default setup of a rolling update, with task protection and the ECS API.
 pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
     super::repairing::setup(setup);

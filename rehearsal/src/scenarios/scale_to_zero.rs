@@ -81,8 +81,6 @@ fn setup_back(back: &mut Setup) {
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
     ]);
     back.allowed.events.extend([
-        // The write log asks for a backup soon after the first collection, and a stop can interrupt it.
-        "set.given_up",
         "set.missed",
         // A task that has just been drained may still be listed as a peer.
         "set.last_absent",
@@ -91,7 +89,15 @@ fn setup_back(back: &mut Setup) {
         "restore.finished",
         "restore.waits",
     ]);
-    back.allowed.alarms.push(AlarmName::NoTaskWanted);
+    back.allowed
+        .events
+        .extend(super::rolling::INTERRUPTED_BACKUP);
+    // The last tasks may wait for SIGTERM without a quorum.
+    back.allowed.alarms.push(AlarmName::QuorumLost);
+    // None of several tasks can know that all others have stopped, so no clean shutdown is recorded.
+    back.allowed
+        .alarms
+        .extend([AlarmName::NoTaskWanted, AlarmName::ClusterLost]);
 }
 
 async fn run(world: &World, apart: Duration) -> Result<(), Failure> {

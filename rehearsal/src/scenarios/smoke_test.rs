@@ -26,10 +26,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup
                 .env
                 .push(("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()));
-            setup
-                .allowed
-                .events
-                .extend(["set.missed", "set.given_up", "store.lost"]);
+            setup.allowed.events.extend(["set.missed", "store.lost"]);
+            setup.allowed.events.extend(rolling::INTERRUPTED_BACKUP);
             setup.allowed.events.extend(super::restore_beside::EVENTS);
         },
         run: |world| Box::pin(run(world)),

@@ -3,6 +3,7 @@
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -31,7 +32,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "key-in-transfer",
-            setup,
+            setup: |deadlock| {
+                setup(deadlock);
+                // Of the three Qdrants, one is frozen while another deadlocks.
+                let alarms = [AlarmName::QuorumLost, AlarmName::DataCannotRun];
+                deadlock.allowed.alarms.extend(alarms);
+            },
             run: |world| Box::pin(key_in_transfer(world)),
         },
         Case {

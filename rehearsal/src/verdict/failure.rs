@@ -78,7 +78,13 @@ impl Failure {
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
-        Self::new("harness error", format!("{error:#}"))
+        let mut requests = error
+            .chain()
+            .filter_map(|cause| cause.downcast_ref::<reqwest::Error>());
+        match requests.any(reqwest::Error::is_timeout) {
+            true => Self::late("a request is answered in time", format!("{error:#}")),
+            false => Self::new("harness error", format!("{error:#}")),
+        }
     }
 }
 
@@ -99,8 +105,15 @@ mod tests {
         assert_eq!(lost, Failure::new("no collection is lost", "45 s"));
     }
 
-    #[test]
-    fn an_unknown_error_is_a_violation() {
-        assert!(Failure::from(anyhow!("the request timed out")).is_violation());
+    #[tokio::test]
+    async fn an_error_is_a_violation_unless_a_request_timed_out() {
+        assert!(Failure::from(anyhow!("a point timed out")).is_violation());
+
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = crate::observe::ask::client().unwrap();
+        let request = client.get(format!("http://{}", silent.local_addr().unwrap()));
+        let error = anyhow::Error::from(request.send().await.unwrap_err());
+        let failure = Failure::from(error.context("read a replica"));
+        assert_eq!(failure.kind, FailureKind::MissedDeadline);
     }
 }
