@@ -282,33 +282,37 @@ impl StoreRecords {
             Err(StoreError::ListingTooLong { .. }) => return Ok(Some(Newest::Unlisted)),
             Err(error) => return Err(error.into()),
         };
+        let manifest = |folder: &str| {
+            let (backups, file) = (layout::BACKUPS_FOLDER, layout::MANIFEST_FILE);
+            Key::new(format!("{backups}/{folder}/{file}"))
+        };
         for folder in folders.iter().rev() {
-            let manifest = format!(
-                "{}/{folder}/{}",
-                layout::BACKUPS_FOLDER,
-                layout::MANIFEST_FILE
-            );
-            match self.store.read(&Key::new(manifest)?).await {
-                Ok(None) => {}
-                // Only the manifest's existence matters here, and it may exceed the size limit for records.
-                Ok(Some(_)) | Err(StoreError::TooLarge { .. }) => {
-                    return Ok(Some(Newest::Backup(folder.clone())));
-                }
-                Err(error) => return Err(error.into()),
+            if self.is_readable(&manifest(folder)?).await? {
+                return Ok(Some(Newest::Backup(folder.clone())));
             }
         }
         // Double-check that there are no manifests. Overlooking one could bootstrap an empty cluster instead of
         // restoring the backup.
-        let manifests = folders.iter().map(|folder| {
-            Key::new(format!(
-                "{}/{folder}/{}",
-                layout::BACKUPS_FOLDER,
-                layout::MANIFEST_FILE
-            ))
-        });
-        self.ensure_deleted(&manifests.collect::<Result<Vec<_>, _>>()?)
-            .await?;
+        for folder in folders.iter().rev() {
+            let manifest = manifest(folder)?;
+            if self.store.is_listed(&manifest).await? {
+                // The first backup may have ended since its manifest was read.
+                return match self.is_readable(&manifest).await? {
+                    true => Ok(Some(Newest::Backup(folder.clone()))),
+                    false => Err(StoreRecordError::ListedButNotFound(manifest.to_string())),
+                };
+            }
+        }
         Ok(None)
+    }
+
+    /// Only a manifest's existence matters here, and it may exceed the size limit for records.
+    async fn is_readable(&self, manifest: &Key) -> Result<bool, StoreError> {
+        match self.store.read(manifest).await {
+            Ok(found) => Ok(found.is_some()),
+            Err(StoreError::TooLarge { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     async fn immutable_record<T: DeserializeOwned>(

@@ -386,3 +386,27 @@ async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
     }
     assert!(look(&mut writes).await.current_cluster_identity().is_some());
 }
+
+#[tokio::test]
+async fn a_first_backup_that_ends_during_a_scan_is_found() {
+    use crate::store::Op;
+    use crate::store::testing::{Fault, FaultyStore, Gate};
+
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("sets/20260228T091500Z");
+    std::fs::create_dir_all(&backup).unwrap();
+    let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
+    // The second listing follows the read that found no manifest.
+    let gate = Gate::default();
+    store.inject(Op::List, Fault::Pass);
+    store.inject(Op::List, Fault::Hang(gate.clone()));
+    let ending = std::thread::spawn(move || {
+        gate.wait_for_arrival();
+        std::fs::write(backup.join("manifest.json"), "{}").unwrap();
+        gate.open();
+    });
+    let records = StoreRecords::new(StoreHandle::new(store, Duration::from_secs(10)), "a".into());
+    let newest = records.newest_backup().await.unwrap();
+    assert!(matches!(newest, Some(Newest::Backup(name)) if name == "20260228T091500Z"));
+    ending.join().unwrap();
+}
