@@ -159,7 +159,7 @@ jobs:
           # Scenarios are listed by name, because some are meant for only one kind of Qdrant and skip on the other.
           NO_SKIP: "^rehearse (partition|returns|majority-returns|scale-to-zero|tight-disks|smaller-tasks|uneven-sizes|grow|chaos|store-hangs|released)\
             (/.*)?, real Qdrant$\
-            |^(lint the page|type-check the page|license notices|image|browser and remote commands|generated requests|templates)$"
+            |^(lint the page|type-check the page|license notices|image|browser and remote commands|extreme requests|templates)$"
 
   # The exhaustive model checks need all cores, so they get their own runner.
   model:

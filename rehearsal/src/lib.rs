@@ -11,6 +11,7 @@ mod direct;
 pub mod dns;
 mod ecs;
 mod efs;
+mod histories;
 mod observe;
 mod older;
 mod report;

@@ -3,21 +3,16 @@
 
 mod causes;
 mod checks;
-mod client;
 mod clients;
-mod content;
 mod damage;
 mod deactivations;
 mod divergence;
 mod faults;
-mod history;
+mod generated;
 mod in_use;
-mod layout;
-mod operator;
 mod outcomes;
 mod restore;
 mod run;
-mod schema;
 mod snapshots;
 mod violations;
 mod writers;
@@ -30,7 +25,7 @@ use crate::efs::Efs;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "chaos",
-    about: "random faults and silent damage under contended writes, schema changes, snapshots and restores; all replicas checked after each",
+    about: "random faults and silent damage under contended writes, generated requests, snapshots and restores; all replicas checked after each",
     cases: &[Case {
         name: "",
         setup,

@@ -16,6 +16,7 @@ mod drains;
 mod early_writes;
 mod first_write;
 mod grow;
+mod histories;
 mod increments;
 mod insert_during_snapshot;
 mod interface;
@@ -234,6 +235,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &quorum_loss::TWO_ZONE_LOSS,
     &quorum_loss::MAJORITY_RETURNS,
     &returns::SCENARIO,
+    &histories::SCENARIO,
     &chaos::SCENARIO,
 ];
 

@@ -105,11 +105,6 @@ impl Repairing {
         lock(&self.wanted).insert(name.into(), wanted);
     }
 
-    /// Ignores a collection when waiting for repair, because its shards are being created and deleted.
-    pub(crate) fn forget(&self, name: &str) {
-        lock(&self.wanted).remove(name);
-    }
-
     /// Exempts a collection from the invariants on replicas, for example while a restore recreates it.
     pub(crate) fn unpromised(&self, name: &str) {
         if let Some(watcher) = &self.watcher {

@@ -1,40 +1,59 @@
-//! State shared by all clients: the permanent collections, and the history of requests.
+//! State shared by the clients that write the permanent collections, whose requests overlap.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::client::{self, Client, Error, HANG};
-use super::history::{History, Op, Stamp, Version};
 use crate::ecs::task::Task;
-use crate::lock;
+use crate::histories::application::Application;
+use crate::histories::model::point::{Payload, Point};
+use crate::histories::model::request::{
+    Edit, Keys, NewCollection, Request, Selector, VectorConfig, Write,
+};
+use crate::histories::model::vector::Vector;
+use crate::histories::wire::client::{Error, HANG};
 use crate::world::World;
 use crate::world::points::rest::Target;
 
-/// The collection with automatic sharding. Clients create and delete its indexes, named vectors and aliases.
-pub(super) const POINTS: &str = "points";
-/// The collection with custom sharding. Clients create and delete its shard keys.
-pub(super) const TENANTS: &str = "tenants";
+const PREFIX: &str = "shared_";
+/// The collection with automatic sharding.
+pub(super) const POINTS: &str = "shared_points";
+/// The collection with custom sharding.
+pub(super) const TENANTS: &str = "shared_tenants";
 /// The collection in which single replicas are damaged. It is never restored, because a backup may include the damage.
-pub(super) const DAMAGED: &str = "damaged";
-/// The shard key of [`TENANTS`] that is never deleted.
-const PERMANENT_KEY: &str = "permanent";
+pub(super) const DAMAGED: &str = "shared_damaged";
+/// The only shard key of [`TENANTS`].
+pub(super) const KEY: &str = "permanent";
 /// Maximum number of nodes that a client tries for one write.
 const ATTEMPTS: usize = 3;
 
-/// The write targets that exist throughout a run: one collection and one shard key.
+/// The write targets that clients contend for: one collection and one shard key.
 pub(super) fn permanent() -> [Target; 2] {
     let tenant = Target {
         collection: TENANTS.into(),
-        key: Some(PERMANENT_KEY.into()),
+        key: Some(KEY.into()),
     };
     [POINTS.into(), tenant]
+}
+
+/// A collection for the points of a [`PointWrite`].
+pub(super) fn collection(shards: u32) -> NewCollection {
+    NewCollection {
+        vectors: [(String::new(), VectorConfig::dot(4))].into(),
+        shards,
+        ..NewCollection::default()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Op {
+    Upsert,
+    Delete,
+    SetPayload,
 }
 
 /// One write of points.
@@ -45,8 +64,6 @@ pub(super) struct PointWrite {
     pub(super) op: Op,
     pub(super) wait: bool,
     pub(super) timeout: Duration,
-    /// An additional named vector for the upsert to set.
-    pub(super) named_vector: Option<String>,
 }
 
 impl PointWrite {
@@ -58,7 +75,6 @@ impl PointWrite {
             op,
             wait: true,
             timeout: Duration::from_secs(3),
-            named_vector: None,
         }
     }
 
@@ -68,114 +84,59 @@ impl PointWrite {
         self
     }
 
-    /// Returns the method, path and body. The request leaves `ordering` unset.
-    pub(super) fn request(&self, stamp: Stamp) -> (Method, String, Value) {
-        let ids: Vec<u64> = self.ids.clone().collect();
-        let point = |id: &u64| {
-            let vector = match &self.named_vector {
-                None => vector(stamp),
-                Some(name) => json!({"": vector(stamp), name: vector(stamp)}),
-            };
-            json!({"id": id, "vector": vector, "payload": {"upsert": stamp}})
+    /// The request, with a number in its values that tells this attempt from all others.
+    pub(super) fn request(&self, stamp: u64) -> Request {
+        let payload = |key: &str| Payload::from_iter([(key.to_owned(), json!(stamp))]);
+        let edit = |edit| Write::Edit(Selector::Ids(self.ids.clone().collect()), edit);
+        let point = Point {
+            vectors: [(
+                String::new(),
+                Vector::Dense(vec![stamp as f32, 1.0, 1.0, 1.0]),
+            )]
+            .into(),
+            payload: payload("upsert"),
         };
-        let (method, path, mut body) = match self.op {
-            Op::Upsert => {
-                let points: Vec<Value> = ids.iter().map(point).collect();
-                (Method::PUT, "", json!({"points": points}))
-            }
-            Op::Delete => (Method::POST, "/delete", json!({"points": ids})),
-            Op::SetPayload => {
-                let body = json!({"points": ids, "payload": {"set_payload": stamp}});
-                (Method::POST, "/payload", body)
-            }
+        let write = match self.op {
+            Op::Upsert => Write::upsert(self.ids.clone().map(|id| (id, point.clone())).collect()),
+            Op::Delete => edit(Edit::Delete),
+            Op::SetPayload => edit(Edit::SetPayload(payload("set_payload"), None)),
         };
-        if let (Some(key), Some(fields)) = (&self.target.key, body.as_object_mut()) {
-            fields.insert("shard_key".into(), json!(key));
-        }
-        let (collection, wait) = (&self.target.collection, self.wait);
-        let path = format!("/collections/{collection}/points{path}?wait={wait}");
-        (method, path, body)
+        let keys = self.target.key.clone().map(Keys::One);
+        Request::write(&self.target.collection, keys, self.wait, write)
     }
-}
-
-fn vector(stamp: Stamp) -> Value {
-    json!([stamp as f64, 1.0, 1.0, 1.0])
-}
-
-/// Returns the writes that produced a stored point, or `None` if its vector and payload come from different upserts.
-pub(super) fn version(point: &Value) -> Option<Version> {
-    let stamp = |field| usize::try_from(point.get("payload")?.get(field)?.as_u64()?).ok();
-    let upsert = stamp("upsert")?;
-    let vectors = point.get("vector")?;
-    (*vectors.get("").unwrap_or(vectors) == vector(upsert)).then(|| Version {
-        upsert,
-        set_payload: stamp("set_payload"),
-    })
 }
 
 pub(super) struct Clients<'w> {
     pub(super) world: &'w World,
-    pub(super) client: Client,
-    pub(super) points: Mutex<BTreeMap<Target, History<u64>>>,
-    /// Creations and deletions of collections, aliases, indexes, named vectors and shard keys, by name.
-    pub(super) objects: Mutex<History<String>>,
-    /// The names of the objects (collections, aliases, etc.) that clients assume to exist and will later delete.
-    pub(super) existing: Mutex<BTreeSet<String>>,
+    pub(super) shared: Application<'w>,
     next_number: AtomicU64,
+    /// The number of points of [`DAMAGED`] that faults have used.
+    pub(super) damaged: AtomicU64,
 }
 
 impl<'w> Clients<'w> {
     pub(super) fn new(world: &'w World) -> anyhow::Result<Self> {
         Ok(Self {
             world,
-            client: Client::new()?,
-            points: Mutex::default(),
-            objects: Mutex::default(),
-            existing: Mutex::default(),
+            shared: Application::new(world, PREFIX)?,
             next_number: AtomicU64::new(0),
+            damaged: AtomicU64::new(0),
         })
     }
 
-    /// Returns an object name that has not been used before.
-    pub(super) fn new_name(&self, prefix: &str) -> String {
-        format!(
-            "{prefix}{}",
-            self.next_number.fetch_add(1, Ordering::Relaxed)
-        )
+    fn new_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// An existing object whose name has this prefix.
-    pub(super) fn existing(&self, prefix: &str) -> Option<String> {
-        let existing = lock(&self.existing);
-        existing
-            .iter()
-            .find(|name| name.starts_with(prefix))
-            .cloned()
+    /// Returns a collection name that has not been used before.
+    pub(super) fn new_name(&self, prefix: &str) -> String {
+        format!("{prefix}{}", self.new_number())
     }
 
     /// Sends a write through one node.
     pub(super) async fn write_via(&self, task: &Task, write: &PointWrite) -> Result<(), Error> {
-        let timeline = &self.world.timeline;
-        let route = format!("{} wait={}", task.name(), write.wait);
-        let stamp = lock(&self.points)
-            .entry(write.target.clone())
-            .or_default()
-            .begin(write.ids.clone(), write.op, route, timeline.now());
-        let (method, path, body) = write.request(stamp);
-        let request = self.client.request(task, method, &path);
-        let result = client::result(request.json(&body).timeout(write.timeout)).await;
-        let answer = result.and_then(
-            |result| match result.get("status").and_then(Value::as_str) {
-                Some("completed") => Ok(()),
-                Some("acknowledged") if !write.wait => Ok(()),
-                _ => Err(Error::Failed(task.name(), result.to_string())),
-            },
-        );
-        if let Some(history) = lock(&self.points).get_mut(&write.target) {
-            let recorded = answer.clone().map_err(anyhow::Error::from);
-            history.end(stamp, timeline.now(), recorded);
-        }
-        answer
+        let request = write.request(self.new_number());
+        self.shared.record(task, &request, write.timeout).await
     }
 
     /// Sends a write through these nodes in turn, until one acknowledges it.
@@ -186,59 +147,10 @@ impl<'w> Clients<'w> {
             }
         }
     }
-
-    /// Creates or deletes an object, with one retry through another node. Returns whether that was
-    /// acknowledged.
-    pub(super) async fn change(
-        &self,
-        name: &str,
-        op: Op,
-        (method, path, body): (Method, String, Value),
-    ) -> bool {
-        let timeline = &self.world.timeline;
-        match op {
-            Op::Delete => lock(&self.existing).remove(name),
-            _ => lock(&self.existing).insert(name.into()),
-        };
-        for task in client::nodes(self.world).iter().take(2) {
-            let stamp = lock(&self.objects).begin([name.into()], op, task.name(), timeline.now());
-            let request = self
-                .client
-                .request(task, method.clone(), &format!("{path}?timeout=2"));
-            let request = request.json(&body).timeout(Duration::from_secs(3));
-            let answer = client::result(request).await;
-            let acknowledged = answer.is_ok();
-            let answer = answer.map(drop).map_err(anyhow::Error::from);
-            lock(&self.objects).end(stamp, timeline.now(), answer);
-            if acknowledged {
-                return true;
-            }
-        }
-        false
-    }
 }
 
 /// Sleeps for `interval`. Returns false if the clients must pause.
 pub(super) async fn pace(pause: &CancellationToken, interval: Duration) -> bool {
     let slept = pause.run_until_cancelled(tokio::time::sleep(interval));
     slept.await.is_some()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_point_names_its_writes_unless_vector_and_payload_disagree() {
-        let mut write = PointWrite::new(&POINTS.into(), 1..2, Op::Upsert);
-        for named_vector in [None, Some("vector_1".to_owned())] {
-            write.named_vector = named_vector;
-            let mut point = write.request(7).2["points"][0].take();
-            point["payload"]["set_payload"] = json!(9);
-            let found = version(&point).unwrap();
-            assert_eq!((found.upsert, found.set_payload), (7, Some(9)));
-            point["payload"]["upsert"] = json!(8);
-            assert_eq!(version(&point), None);
-        }
-    }
 }

@@ -6,19 +6,19 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
 use qdrant_api::{ApiKey, Client, PointId, StoredPoints};
 
-use super::clients::{Clients, DAMAGED, PointWrite};
-use super::content::{self, BadPoint};
+use super::clients::{Clients, DAMAGED, Op, PointWrite, collection};
 use super::divergence::{self, Ties};
 use super::faults::set_store;
-use super::history::Op;
-use super::layout::REPLICAS;
 use super::writers::BUSY;
+use crate::histories::check::content::{self, BadPoint, Comparison};
+use crate::histories::check::layout::REPLICAS;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rolling::good;
 use crate::{efs, lock};
@@ -106,10 +106,7 @@ impl Damage {
     /// Chooses unused point ids for one or more kinds of damage.
     fn draw(clients: &Clients<'_>, victim: Arc<Task>, then: Then) -> Self {
         let world = clients.world;
-        let newest = lock(&clients.points)
-            .get(&DAMAGED.into())
-            .and_then(|history| history.keys().last().copied());
-        let first = newest.map_or(0, |id| id + 1).max(BUSY.end);
+        let first = BUSY.end + clients.damaged.load(Ordering::Relaxed);
         // One kind is always included. A replica that has only lost points has no value to save.
         let included = match then {
             Then::StoreHangs => 1 + world.draw(2),
@@ -122,6 +119,7 @@ impl Damage {
             end += size.unwrap_or_default().max(u64::from(kind == included));
             start..end
         });
+        clients.damaged.fetch_add(end - first, Ordering::Relaxed);
         Self {
             ids: first..end,
             lost,
@@ -232,13 +230,16 @@ impl Damage {
     ) -> anyhow::Result<Vec<BadPoint>> {
         let reads = tasks
             .iter()
-            .map(|task| content::scroll(&clients.client, task, DAMAGED.into(), SHARD));
+            .map(|task| content::scroll(&clients.shared.client, task, DAMAGED.into(), SHARD));
         let replicas = try_join_all(reads).await?;
-        let points = lock(&clients.points);
-        let history = points.get(&DAMAGED.into());
-        let history = history.context("no point was written")?;
-        let replicas: Vec<_> = replicas.iter().collect();
-        let judge = |id| content::judge_point(&replicas, history, id);
+        let comparison = Comparison {
+            replicas: replicas.iter().collect(),
+            history: &lock(&clients.shared.history),
+            target: &DAMAGED.into(),
+            vectors: &collection(1).vectors,
+            since: None,
+        };
+        let judge = |id| comparison.judge(id);
         Ok(self.ids.clone().filter_map(judge).collect())
     }
 }

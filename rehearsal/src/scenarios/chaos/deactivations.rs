@@ -85,8 +85,8 @@ impl Deactivations {
 
 #[cfg(test)]
 mod tests {
-    use super::super::layout::tests::collection;
     use super::*;
+    use crate::histories::check::layout::tests::collection;
     use crate::observe::copies::Holder;
     use crate::observe::sample::Raft;
 

@@ -11,10 +11,10 @@ use planner::records::backup::ids::BackupId;
 use planner::records::{RestoreJob, RestoreJobState};
 use tokio_util::sync::CancellationToken;
 
-use super::checks::read_settled;
-use super::client::nodes;
 use super::clients::{Clients, pace};
 use crate::direct::Direct;
+use crate::histories::check::read_settled;
+use crate::histories::wire::client::nodes;
 use crate::scenarios::corrupt_backup::made;
 use crate::scenarios::prelude::*;
 use crate::scenarios::restore_beside::{ended, finished};
@@ -170,7 +170,8 @@ impl<'c> InUse<'c> {
 
     /// The ids of the collection, which is empty if it does not exist.
     async fn ids(&self) -> Result<BTreeSet<u64>, Failure> {
-        let state = read_settled(self.clients, &|name| name == NAME).await?;
+        let (world, client) = (self.clients.world, &self.clients.shared.client);
+        let state = read_settled(world, client, &|name| name == NAME).await?;
         if state.replicas.is_empty() {
             return Ok(BTreeSet::new());
         }
@@ -178,7 +179,7 @@ impl<'c> InUse<'c> {
         let replicas = state
             .replicas
             .iter()
-            .map(|it| it.ids().collect::<BTreeSet<_>>());
+            .map(|it| it.points.keys().copied().collect::<BTreeSet<_>>());
         Ok(replicas
             .reduce(|all, next| &all & &next)
             .unwrap_or_default())

@@ -31,12 +31,7 @@ pub(super) struct Outcomes(BTreeMap<Outcome, (usize, usize)>);
 impl Outcomes {
     /// Adds the outcomes of one fault that damaged this many points.
     pub(super) fn add(&mut self, damaged: usize, findings: &Findings) {
-        let tied = |cause| {
-            let points = findings.unequal.iter();
-            points
-                .filter(|point| point.named && point.cause == cause)
-                .count()
-        };
+        let tied = |cause| findings.ties.iter().filter(|tie| **tie == cause).count();
         if findings.failures.is_empty() {
             self.count(Outcome::Repaired, damaged - tied(Cause::Damage));
             self.count(Outcome::Tie, tied(Cause::Damage));

@@ -9,9 +9,10 @@ use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::ids::BackupId;
 use reqwest::Method;
 
-use super::checks::read_settled;
-use super::clients::{Clients, permanent};
-use super::{client, content};
+use super::clients::{Clients, collection, permanent};
+use crate::histories::check::content::{BadPoint, Comparison};
+use crate::histories::check::read_settled;
+use crate::histories::wire::client;
 use crate::scenarios::restore_beside::finished;
 use crate::verdict::Failure;
 use crate::world::points::rest::Target;
@@ -118,7 +119,7 @@ async fn restore_and_compare(
         }
         return Err(failure);
     }
-    let state = read_settled(clients, &|other| other == name).await?;
+    let state = read_settled(world, &clients.shared.client, &|other| other == name).await?;
     let restored = Target {
         collection: name.into(),
         key: target.key.clone(),
@@ -127,14 +128,16 @@ async fn restore_and_compare(
     if replicas.is_empty() {
         return Err(Failure::new("it has no replica", restored.to_string()));
     }
-    let history = lock(&clients.points)
-        .get(target)
-        .cloned()
-        .unwrap_or_default();
-    let promised = history.clone().cut_off_at(began);
-    let bad = content::judge(&replicas, &promised);
-    let failure = |point: &content::BadPoint| {
-        let mut failure = point.failure(target, &history);
+    let comparison = Comparison {
+        replicas,
+        history: &lock(&clients.shared.history),
+        target,
+        vectors: &collection(1).vectors,
+        since: Some(began),
+    };
+    let bad = comparison.bad_points();
+    let failure = |point: &BadPoint| {
+        let mut failure = point.failure();
         failure.detail += &format!("\n  the backup was scheduled at {began:.3}");
         failure
     };
@@ -143,9 +146,11 @@ async fn restore_and_compare(
 
 async fn delete(clients: &Clients<'_>, name: &str) -> Result<(), Failure> {
     let leader = clients.world.leader()?;
-    let request = clients
-        .client
-        .request(&leader, Method::DELETE, &format!("/collections/{name}"));
+    let request =
+        clients
+            .shared
+            .client
+            .request(&leader, Method::DELETE, &format!("/collections/{name}"));
     client::result(request)
         .await
         .context("delete the restored collection")?;

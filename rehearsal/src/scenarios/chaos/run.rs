@@ -6,33 +6,41 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use futures::future::{join, join5};
+use futures::future::{join, join_all, join5};
 use tokio_util::sync::CancellationToken;
 
 use super::causes::{Cause, Causes};
 use super::checks::Checks;
-use super::clients::{Clients, DAMAGED, POINTS, TENANTS, permanent};
+use super::clients::{Clients, DAMAGED, KEY, POINTS, TENANTS, collection, permanent};
 use super::deactivations::{Deactivations, HEALTHY, ReplicaId};
 use super::faults::{self, Fault};
+use super::generated::Generated;
 use super::in_use::InUse;
-use super::layout::REPLICAS;
 use super::outcomes::Outcomes;
+use super::restore;
 use super::restore::Restores;
 use super::snapshots::Snapshots;
 use super::violations::Violations;
 use super::writers::Writers;
-use super::{restore, schema};
+use crate::histories::application::Application;
+use crate::histories::check::layout::REPLICAS;
+use crate::histories::model::request::{Change, NewCollection, Request};
 use crate::lock;
 use crate::scenarios::prelude::*;
 use crate::scenarios::repairing::{USUAL, Wanted};
 
+/// The number of clients that send generated requests.
+const GENERATED: u64 = 3;
+
 pub(super) async fn run(world: &World) -> Result<(), Failure> {
     let clients = Clients::new(world)?;
-    prepare(world).await?;
+    prepare(&clients).await?;
+    let generated = (0..GENERATED).map(|number| Generated::new(world, number));
     let run = Run {
         world,
         clients: &clients,
         writers: Writers::new(&clients),
+        generated: generated.collect::<anyhow::Result<_>>()?,
         snapshots: Snapshots::new(&clients).await?,
         restores: Restores::default(),
         in_use: InUse::new(&clients).await?,
@@ -46,20 +54,30 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
 }
 
 /// Forms the cluster and creates the permanent collections.
-async fn prepare(world: &World) -> Result<(), Failure> {
+async fn prepare(clients: &Clients<'_>) -> Result<(), Failure> {
+    let world = clients.world;
     form(world).await?;
     // Sample less often: the default of twenty times a second would use much of a small machine's CPU.
     world.observer.sample_every(timing::STILL / 2);
     let (since, leader) = (world.timeline.now(), world.leader()?);
-    // Exempt `TENANTS` from the replica count check: a new shard key's Initializing replicas would count as missing.
-    world.repairing.unpromised(TENANTS);
     world.create(&leader, POINTS, USUAL).await?;
     let one_shard = Wanted { shards: 1, ..USUAL };
     world.create(&leader, DAMAGED, one_shard).await?;
     world.create_custom(&leader, TENANTS, REPLICAS).await?;
     let [_, tenant] = permanent();
     world.create_key(&leader, &tenant, 1, None).await?;
-    world.repairing.forget(TENANTS);
+    let custom = NewCollection {
+        custom_sharding: true,
+        ..collection(1)
+    };
+    for request in [
+        Request::CreateCollection(POINTS.into(), collection(USUAL.shards as u32)),
+        Request::CreateCollection(DAMAGED.into(), collection(1)),
+        Request::CreateCollection(TENANTS.into(), custom),
+        Request::Change(TENANTS.into(), Change::CreateKey(KEY.into(), 1)),
+    ] {
+        lock(&clients.shared.history).apply(&request);
+    }
     world
         .repaired("the collections were created", since, world.size())
         .await
@@ -85,6 +103,7 @@ struct Run<'c> {
     world: &'c World,
     clients: &'c Clients<'c>,
     writers: Writers<'c>,
+    generated: Vec<Generated<'c>>,
     snapshots: Snapshots<'c>,
     restores: Restores,
     in_use: InUse<'c>,
@@ -148,11 +167,11 @@ impl Run<'_> {
         // A shard that is recovered from an uploaded snapshot has one replica for a while, so upload only if no fault will
         // destroy a disk.
         let may_upload = !faults.iter().any(|fault| fault.removes_disks());
-        let (repair, upload, (), (), ()) = join5(
+        let (repair, upload, (), answers, ()) = join5(
             self.cause_and_repair(&faults, &name, &pause),
             self.snapshots.run(may_upload, &pause),
             self.writers.run(&pause),
-            schema::run(clients, &self.writers, &pause),
+            join_all(self.generated.iter().map(|client| client.run(&pause))),
             self.in_use.run(restore.as_ref(), &pause),
         )
         .await;
@@ -166,11 +185,14 @@ impl Run<'_> {
         {
             self.snapshots.promise(&upload);
         }
+        let generated = self.generated.iter().map(|client| &client.application);
+        let applications: Vec<&Application<'_>> = generated.chain([&clients.shared]).collect();
         let mut causes = Causes::default();
         if !qdrants.is_subset(&qdrant_processes(world)) {
-            for (target, history) in lock(&clients.points).iter() {
-                let ids = history.unacknowledged(began).copied();
-                causes.add(Cause::InterruptedWrite, &target.collection, ids);
+            for application in &applications {
+                for (target, ids) in lock(&application.history).unacknowledged() {
+                    causes.add(Cause::InterruptedWrite, &target.collection, ids.into_iter());
+                }
             }
         }
         causes.add(Cause::Damage, DAMAGED, repair.damaged.clone());
@@ -181,8 +203,13 @@ impl Run<'_> {
             }
             Ok::<_, Failure>(self.restores.check(clients).await)
         };
-        let (mut findings, of_restore) =
-            join(checks.run(clients, &self.writers, causes), restores).await;
+        let upload = self.snapshots.newest();
+        let histories = (applications.as_slice(), upload.as_deref());
+        let checked = checks.run(clients, &self.writers, histories, causes);
+        let (mut findings, of_restore) = join(checked, restores).await;
+        findings
+            .failures
+            .extend(answers.into_iter().filter_map(Result::err));
         findings.failures.extend(repair.failure);
         outcomes.add(repair.damaged.count(), &findings);
         findings.failures.extend(of_restore?);
@@ -225,11 +252,8 @@ impl Run<'_> {
 
     /// The number of acknowledged writes in a period, and the longest gap between them.
     fn acknowledgements(&self, from: f64, to: f64) -> (u64, Duration) {
-        let points = lock(&self.clients.points);
-        let mut times: Vec<f64> = points
-            .values()
-            .flat_map(|history| history.acknowledgements(from))
-            .collect();
+        let history = lock(&self.clients.shared.history);
+        let mut times: Vec<f64> = history.acknowledgements().filter(|at| *at > from).collect();
         let count = times.len() as u64;
         times.extend([from, to]);
         times.sort_by(f64::total_cmp);

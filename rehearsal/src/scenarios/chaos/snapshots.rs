@@ -5,6 +5,7 @@
 //! one from a standalone Qdrant.
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,27 +14,27 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::client::{self, Error, nodes};
-use super::clients::{Clients, POINTS, PointWrite, pace};
-use super::history::{Op, Stamp};
-use super::schema::Kind;
+use super::clients::{Clients, Op, POINTS, PointWrite, collection, pace};
 use crate::bench::raw::Bench;
 use crate::direct::{Direct, with_snapshot};
 use crate::ecs::task::Task;
+use crate::histories::application::Application;
+use crate::histories::history::CallId;
+use crate::histories::model::request::{Change, Index, NewCollection, Request};
+use crate::histories::step::Via;
+use crate::histories::wire::client::{self, Error, nodes};
+use crate::histories::wire::rest;
 use crate::lock;
 use crate::world::World;
 
 pub(super) const PREFIX: &str = "upload_";
 /// The ids of the points in every uploaded snapshot.
 const IDS: Range<u64> = 0..200;
-/// The uploaded points count as the first write in the history of their collection.
-const STAMP: Stamp = 0;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A snapshot upload that Qdrant has accepted. It is sent with `wait=false`, so its outcome is not reported.
 pub(super) struct Upload {
-    collection: String,
-    creation: Stamp,
+    calls: Vec<CallId>,
     pub(super) node: Arc<Task>,
 }
 
@@ -42,6 +43,8 @@ pub(super) struct Snapshots<'c> {
     of_single_node: Vec<u8>,
     /// A snapshot taken on the cluster from a previously uploaded collection, kept for a later upload.
     of_cluster: Mutex<Option<Vec<u8>>>,
+    /// The history of the newest upload, whose prefix is the name of its collection.
+    newest: Mutex<Option<Rc<Application<'c>>>>,
 }
 
 impl<'c> Snapshots<'c> {
@@ -51,7 +54,12 @@ impl<'c> Snapshots<'c> {
             clients,
             of_single_node: snapshot.context("take the snapshot of a single node")?,
             of_cluster: Mutex::default(),
+            newest: Mutex::default(),
         })
+    }
+
+    pub(super) fn newest(&self) -> Option<Rc<Application<'c>>> {
+        lock(&self.newest).clone()
     }
 
     /// Takes or uploads one snapshot, at a random moment early in a fault.
@@ -60,23 +68,33 @@ impl<'c> Snapshots<'c> {
         if !pace(pause, Duration::from_millis(rand::random_range(0..1500))).await {
             return None;
         }
-        if let Some(name) = clients.existing(PREFIX) {
-            if let Some(holder) = holder(clients.world, &name) {
-                match self.take(&holder, &name).await {
+        let node = nodes(clients.world).pop()?;
+        if let Some(upload) = self
+            .newest()
+            .filter(|upload| exists(clients.world, &upload.prefix))
+        {
+            let name = &upload.prefix;
+            if let Some(holder) = holder(clients.world, name) {
+                match self.take(&holder, name).await {
                     Ok(snapshot) => *lock(&self.of_cluster) = Some(snapshot),
                     Err(error) => clients
                         .world
                         .step(format!("No snapshot of {name}: {error}")),
                 }
             }
-            clients
-                .change(&name, Op::Delete, Kind::Collection.deletion(&name))
-                .await;
+            let request = Request::DeleteCollection(name.clone());
+            if let Err(error) = upload.record(&node, &request, TIMEOUT).await {
+                clients
+                    .world
+                    .step(format!("{name} may not be deleted: {error}"));
+            }
             return None;
         }
-        let node = nodes(clients.world).pop()?;
         if may_upload && rand::random() {
-            return self.upload(node).await;
+            let uploaded = self.upload(node).await;
+            let failed =
+                |error: &anyhow::Error| clients.world.step(format!("The upload failed: {error:#}"));
+            return uploaded.inspect_err(failed).ok();
         }
         // Snapshot the collection that clients are writing to. The snapshot must not disrupt their writes.
         if let Err(error) = self.take(&node, POINTS).await {
@@ -90,14 +108,14 @@ impl<'c> Snapshots<'c> {
     /// Counts an upload as acknowledged: its collection must exist with all of its points.
     pub(super) fn promise(&self, upload: &Upload) {
         let now = self.clients.world.timeline.now();
-        lock(&self.clients.objects).end(upload.creation, now, Ok(()));
-        let target = upload.collection.as_str().into();
-        if let Some(history) = lock(&self.clients.points).get_mut(&target) {
-            history.end(STAMP, now, Ok(()));
+        if let Some(newest) = self.newest() {
+            for call in &upload.calls {
+                lock(&newest.history).end(*call, now, Ok(()));
+            }
         }
     }
 
-    async fn upload(&self, node: Arc<Task>) -> Option<Upload> {
+    async fn upload(&self, node: Arc<Task>) -> Result<Upload> {
         let (clients, world) = (self.clients, self.clients.world);
         let collection = clients.new_name(PREFIX);
         let of_cluster = lock(&self.of_cluster).take();
@@ -110,36 +128,24 @@ impl<'c> Snapshots<'c> {
         let route = format!("{} with a snapshot of {origin}", node.name());
         world.step(format!("Uploading {collection} via {route}"));
         world.repairing.unpromised(&collection);
-        lock(&clients.existing).insert(collection.clone());
-        let now = world.timeline.now();
-        let creation =
-            lock(&clients.objects).begin([collection.clone()], Op::Upsert, route.clone(), now);
-        lock(&clients.points)
-            .entry(collection.as_str().into())
-            .or_default()
-            .begin(IDS, Op::Upsert, route, now);
+        let upload = Rc::new(Application::new(world, &collection)?);
+        let begin = |request| lock(&upload.history).begin(request, &route, world.timeline.now());
+        let calls = content(&collection).into_iter().map(begin).collect();
+        *lock(&self.newest) = Some(upload);
         let path =
             format!("/collections/{collection}/snapshots/upload?priority=snapshot&wait=false");
-        let request = clients.client.request(&node, Method::POST, &path);
+        let request = clients.shared.client.request(&node, Method::POST, &path);
         let file = of_cluster.as_ref().unwrap_or(&self.of_single_node);
         let request = with_snapshot(request, &collection, file);
-        match client::result(request.timeout(TIMEOUT)).await {
-            Ok(_) => Some(Upload {
-                collection,
-                creation,
-                node,
-            }),
-            Err(error) => {
-                world.step(format!("The upload of {collection} failed: {error}"));
-                None
-            }
-        }
+        client::result(request.timeout(TIMEOUT)).await?;
+        Ok(Upload { calls, node })
     }
 
     /// Takes a snapshot, downloads it and deletes it on the node.
     async fn take(&self, node: &Task, collection: &str) -> Result<Vec<u8>, Error> {
         let request = |method, path: &str| {
             self.clients
+                .shared
                 .client
                 .request(node, method, path)
                 .timeout(TIMEOUT)
@@ -155,6 +161,15 @@ impl<'c> Snapshots<'c> {
     }
 }
 
+/// Whether any node lists the collection.
+fn exists(world: &World, collection: &str) -> bool {
+    world.watcher().is_ok_and(|watcher| {
+        let look = watcher.latest();
+        let mut views = look.live().filter_map(|holder| holder.collections.as_ref());
+        views.any(|collections| collections.contains_key(collection))
+    })
+}
+
 /// Finds a node with a complete replica of an uploaded collection, whose recovery has therefore ended.
 fn holder(world: &World, collection: &str) -> Option<Arc<Task>> {
     let look = world.watcher().ok()?.latest();
@@ -168,24 +183,41 @@ fn holder(world: &World, collection: &str) -> Option<Arc<Task>> {
     world.ecs.task(&format!("t{}", holder.task))
 }
 
-/// Takes a collection snapshot on a standalone Qdrant. The collection has one replica and several payload indexes, each
-/// of which adds a Raft entry when the snapshot is recovered.
+/// The requests that make a collection like the one in every snapshot. Each of its payload indexes adds a Raft entry when
+/// the snapshot is recovered.
+fn content(name: &str) -> Vec<Request> {
+    let settings = [
+        ("wal_config".into(), json!({"wal_capacity_mb": 1})),
+        (
+            "optimizers_config".into(),
+            json!({"default_segment_number": 1}),
+        ),
+    ];
+    let new = NewCollection {
+        settings: settings.into_iter().collect(),
+        ..collection(1)
+    };
+    let index = |key: &str| {
+        Request::Change(
+            name.into(),
+            Change::CreateIndex(key.into(), Index::of_kind("integer")),
+        )
+    };
+    let points = PointWrite::new(&name.into(), IDS, Op::Upsert).request(0);
+    let filled = [Request::CreateCollection(name.into(), new), points];
+    filled
+        .into_iter()
+        .chain(["upsert", "second", "third"].map(index))
+        .collect()
+}
+
+/// Takes a collection snapshot on a standalone Qdrant, so that the collection has one replica.
 async fn single_node_snapshot(world: &World) -> Result<Vec<u8>> {
     let mut single = Bench::new(&world.qdrant, 1)?;
     let (host, direct) = (single.form(1).await?.to_string(), Direct::new()?);
-    let config = json!({
-        "vectors": {"size": 4, "distance": "Dot"},
-        "wal_config": {"wal_capacity_mb": 1},
-        "optimizers_config": {"default_segment_number": 1},
-    });
-    direct.put(&host, "/collections/old", &config).await?;
-    let (_, path, points) = PointWrite::new(&"old".into(), IDS, Op::Upsert).request(STAMP);
-    direct.put(&host, &path, &points).await?;
-    for field in ["upsert", "second", "third"] {
-        let index = json!({"field_name": field, "field_schema": "integer"});
-        direct
-            .put(&host, "/collections/old/index?wait=true", &index)
-            .await?;
+    for request in content("old") {
+        let call = rest::encode(&request, &Via::default())?;
+        direct.put(&host, &call.path, &call.body).await?;
     }
     let snapshot = direct.snapshot(&host, "old").await?;
     single.end().await;

@@ -1,4 +1,4 @@
-//! The clients that write points.
+//! The clients that write the permanent collections.
 //!
 //! Overwriting a point hides any divergence that an earlier write left between its replicas. Concurrent writes
 //! therefore keep moving on to new points, so that writes from every stage of a fault remain to be checked.
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::future::{join, join_all, join4};
+use futures::future::{join, join_all, join5};
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
-use super::client::nodes;
-use super::clients::{Clients, DAMAGED, POINTS, PointWrite, pace, permanent};
-use super::history::Op;
+use super::clients::{Clients, DAMAGED, Op, POINTS, PointWrite, pace, permanent};
 use crate::ecs::task::Task;
+use crate::histories::model::request::{Change, Index, Request, VectorConfig};
+use crate::histories::wire::client::nodes;
 use crate::timing;
 use crate::world::points::rest::Target;
 
@@ -48,6 +48,8 @@ const RETURNED: Duration = Duration::from_millis(1500);
 /// The points of [`DAMAGED`] that a client keeps overwriting. They are never damaged.
 pub(super) const BUSY: Range<u64> = 0..20;
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
+const SCHEMA_INTERVAL: Duration = Duration::from_millis(1500);
+const SCHEMA_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Writers<'c> {
     clients: &'c Clients<'c>,
@@ -77,7 +79,32 @@ impl<'c> Writers<'c> {
     pub(super) async fn run(&self, pause: &CancellationToken) {
         let contenders = (0..CONTENDERS).map(|_| self.contend(pause));
         let (batches, busy) = (self.batches(pause), self.keep_busy(pause));
-        join4(self.expire(), join_all(contenders), batches, busy).await;
+        let schema = self.change_schema(pause);
+        join5(self.expire(), join_all(contenders), batches, busy, schema).await;
+    }
+
+    /// Creates and deletes an index and a vector of the collection that the other clients contend for.
+    async fn change_schema(&self, pause: &CancellationToken) {
+        let changes = [
+            Change::CreateIndex("upsert".into(), Index::of_kind("integer")),
+            Change::CreateVector("extra".into(), VectorConfig::dot(4)),
+            Change::DeleteIndex("upsert".into()),
+            Change::DeleteVector("extra".into()),
+        ];
+        for change in changes.into_iter().cycle() {
+            if !pace(pause, SCHEMA_INTERVAL).await {
+                return;
+            }
+            if let Some(task) = nodes(self.clients.world).pop() {
+                let request = Request::Change(POINTS.into(), change);
+                // The result can be ignored here, because it is recorded in the history.
+                let _ = self
+                    .clients
+                    .shared
+                    .record(&task, &request, SCHEMA_TIMEOUT)
+                    .await;
+            }
+        }
     }
 
     /// Writes to the damaged shard during every fault, so that it is compared and repaired under writes, and with the

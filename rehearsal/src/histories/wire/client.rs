@@ -5,56 +5,78 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::seq::SliceRandom;
-use reqwest::{Method, RequestBuilder};
+use reqwest::{Method, RequestBuilder, StatusCode};
 use serde_json::Value;
 
+use super::grpc::Grpc;
 use crate::ecs::task::Task;
 use crate::world::World;
 
 /// In a healthy cluster, a node that takes longer than this to respond counts as hung.
-pub(super) const HANG: Duration = Duration::from_secs(10);
+pub(crate) const HANG: Duration = Duration::from_secs(10);
 /// How long an idle connection is kept. Qdrant closes it after five seconds, even if a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
-/// A request failure. The request may still have taken effect.
+/// A request failure. After `Timeout` or `Failed`, the request may still take effect.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("{0}: timeout")]
     Timeout(String),
     #[error("{0}: {1}")]
     Failed(String, String),
+    /// A status that blames the request, such as 400 or `NOT_FOUND`.
+    #[error("{0}: {1}")]
+    Refused(String, String),
+    /// No connection was made, so the request was not sent.
+    #[error("{0}: cannot connect")]
+    NotSent(String),
 }
 
-pub(super) struct Client {
+impl Error {
+    pub(super) fn of_transport(what: &str, error: reqwest::Error) -> Self {
+        if error.is_timeout() {
+            return Self::Timeout(what.into());
+        }
+        if error.is_connect() {
+            return Self::NotSent(what.into());
+        }
+        let cause = anyhow::Error::from(error).root_cause().to_string();
+        Self::Failed(what.into(), cause)
+    }
+}
+
+pub(crate) struct Client {
     http: reqwest::Client,
+    pub(super) grpc: Grpc,
 }
 
 impl Client {
-    pub(super) fn new() -> anyhow::Result<Self> {
+    pub(crate) fn new() -> anyhow::Result<Self> {
         let http = reqwest::Client::builder().no_proxy().timeout(HANG);
         let http = http.pool_idle_timeout(KEEP_IDLE).build();
         Ok(Self {
             http: http.context("build a client")?,
+            grpc: Grpc::new()?,
         })
     }
 
-    pub(super) fn request(&self, task: &Task, method: Method, path: &str) -> RequestBuilder {
+    pub(crate) fn request(&self, task: &Task, method: Method, path: &str) -> RequestBuilder {
         let url = format!("http://{}:6333{path}", task.address);
         let request = self.http.request(method, url);
         request.header("api-key", &task.api_key)
     }
 
-    pub(super) async fn get(&self, task: &Task, path: &str) -> Result<Value, Error> {
+    pub(crate) async fn get(&self, task: &Task, path: &str) -> Result<Value, Error> {
         result(self.request(task, Method::GET, path)).await
     }
 
-    pub(super) async fn post(&self, task: &Task, path: &str, body: &Value) -> Result<Value, Error> {
+    pub(crate) async fn post(&self, task: &Task, path: &str, body: &Value) -> Result<Value, Error> {
         result(self.request(task, Method::POST, path).json(body)).await
     }
 }
 
 /// Sends a request and returns the `result` field of the response, or null if Qdrant only accepted the request.
-pub(super) async fn result(request: RequestBuilder) -> Result<Value, Error> {
+pub(crate) async fn result(request: RequestBuilder) -> Result<Value, Error> {
     let mut answer: Value = serde_json::from_slice(&body(request).await?)
         .map_err(|error| Error::Failed("invalid JSON".into(), error.to_string()))?;
     Ok(answer
@@ -64,34 +86,39 @@ pub(super) async fn result(request: RequestBuilder) -> Result<Value, Error> {
 }
 
 /// Sends a request and returns the body of a successful response.
-pub(super) async fn body(request: RequestBuilder) -> Result<Vec<u8>, Error> {
+pub(crate) async fn body(request: RequestBuilder) -> Result<Vec<u8>, Error> {
     let (http, request) = request.build_split();
     let request =
         request.map_err(|error| Error::Failed("invalid request".into(), error.to_string()))?;
     let what = format!("{} {}", request.method(), request.url());
-    let failed = |error: reqwest::Error| match error.is_timeout() {
-        true => Error::Timeout(what.clone()),
-        false => {
-            let cause = anyhow::Error::from(error).root_cause().to_string();
-            Error::Failed(what.clone(), cause)
-        }
-    };
+    let failed = |error| Error::of_transport(&what, error);
     let answer = http.execute(request).await.map_err(failed)?;
     let status = answer.status();
     let bytes = answer.bytes().await.map_err(failed)?;
     if !status.is_success() {
         let text: String = String::from_utf8_lossy(&bytes).chars().take(400).collect();
-        return Err(Error::Failed(what, format!("{} {text}", status.as_u16())));
+        let why = format!("{} {text}", status.as_u16());
+        return Err(
+            match status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT {
+                true => Error::Refused(what, why),
+                false => Error::Failed(what, why),
+            },
+        );
     }
     Ok(bytes.into())
 }
 
-/// Returns the nodes that a load balancer would use, shuffled. Frozen and partitioned nodes are still included.
-pub(super) fn nodes(world: &World) -> Vec<Arc<Task>> {
+/// Returns the nodes that a load balancer would use, oldest first. Frozen and partitioned nodes are still included.
+pub(crate) fn serving(world: &World) -> Vec<Arc<Task>> {
     let sample = world.observer.latest();
     let listed = sample.running().filter(|view| view.ready() || view.paused);
     let tasks = listed.filter_map(|view| world.ecs.task(&view.id));
-    let mut tasks: Vec<_> = tasks.filter(|task| task.stopping().is_none()).collect();
+    tasks.filter(|task| task.stopping().is_none()).collect()
+}
+
+/// Like [`serving`], but shuffled.
+pub(crate) fn nodes(world: &World) -> Vec<Arc<Task>> {
+    let mut tasks = serving(world);
     tasks.shuffle(&mut rand::rng());
     tasks
 }

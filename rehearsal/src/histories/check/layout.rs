@@ -4,31 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::client::{Client, Error};
+use super::objects::Objects;
 use crate::ecs::task::Task;
+use crate::histories::wire::client::{Client, Error};
 use crate::observe::copies::{self, Collection};
 use crate::verdict::Failure;
 
-pub(super) const SAME: &str = "every node reports the same layout";
-pub(super) const REPLICATED: &str = "every shard has its Active replicas";
-pub(super) const APPLIED: &str = "every node applies the Raft log";
-/// The replication factor of every collection in a run.
-pub(super) const REPLICAS: usize = 3;
+pub(crate) const SAME: &str = "every node reports the same layout";
+pub(crate) const REPLICATED: &str = "every shard has its Active replicas";
+pub(crate) const APPLIED: &str = "every node applies the Raft log";
+/// The replication factor of every collection, if there are as many tasks.
+pub(crate) const REPLICAS: usize = 3;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Layout {
-    pub(super) node: String,
-    pub(super) peer: u64,
+pub(crate) struct Layout {
+    pub(crate) node: String,
+    pub(crate) peer: u64,
     commit: u64,
     pending: u64,
-    pub(super) collections: BTreeMap<String, Collection>,
-    /// Aliases, payload indexes and named vectors with their definitions, by kind, collection and name.
-    schema: BTreeMap<(&'static str, String, String), String>,
+    pub(crate) collections: BTreeMap<String, Collection>,
+    pub(crate) objects: Objects,
 }
 
 impl Layout {
     /// Reads the collections that `include` selects.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         client: &Client,
         task: &Task,
         include: &(dyn Fn(&str) -> bool + Sync),
@@ -57,9 +57,9 @@ impl Layout {
                 .get(task, &format!("/collections/{name}/cluster"))
                 .await?;
             let shards = copies::collection(&shards).ok_or_else(|| invalid(&shards))?;
-            layout.collections.insert(name.into(), shards);
             let info = client.get(task, &format!("/collections/{name}")).await?;
-            layout.add_schema(name, &info);
+            layout.objects.add_collection(name, &info, &shards);
+            layout.collections.insert(name.into(), shards);
         }
         let aliases = client.get(task, "/aliases").await?;
         for row in rows(&aliases, "aliases") {
@@ -68,60 +68,18 @@ impl Layout {
                     .and_then(Value::as_str)
                     .ok_or_else(|| invalid(row))
             };
-            let key = (
-                "alias",
-                text("collection_name")?.into(),
-                text("alias_name")?.into(),
-            );
-            layout.schema.insert(key, "present".into());
+            let (alias, collection) = (text("alias_name")?, text("collection_name")?);
+            if include(alias) {
+                layout.objects.add_alias(alias, collection);
+            }
         }
         Ok(layout)
     }
 
-    fn add_schema(&mut self, collection: &str, info: &Value) {
-        let entries = |path| {
-            info.pointer(path)
-                .and_then(Value::as_object)
-                .into_iter()
-                .flatten()
-        };
-        for (name, index) in entries("/payload_schema") {
-            let data_type = index.get("data_type").unwrap_or(index).to_string();
-            self.schema
-                .insert(("index", collection.into(), name.clone()), data_type);
-        }
-        // Without named vectors, this object holds the settings of the unnamed vector instead of vector names.
-        for (name, vector) in entries("/config/params/vectors") {
-            self.schema.insert(
-                ("vector", collection.into(), name.clone()),
-                vector.to_string(),
-            );
-        }
-    }
-
-    /// The names of all collections, shard keys, aliases, indexes and named vectors.
-    pub(super) fn names(&self) -> BTreeSet<String> {
-        let keys = self
-            .collections
-            .values()
-            .flat_map(|collection| collection.keys.values());
-        let schema = self.schema.keys().map(|(_, _, name)| name);
-        self.collections
-            .keys()
-            .chain(keys)
-            .chain(schema)
-            .cloned()
-            .collect()
-    }
-
     /// The parts of the layout that all nodes must agree on.
     fn facts(&self, nodes: &BTreeMap<u64, &str>) -> BTreeMap<String, String> {
-        let mut facts = BTreeMap::new();
-        for ((kind, collection, name), definition) in &self.schema {
-            facts.insert(format!("{kind} {name} of {collection}"), definition.clone());
-        }
+        let mut facts = self.objects.texts();
         for (name, collection) in &self.collections {
-            facts.insert(format!("collection {name}"), "present".into());
             for shard in collection.shards.keys() {
                 facts.insert(
                     format!("shard {name}/{shard}"),
@@ -161,7 +119,7 @@ fn describe(collection: &Collection, shard: u32, nodes: &BTreeMap<u64, &str>) ->
 }
 
 /// Checks that all nodes of a repaired cluster report the same healthy layout.
-pub(super) fn judge(layouts: &[Layout]) -> Result<(), Failure> {
+pub(crate) fn judge(layouts: &[Layout]) -> Result<(), Failure> {
     let nodes: BTreeMap<u64, &str> = layouts
         .iter()
         .map(|layout| (layout.peer, layout.node.as_str()))
@@ -206,7 +164,7 @@ pub(super) fn judge(layouts: &[Layout]) -> Result<(), Failure> {
                 .transfers
                 .iter()
                 .any(|transfer| transfer.shard == *shard);
-            if !healthy || moving || replicas.len() < REPLICAS {
+            if !healthy || moving || replicas.len() < REPLICAS.min(layouts.len()) {
                 let detail = format!("{name}/{shard}: {}", describe(collection, *shard, &nodes));
                 return Err(Failure::new(REPLICATED, detail));
             }
@@ -216,14 +174,14 @@ pub(super) fn judge(layouts: &[Layout]) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::observe::copies::Copy;
 
     /// Builds a single-shard collection whose replicas on peers 1, 2, … have these states.
-    pub(in super::super) fn collection(states: &[&str]) -> Collection {
+    pub(crate) fn collection(states: &[&str]) -> Collection {
         let replica = |state: &&str| Copy {
             state: (*state).into(),
             points: None,
@@ -234,11 +192,18 @@ pub(super) mod tests {
         }
     }
 
+    fn objects(info: &Value) -> Objects {
+        let mut objects = Objects::default();
+        objects.add_collection("c", info, &Collection::default());
+        objects
+    }
+
     fn cluster(states: &[&str]) -> Vec<Layout> {
         let layout = |peer| Layout {
             node: format!("t{peer}"),
             peer,
             collections: [("c".into(), collection(states))].into(),
+            objects: objects(&json!({})),
             ..Layout::default()
         };
         (1..=3).map(layout).collect()
@@ -271,7 +236,7 @@ pub(super) mod tests {
             json!({"payload_schema": {"extra": {"data_type": "integer"}}}),
             json!({"config": {"params": {"vectors": {"extra": {"size": 4}}}}}),
         ] {
-            let schema = violation(|layout| layout.add_schema("c", &info));
+            let schema = violation(|layout| layout.objects = objects(&info));
             assert!(
                 schema.detail.contains("extra of c\n  t1 reports: absent"),
                 "{schema}"

@@ -1,0 +1,347 @@
+//! Generates the steps of a history from a seed.
+//!
+//! The generator keeps a model of its own, in which every request was answered, so the steps do not depend on timing.
+//! Each history has its own mix of requests, because a fault often shows only if some kinds are rare.
+
+mod dice;
+pub(crate) mod fields;
+mod schema;
+mod writes;
+
+use self::dice::Dice;
+pub(crate) use self::schema::COLLECTIONS;
+use self::schema::{SHARD_KEYS, VECTORS};
+use self::writes::Writer;
+use super::model::request::{Change, Request, Writes};
+use super::model::{Model, Points};
+use super::step::{Protocol, Replica, Step, Via};
+
+/// How the client of one history behaves.
+#[derive(Debug, Clone, Copy)]
+struct Habits {
+    /// The number of different point ids.
+    ids: u64,
+    /// The share of writes with `wait=true`, in percent.
+    waiting: u32,
+    /// The share of requests that disregard the schema, in percent.
+    careless: u32,
+    repeats_ids: bool,
+    writes_nulls: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Everything,
+    /// Single requests, for a scenario that has its own faults and checks.
+    Requests,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Upsert,
+    ConditionalUpsert,
+    UpdateVectors,
+    DeleteVectors,
+    SetPayload,
+    OverwritePayload,
+    DeletePayload,
+    ClearPayload,
+    DeletePoints,
+    Batch,
+    Settings,
+    CreateIndex,
+    DeleteIndex,
+    CreateVector,
+    DeleteVector,
+    CreateKey,
+    DeleteKey,
+    Aliases,
+    CreateCollection,
+    DeleteCollection,
+    Promote,
+    Check,
+    Backup,
+    Stream,
+    Transfer,
+    DropReplica,
+    Crash,
+}
+
+/// Each kind with its usual weight.
+const WRITES: [(Kind, usize); 9] = [
+    (Kind::Upsert, 300),
+    (Kind::ConditionalUpsert, 60),
+    (Kind::UpdateVectors, 80),
+    (Kind::DeleteVectors, 50),
+    (Kind::SetPayload, 100),
+    (Kind::OverwritePayload, 40),
+    (Kind::DeletePayload, 50),
+    (Kind::ClearPayload, 20),
+    (Kind::DeletePoints, 80),
+];
+const OTHER_REQUESTS: [(Kind, usize); 11] = [
+    (Kind::Batch, 60),
+    (Kind::Settings, 14),
+    (Kind::CreateIndex, 16),
+    (Kind::DeleteIndex, 8),
+    (Kind::CreateVector, 12),
+    (Kind::DeleteVector, 6),
+    (Kind::CreateKey, 6),
+    (Kind::DeleteKey, 3),
+    (Kind::Aliases, 6),
+    (Kind::CreateCollection, 4),
+    (Kind::DeleteCollection, 2),
+];
+const OTHER_STEPS: [(Kind, usize); 7] = [
+    (Kind::Promote, 3),
+    (Kind::Check, 14),
+    (Kind::Backup, 2),
+    (Kind::Stream, 6),
+    (Kind::Transfer, 2),
+    (Kind::DropReplica, 1),
+    (Kind::Crash, 3),
+];
+
+pub(crate) struct Generator {
+    dice: Dice,
+    model: Model,
+    /// The start of every name of a collection or alias.
+    prefix: String,
+    weights: Vec<(Kind, usize)>,
+    habits: Habits,
+    promotions: u64,
+}
+
+impl Generator {
+    pub(crate) fn new(seed: u64, prefix: &str, scope: Scope) -> Self {
+        let mut dice = Dice::new(seed);
+        let others = OTHER_STEPS
+            .into_iter()
+            .filter(|_| scope == Scope::Everything);
+        let kinds = WRITES.into_iter().chain(OTHER_REQUESTS).chain(others);
+        let weights = kinds.map(|(kind, weight)| match kind {
+            Kind::Upsert | Kind::CreateCollection | Kind::Check => (kind, 4 * weight),
+            _ => (kind, dice.one([1, 4, 4, 8]) * weight),
+        });
+        Self {
+            weights: weights.collect(),
+            model: Model::default(),
+            prefix: prefix.into(),
+            habits: Habits {
+                ids: dice.one([20, 100, 300]),
+                waiting: dice.one([30, 70, 100]),
+                careless: dice.one([0, 5, 15]),
+                repeats_ids: dice.percent(50),
+                writes_nulls: dice.percent(60),
+            },
+            promotions: 0,
+            dice,
+        }
+    }
+
+    /// A step of this kind, unless the model has nothing to apply it to.
+    fn step(&mut self, kind: Kind) -> Option<Step> {
+        let dice = &mut self.dice;
+        let (node, millis) = (dice.below(6), dice.one([0, 5, 20, 100, 500]));
+        let mut replica = || {
+            let collection = dice.any(self.model.schema.collections.keys())?.clone();
+            Some(Replica {
+                collection,
+                shard: dice.below(6),
+                node,
+            })
+        };
+        Some(match kind {
+            Kind::Check => Step::Check,
+            Kind::Backup => Step::Backup,
+            Kind::Stream => Step::Stream {
+                replica: replica()?,
+                millis: 200 + 4 * millis,
+            },
+            Kind::Transfer => Step::Transfer {
+                replica: replica()?,
+                method: dice.one(["stream_records", "snapshot", "wal_delta"]).into(),
+            },
+            Kind::DropReplica => Step::DropReplica(replica()?),
+            Kind::Crash => Step::Crash {
+                node: dice.percent(85).then_some(node),
+                millis,
+            },
+            _ => {
+                let ordering = dice
+                    .percent(15)
+                    .then(|| dice.one(["weak", "medium", "strong"]).into());
+                let protocol = dice.one([Protocol::Rest, Protocol::RestColumns, Protocol::Grpc]);
+                let request = self.request(kind)?;
+                self.model.apply(&request);
+                Step::Send(
+                    request,
+                    Via {
+                        node,
+                        protocol,
+                        ordering,
+                    },
+                )
+            }
+        })
+    }
+
+    fn request(&mut self, kind: Kind) -> Option<Request> {
+        let (dice, schema) = (&mut self.dice, &self.model.schema);
+        let careless = dice.percent(self.habits.careless);
+        let any = format!("{}{}", self.prefix, dice.one(COLLECTIONS));
+        if kind == Kind::CreateCollection || schema.collections.is_empty() {
+            let is_free = !schema.collections.contains_key(&any);
+            return (is_free || careless)
+                .then(|| Request::CreateCollection(any, schema::collection(dice)));
+        }
+        match kind {
+            Kind::DeleteCollection => Some(Request::DeleteCollection(any)),
+            Kind::Aliases => Some(Request::Aliases(schema::aliases(
+                dice,
+                schema,
+                &self.prefix,
+                careless,
+            ))),
+            _ => {
+                let collection = dice.any(schema.collections.keys())?.clone();
+                let aliases = schema
+                    .aliases
+                    .iter()
+                    .filter(|(_, target)| **target == collection);
+                let name = match dice.any(aliases) {
+                    _ if careless && dice.percent(10) => any,
+                    Some((alias, _)) if dice.percent(30) => alias.clone(),
+                    _ => collection.clone(),
+                };
+                Some(Request::Change(
+                    name,
+                    self.change(kind, &collection, careless)?,
+                ))
+            }
+        }
+    }
+
+    fn change(&mut self, kind: Kind, name: &str, careless: bool) -> Option<Change> {
+        let (dice, collection) = (&mut self.dice, self.model.schema.collections.get(name)?);
+        // A path cannot name the unnamed vector.
+        let vector = dice.any(VECTORS.into_iter().skip(1))?.to_owned();
+        let key = dice.one(SHARD_KEYS).to_owned();
+        let has_key = collection.shards.contains_key(&Some(key.clone()));
+        let is_custom = collection.has_custom_sharding();
+        Some(match kind {
+            _ if collection.shards.is_empty() && dice.percent(50) => Change::CreateKey(key, 1),
+            Kind::Settings => Change::Settings(schema::settings(dice, collection, careless)),
+            Kind::CreateIndex => {
+                let (key, index) = schema::index(dice);
+                Change::CreateIndex(key, index)
+            }
+            Kind::DeleteIndex if careless => Change::DeleteIndex(dice.one(fields::KEYS).0.into()),
+            Kind::DeleteIndex => Change::DeleteIndex(dice.any(collection.indexes.keys())?.clone()),
+            Kind::CreateVector => {
+                let config = match collection.vectors.get(&vector).filter(|_| !careless) {
+                    Some(same) => dice.percent(20).then_some(*same)?,
+                    None => schema::vector_config(dice, &vector),
+                };
+                Change::CreateVector(vector, config)
+            }
+            Kind::DeleteVector => Change::DeleteVector(vector),
+            Kind::CreateKey if careless || (is_custom && !has_key) => {
+                Change::CreateKey(key, dice.one([1, 1, 2]))
+            }
+            Kind::DeleteKey if careless || has_key => Change::DeleteKey(key),
+            Kind::Promote if is_custom && !has_key => {
+                let single = collection.shards.iter().filter(|(_, shards)| **shards == 1);
+                let from = dice.any(single)?.0.clone()?;
+                self.promotions += 1;
+                let mut writer = Writer {
+                    dice,
+                    collection,
+                    points: &Points::new(),
+                    habits: self.habits,
+                    careless: false,
+                };
+                Change::Promote(writer.promotion(from, key, 1000 * self.promotions))
+            }
+            Kind::CreateKey | Kind::DeleteKey | Kind::Promote => return None,
+            _ => Change::Points(self.writes(kind, name, careless)?),
+        })
+    }
+
+    fn writes(&mut self, kind: Kind, name: &str, careless: bool) -> Option<Writes> {
+        let (dice, model, none) = (&mut self.dice, &self.model, Points::new());
+        let collection = model.schema.collections.get(name)?;
+        let keys = writes::keys(dice, collection, careless);
+        let targets = model.schema.route(name, keys.as_ref());
+        let points = model.points.get(targets.first()?).unwrap_or(&none);
+        let kinds = match kind {
+            Kind::Batch => dice.several(2..=5, |dice| dice.weighted(&WRITES)),
+            one => vec![Some(one)],
+        };
+        let wait = dice.percent(self.habits.waiting);
+        let mut writer = Writer {
+            dice,
+            collection,
+            points,
+            habits: self.habits,
+            careless,
+        };
+        let writes: Vec<_> = (kinds.into_iter().filter_map(|kind| writer.write(kind?))).collect();
+        (!writes.is_empty()).then_some(Writes { keys, wait, writes })
+    }
+}
+
+impl Iterator for Generator {
+    type Item = Step;
+
+    fn next(&mut self) -> Option<Step> {
+        // An upsert is possible in every state, so this ends.
+        loop {
+            let kind = self.dice.weighted(&self.weights)?;
+            if let Some(step) = self.step(kind) {
+                return Some(step);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::histories::model::Expected;
+    use crate::histories::step;
+
+    fn steps(seed: u64) -> Vec<Step> {
+        Generator::new(seed, "", Scope::Everything)
+            .take(500)
+            .collect()
+    }
+
+    #[test]
+    fn a_seed_determines_a_history_that_survives_its_file() {
+        assert_eq!(steps(1), steps(1));
+        assert_ne!(steps(1), steps(2));
+        assert_eq!(
+            step::parse(&step::format(&steps(1)).unwrap()).unwrap(),
+            steps(1)
+        );
+    }
+
+    #[test]
+    fn most_requests_are_valid_and_some_are_mistakes() {
+        let mut answers = Vec::new();
+        for seed in 0..10 {
+            let mut model = Model::default();
+            for step in steps(seed) {
+                if let Step::Send(request, _) = step {
+                    answers.push(model.apply(&request));
+                }
+            }
+        }
+        let percent =
+            |wanted| 100 * answers.iter().filter(|it| **it == wanted).count() / answers.len();
+        assert!(percent(Expected::Accepted) > 80);
+        assert!(percent(Expected::Refused) > 1);
+        assert!(answers.contains(&Expected::MissingPoint));
+    }
+}

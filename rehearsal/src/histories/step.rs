@@ -1,0 +1,75 @@
+//! The steps of a history. A history is stored as one step in JSON on each line.
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+use super::model::request::Request;
+
+/// Numbers of nodes and shards are taken modulo the number that exists, so any step is possible in any state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    Send(Request, Via),
+    /// Compares every replica with the model.
+    Check,
+    /// Requests a backup, which runs during the next steps.
+    Backup,
+    /// Reads a shard's snapshot stream so slowly that it stays open during the next steps.
+    Stream {
+        replica: Replica,
+        millis: u64,
+    },
+    /// Copies a shard over one of its replicas, during the next steps.
+    Transfer {
+        replica: Replica,
+        method: String,
+    },
+    /// Drops a replica, which the controller then creates again.
+    DropReplica(Replica),
+    /// Sends SIGKILL to one Qdrant, or to all, after a delay in which the next steps run.
+    Crash {
+        node: Option<usize>,
+        millis: u64,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    pub collection: String,
+    pub shard: usize,
+    pub node: usize,
+}
+
+/// How a request is sent.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Via {
+    pub node: usize,
+    pub protocol: Protocol,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ordering: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Protocol {
+    #[default]
+    Rest,
+    /// REST, with an upsert's points as lists of ids, vectors and payloads.
+    RestColumns,
+    Grpc,
+}
+
+pub(crate) fn format(steps: &[Step]) -> Result<String> {
+    let line = |step| Ok(serde_json::to_string(step)? + "\n");
+    steps.iter().map(line).collect()
+}
+
+/// Parses the result of [`format`], in which lines that start with `#` are comments.
+pub(crate) fn parse(text: &str) -> Result<Vec<Step>> {
+    let lines = (1..).zip(text.lines());
+    lines
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(number, line)| serde_json::from_str(line).with_context(|| format!("line {number}")))
+        .collect()
+}

@@ -1,0 +1,173 @@
+//! Generated histories of requests on a real Qdrant, compared with a model. `--seed` determines the steps, but not how
+//! they meet optimizations and faults.
+
+mod disturbances;
+mod player;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use planner::alarms::AlarmName;
+
+use self::player::{Player, Stop};
+use super::prelude::*;
+use crate::histories::generate::{Generator, Scope};
+use crate::histories::routes;
+use crate::histories::shrink::shrink;
+use crate::histories::step::{self, Step};
+
+/// The number of requests in one history.
+const REQUESTS: usize = 1000;
+/// How long a failing history is shrunk, unless `--for` is given.
+const SHRINKING: Duration = Duration::from_secs(120);
+/// The shrunk histories that have found a fault.
+const REGRESSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/histories");
+
+pub(crate) const SCENARIO: Scenario = Scenario {
+    name: "histories",
+    about: "generated requests of every kind during optimizations, backups, transfers and crashes; every replica compared with a model",
+    cases: &[
+        case!("one", |one| setup(one, 1), generated),
+        case!("three", |three| setup(three, 3), generated),
+        case!("regressions-one", |one| setup(one, 1), regressions),
+        case!("regressions-three", |three| setup(three, 3), regressions),
+    ],
+};
+
+fn setup(setup: &mut Setup, size: usize) {
+    setup.size = size;
+    setup.real = true;
+    // A crash of Qdrant is shrunk like any other failure.
+    setup.collects_violations = true;
+    // Every step has its own deadline.
+    setup.longest = Duration::from_secs(24 * 3600);
+    setup.env = vec![
+        // The steps request the backups.
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".into()),
+        ("ENTRYPOINT_BACKUP_VERIFY", "off".into()),
+        // The comparison would repair differences before a check finds them.
+        ("ENTRYPOINT_DIVERGENCE_INTERVAL", "24h".into()),
+    ];
+    setup.allowed.events = vec![
+        // The steps kill Qdrant.
+        "qdrant.exited",
+        // Crashes, transfers and changes to the schema interrupt backups.
+        "set.given_up",
+        "set.incomplete",
+        "set.part_failed",
+        "set.not_taken",
+        "set.not_lent",
+        // A collection can be deleted while the controller adds a replica.
+        "heal.failed",
+    ];
+    setup.allowed.alarms = vec![AlarmName::QdrantRestarts];
+}
+
+async fn begin(world: &World) -> Result<Player<'_>, Failure> {
+    form(world).await?;
+    world.observer.sample_every(timing::STILL / 2);
+    Ok(Player::new(world)?)
+}
+
+/// Plays `--times` histories.
+async fn generated(world: &World) -> Result<(), Failure> {
+    let mut player = begin(world).await?;
+    let leader = world.leader()?;
+    routes::check_grpc(player.application.client.grpc_types(&leader).await?)?;
+    for number in 0..world.times.unwrap_or(1) as u64 {
+        let mut requests = 0;
+        let steps = Generator::new(world.seed << 16 | number, "", Scope::Everything);
+        let steps = steps.take_while(|step| {
+            requests += usize::from(matches!(step, Step::Send(..)));
+            requests <= REQUESTS
+        });
+        let mut steps: Vec<_> = steps.collect();
+        let stop = player.play(&steps).await?;
+        world.step(player.tally.to_string());
+        if let Some(Stop {
+            played,
+            mut failure,
+        }) = stop
+        {
+            world.step(format!(
+                "Step {played} of history {number} failed: {failure}"
+            ));
+            failure.detail += &format!("\n  after {} requests", player.tally.requests);
+            steps.truncate(played);
+            let file = save_shrunk(&mut player, steps, &failure).await?;
+            failure.detail += &format!("; the steps are in {}", file.display());
+            return Err(failure);
+        }
+    }
+    Ok(())
+}
+
+async fn save_shrunk(
+    player: &mut Player<'_>,
+    steps: Vec<Step>,
+    failure: &Failure,
+) -> Result<PathBuf, Failure> {
+    let world = player.application.world;
+    // A cluster that no longer works ends the shrinking, but must not hide the failure.
+    let fails = async |steps: &[Step]| {
+        let stop = player.play(steps).await?;
+        let same = stop.filter(|stop| stop.failure.invariant == failure.invariant);
+        Ok::<_, Failure>(same.map(|stop| stop.played))
+    };
+    let shrunk = shrink(steps.clone(), world.lasting.unwrap_or(SHRINKING), fails).await;
+    let steps = shrunk.unwrap_or_else(|failure| {
+        world.step(format!("The history cannot be shrunk: {failure}"));
+        steps
+    });
+    world.step(format!("Shrunk to {} steps", steps.len()));
+    let name = format!("history-{}-on-{}.jsonl", world.seed, world.size());
+    let file = std::env::temp_dir().join(name);
+    let text = format!("# {}\n{}", failure.invariant, step::format(&steps)?);
+    std::fs::write(&file, text).context("save the history")?;
+    Ok(file)
+}
+
+/// Plays each saved history, or those whose name contains `--fault`, `--times` times.
+async fn regressions(world: &World) -> Result<(), Failure> {
+    let mut player = begin(world).await?;
+    let filter = world.fault_filter.as_deref().unwrap_or_default();
+    let (mut saved, mut failures) = (saved()?, Vec::new());
+    saved.retain(|(name, _)| name.contains(filter));
+    if saved.is_empty() {
+        return Err(anyhow::anyhow!("no saved history has `{filter}` in its name").into());
+    }
+    for (name, steps) in saved {
+        for _ in 0..world.times.unwrap_or(1) {
+            if let Some(Stop { played, failure }) = player.play(&steps).await? {
+                failures.push(format!("\n{name}, step {played}: {failure}"));
+                break;
+            }
+        }
+    }
+    world.step(player.tally.to_string());
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new("no fault comes back", failures.concat())),
+    }
+}
+
+fn saved() -> anyhow::Result<Vec<(String, Vec<Step>)>> {
+    let read = |file: &Path| step::parse(&std::fs::read_to_string(file)?);
+    let mut saved = Vec::new();
+    for entry in std::fs::read_dir(REGRESSIONS).context("list the saved histories")? {
+        let entry = entry.context("list the saved histories")?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let steps = read(&entry.path()).with_context(|| format!("read {name}"))?;
+        saved.push((name, steps));
+    }
+    saved.sort_by(|left, right| left.0.cmp(&right.0));
+    Ok(saved)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_saved_histories_are_readable() {
+        assert_ne!(super::saved().unwrap(), []);
+    }
+}

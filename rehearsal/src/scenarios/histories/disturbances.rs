@@ -1,0 +1,209 @@
+//! What goes on while the requests of a history are sent: backups, snapshot streams, transfers and crashes.
+
+use reqwest::Method;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::player::Tally;
+use crate::histories::application::Application;
+use crate::histories::check::layout::Layout;
+use crate::histories::check::unserved;
+use crate::histories::step::{Replica, Step};
+use crate::histories::wire::client::{self, Error};
+use crate::scenarios::prelude::*;
+use crate::world::backups;
+
+#[derive(Default)]
+pub(super) struct Disturbances {
+    streams: JoinSet<()>,
+    /// The crashes since the cluster was last seen healthy.
+    crashes: JoinSet<()>,
+}
+
+/// A replica that exists, and the layout that its node reports.
+struct Located {
+    task: Arc<Task>,
+    layout: Layout,
+    shard: u32,
+}
+
+impl Disturbances {
+    /// Whether a crash can explain a request without an answer.
+    pub(super) fn is_crashing(&self) -> bool {
+        !self.crashes.is_empty()
+    }
+
+    /// Waits until the pending crashes have happened and all nodes are back.
+    pub(super) async fn recover(&mut self, application: &Application<'_>) -> Result<(), Failure> {
+        if self.is_crashing() {
+            std::mem::take(&mut self.crashes).join_all().await;
+            settled(application.world).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn end(&mut self, application: &Application<'_>) -> Result<(), Failure> {
+        self.streams.shutdown().await;
+        self.recover(application).await
+    }
+
+    /// Starts a disturbance. It is skipped if the cluster cannot take it at the moment, and then not counted.
+    pub(super) async fn begin(
+        &mut self,
+        application: &Application<'_>,
+        step: &Step,
+        tally: &mut Tally,
+    ) -> Result<(), Failure> {
+        let (count, begun) = match step {
+            Step::Send(..) | Step::Check => return Ok(()),
+            Step::Crash { node, millis } => {
+                self.crash(application, *node, Duration::from_millis(*millis))
+                    .await?;
+                (&mut tally.crashes, Ok(true))
+            }
+            Step::Backup => (&mut tally.backups, back_up(application).await),
+            Step::Stream { replica, millis } => {
+                let time = Duration::from_millis(*millis);
+                (
+                    &mut tally.streams,
+                    self.stream(application, replica, time).await,
+                )
+            }
+            Step::Transfer { replica, method } => (
+                &mut tally.transfers,
+                change_replica(application, replica, Some(method)).await,
+            ),
+            Step::DropReplica(replica) => (
+                &mut tally.transfers,
+                change_replica(application, replica, None).await,
+            ),
+        };
+        match begun {
+            Ok(begun) => *count += usize::from(begun),
+            Err(Error::Refused(..)) => {}
+            Err(_) if self.is_crashing() => {}
+            Err(error) => return Err(unserved(error)),
+        }
+        Ok(())
+    }
+
+    /// Lets the previous crash end first, because the entrypoint gives up on a Qdrant that keeps exiting.
+    async fn crash(
+        &mut self,
+        application: &Application<'_>,
+        node: Option<usize>,
+        delay: Duration,
+    ) -> Result<(), Failure> {
+        self.recover(application).await?;
+        let mut tasks = application.world.ecs.running();
+        if let Some(node) = node {
+            tasks = tasks.into_iter().cycle().skip(node).take(1).collect();
+        }
+        let victims: Vec<_> = tasks.iter().collect();
+        (application.world).fault(&victims, format!("kill -9 of Qdrant in {delay:?}"));
+        self.crashes.spawn(async move {
+            tokio::time::sleep(delay).await;
+            tasks.iter().for_each(|task| task.crash());
+        });
+        Ok(())
+    }
+
+    async fn stream(
+        &mut self,
+        application: &Application<'_>,
+        replica: &Replica,
+        time: Duration,
+    ) -> Result<bool, Error> {
+        let Some(Located { task, shard, .. }) = locate(application, replica).await? else {
+            return Ok(false);
+        };
+        let path = format!(
+            "/collections/{}/shards/{shard}/snapshot",
+            replica.collection
+        );
+        let request = application.client.request(&task, Method::GET, &path);
+        self.streams.spawn(async move {
+            // The stream is held without being read. How it ends does not matter: later steps may delete its shard.
+            let _response = request.send().await;
+            tokio::time::sleep(time).await;
+        });
+        Ok(true)
+    }
+}
+
+/// Requests a backup, unless an earlier request is still waiting.
+async fn back_up(application: &Application<'_>) -> Result<bool, Error> {
+    let Some(task) = client::serving(application.world).pop() else {
+        return Ok(false);
+    };
+    match backups::ask(&task, None)
+        .await
+        .map_err(|error| format!("{error:#}"))
+    {
+        Ok(_) => Ok(true),
+        Err(why) if why.contains("returned 409") => Ok(false),
+        Err(why) => Err(Error::Failed("request a backup".into(), why)),
+    }
+}
+
+async fn locate(
+    application: &Application<'_>,
+    replica: &Replica,
+) -> Result<Option<Located>, Error> {
+    let nodes = client::serving(application.world);
+    let Some(task) = nodes.into_iter().cycle().nth(replica.node) else {
+        return Ok(None);
+    };
+    let name = &replica.collection;
+    let layout = Layout::read(&application.client, &task, &|other| other == name).await?;
+    let shards = layout
+        .collections
+        .values()
+        .flat_map(|collection| &collection.shards);
+    let local =
+        shards.filter(|(_, replicas)| replicas.get(&layout.peer).is_some_and(|it| it.active()));
+    let shard = local.map(|(shard, _)| *shard).cycle().nth(replica.shard);
+    Ok(shard.map(|shard| Located {
+        task,
+        layout,
+        shard,
+    }))
+}
+
+/// Overwrites a replica by a transfer with this method, or drops it. All replicas of the shard must be Active.
+async fn change_replica(
+    application: &Application<'_>,
+    replica: &Replica,
+    method: Option<&str>,
+) -> Result<bool, Error> {
+    let Some(Located {
+        task,
+        layout,
+        shard,
+    }) = locate(application, replica).await?
+    else {
+        return Ok(false);
+    };
+    let replicas = layout
+        .collections
+        .values()
+        .filter_map(|it| it.shards.get(&shard))
+        .flatten();
+    let active: Vec<u64> = replicas
+        .filter(|(_, it)| it.active())
+        .map(|(peer, _)| *peer)
+        .collect();
+    let source = active.iter().find(|peer| **peer != layout.peer);
+    let Some(source) = source.filter(|_| active.len() == application.world.size()) else {
+        return Ok(false);
+    };
+    let body = match method {
+        Some(method) => json!({"replicate_shard": {
+            "shard_id": shard, "from_peer_id": source, "to_peer_id": layout.peer, "method": method,
+        }}),
+        None => json!({"drop_replica": {"shard_id": shard, "peer_id": layout.peer}}),
+    };
+    let path = format!("/collections/{}/cluster", replica.collection);
+    application.client.post(&task, &path, &body).await?;
+    Ok(true)
+}
