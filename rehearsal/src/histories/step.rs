@@ -14,7 +14,7 @@ pub(crate) enum Step {
     Check,
     /// Requests a backup, which runs during the next steps.
     Backup,
-    /// Reads a shard's snapshot stream so slowly that it stays open during the next steps.
+    /// Opens a shard's snapshot stream, and stops reading it during the next steps.
     Stream {
         replica: Replica,
         millis: u64,

@@ -48,6 +48,7 @@ fn setup(setup: &mut Setup, size: usize) {
         // The comparison would repair differences before a check finds them.
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "24h".into()),
     ];
+    setup.without_write_log();
     setup.allowed.events = vec![
         // The steps kill Qdrant.
         "qdrant.exited",

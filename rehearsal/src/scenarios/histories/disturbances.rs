@@ -1,5 +1,8 @@
 //! What goes on while the requests of a history are sent: backups, snapshot streams, transfers and crashes.
 
+use std::ops::Range;
+
+use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -8,10 +11,20 @@ use super::player::Tally;
 use crate::histories::application::Application;
 use crate::histories::check::layout::Layout;
 use crate::histories::check::unserved;
+use crate::histories::model::Model;
+use crate::histories::model::point::{Payload, Point};
+use crate::histories::model::request::{Change, Edit, Keys, Request, Selector, Write, Writes};
 use crate::histories::step::{Replica, Step};
 use crate::histories::wire::client::{self, Error};
 use crate::scenarios::prelude::*;
 use crate::world::backups;
+
+/// How long a step waits for the first bytes of a stream.
+const OPENING: Duration = Duration::from_secs(2);
+/// Ids that the generator does not use.
+const BALLAST_IDS: Range<u64> = 900..904;
+const BALLAST_BLOCK: usize = 128 << 10;
+const BALLAST_BLOCKS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Disturbances {
@@ -108,6 +121,7 @@ impl Disturbances {
         Ok(())
     }
 
+    /// Opens a snapshot stream, and holds it for a while without reading more.
     async fn stream(
         &mut self,
         application: &Application<'_>,
@@ -117,18 +131,44 @@ impl Disturbances {
         let Some(Located { task, shard, .. }) = locate(application, replica).await? else {
             return Ok(false);
         };
-        let path = format!(
-            "/collections/{}/shards/{shard}/snapshot",
-            replica.collection
-        );
-        let request = application.client.request(&task, Method::GET, &path);
+        let name = &replica.collection;
+        let path = format!("/collections/{name}/shards/{shard}/snapshot");
+        let open = async {
+            let request = application.client.request(&task, Method::GET, &path);
+            let mut response = request.send().await?.error_for_status()?;
+            response.chunk().await.map(|_| response)
+        };
+        // A shard may be busy with an earlier stream, or be replaced by a transfer.
+        let Ok(Ok(response)) = tokio::time::timeout(OPENING, open).await else {
+            return Ok(false);
+        };
         self.streams.spawn(async move {
-            // The stream is held without being read. How it ends does not matter: later steps may delete its shard.
-            let _response = request.send().await;
             tokio::time::sleep(time).await;
+            drop(response);
         });
         Ok(true)
     }
+}
+
+/// Writes and deletes large points. Their bytes stay in the segments, so that a snapshot exceeds the buffers of its
+/// stream, and a client that stops reading keeps the segments frozen.
+pub(super) fn ballast(model: &Model, collection: &str) -> Option<Request> {
+    let mut targets = model.schema.targets();
+    let target = targets.find(|target| target.collection == collection)?;
+    // The block is longer than what Qdrant's compression looks back.
+    let block = Alphanumeric.sample_string(&mut rand::rng(), BALLAST_BLOCK);
+    let point = Point {
+        payload: Payload::from_iter([("x".into(), block.repeat(BALLAST_BLOCKS).into())]),
+        ..Point::default()
+    };
+    let upsert = Write::upsert(BALLAST_IDS.map(|id| (id, point.clone())).collect());
+    let delete = Write::Edit(Selector::Ids(BALLAST_IDS.collect()), Edit::Delete);
+    let writes = Writes {
+        keys: target.key.map(Keys::One),
+        wait: true,
+        writes: vec![upsert, delete],
+    };
+    Some(Request::Change(target.collection, Change::Points(writes)))
 }
 
 /// Requests a backup, unless an earlier request is still waiting.

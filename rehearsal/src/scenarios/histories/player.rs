@@ -1,12 +1,15 @@
 //! Plays the steps of a history, one after another, until the cluster differs from the model.
 
-use super::disturbances::Disturbances;
+use super::disturbances::{Disturbances, ballast};
 use crate::histories::application::{Answer, Application};
 use crate::histories::check::unserved;
 use crate::histories::model::request::{Change, Request};
-use crate::histories::step::Step;
+use crate::histories::step::{Step, Via};
 use crate::lock;
 use crate::scenarios::prelude::*;
+
+/// A stream that lasts this long gets enough data to stall.
+const STALLING_MILLIS: u64 = 500;
 
 pub(super) struct Player<'w> {
     pub(super) application: Application<'w>,
@@ -79,20 +82,28 @@ impl<'w> Player<'w> {
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), Failure> {
-        let (request, via) = match step {
-            Step::Send(request, via) => (request, via),
-            Step::Check => return self.check().await,
-            other => {
-                return self
-                    .disturbances
-                    .begin(&self.application, other, &mut self.tally)
-                    .await;
+        match step {
+            Step::Send(request, via) => {
+                self.tally.requests += 1;
+                return self.send(request, via).await;
             }
-        };
+            Step::Check => return self.check().await,
+            Step::Stream { replica, millis } if *millis >= STALLING_MILLIS => {
+                let request = ballast(lock(&self.application.history).model(), &replica.collection);
+                if let Some(request) = request {
+                    self.send(&request, &Via::default()).await?;
+                }
+            }
+            _ => {}
+        }
+        let (application, tally) = (&self.application, &mut self.tally);
+        self.disturbances.begin(application, step, tally).await
+    }
+
+    async fn send(&mut self, request: &Request, via: &Via) -> Result<(), Failure> {
         if matches!(request, Request::Change(_, Change::Promote(_))) {
             self.disturbances.recover(&self.application).await?;
         }
-        self.tally.requests += 1;
         match self.application.send(request, via).await? {
             Answer::AsExpected => Ok(()),
             Answer::Unknown(_) if self.disturbances.is_crashing() => {
