@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
 /// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
-const EFFECTS_IF_MISSING: [(&str, &str); 28] = [
+const EFFECTS_IF_MISSING: [(&str, &str); 32] = [
     (
         "no-accidental-founder",
         "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
