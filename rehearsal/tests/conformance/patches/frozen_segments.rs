@@ -110,7 +110,7 @@ async fn any_kind_of_vector_can_be_added_to_an_indexed_segment(lab: Lab) {
     let kinds = [
         ("bytes", "datatype", json!("uint8"), json!([1])),
         ("halves", "datatype", json!("float16"), json!([1])),
-        ("rows", "multivector_config", multi, json!([[1], [2]])),
+        ("rows", "multivector_config", multi, json!([[1], [2], [3]])),
     ];
     for (name, setting, value, vector) in &kinds {
         let mut config = dense(1);
@@ -188,10 +188,8 @@ async fn a_stream_lacks_a_vector_and_an_index_deleted_during_an_optimization(lab
     let source = json!({"location": location});
     recover(&node, 0, source).await.result();
     assert_usable(&node, "b", json!([1, 1])).await;
-    for segment in segments(&node) {
-        let indexes = std::fs::read_to_string(segment.join("payload_index/config.json")).unwrap();
-        assert!(!indexes.contains("integer"), "{indexes}");
-    }
+    let info = node.get("/collections/c").await.result();
+    assert_eq!(info["payload_schema"], json!({}));
 }
 
 async fn a_deleted_index_is_not_listed_during_a_snapshot(lab: Lab) {
