@@ -179,12 +179,14 @@ const TIMEOUTS: ordering::Ordering = ordering::Ordering {
     left_out: None,
     timeouts: 2,
     change: None,
+    partition: false,
 };
 
 const FAILOVER: ordering::Ordering = ordering::Ordering {
     left_out: None,
     timeouts: 0,
     change: Some(ordering::Change::Failover),
+    partition: false,
 };
 
 const SWITCH: ordering::Ordering = ordering::Ordering {
@@ -192,9 +194,16 @@ const SWITCH: ordering::Ordering = ordering::Ordering {
     ..FAILOVER
 };
 
+fn partitioned(setting: ordering::Ordering) -> ordering::Ordering {
+    ordering::Ordering {
+        partition: true,
+        ..setting
+    }
+}
+
 #[test]
 fn ordered_writes_leave_all_replicas_equal() {
-    for setting in [TIMEOUTS, FAILOVER, SWITCH] {
+    for setting in [TIMEOUTS, FAILOVER, SWITCH].map(partitioned) {
         match ordering::search(setting) {
             Ok(worlds) => println!("{setting:?}: {worlds} states"),
             Err(found) => panic!("{setting:?}: {found}"),
@@ -212,6 +221,7 @@ fn every_rule_of_ordered_writes_is_needed() {
         (Rule::Terms, FAILOVER),
         (Rule::TicketPerFirstReplica, FAILOVER),
         (Rule::ForwardsAreFenced, FAILOVER),
+        (Rule::QuorumLossEndsWrites, partitioned(FAILOVER)),
         (Rule::RerouteEndsTheTerm, SWITCH),
     ] {
         let left_out = Some(rule);

@@ -1,8 +1,9 @@
 //! A model of the patch `ordered-writes`: two writes to one point on three replicas. The *first replica*, which orders
 //! the shard's writes, changes and changes back, and requests arrive late or twice.
 //!
-//! The node that received a write from the client retries until it is acknowledged. The other files of this model
-//! check that a transfer loses no write, so a rebuild is a single step here.
+//! The node that received a write from the client retries until it is acknowledged, or is partitioned for so long
+//! that the client goes on to the second write. The other files of this model check that a transfer loses no write, so
+//! a rebuild is a single step here.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -14,7 +15,7 @@ use crate::few::Few;
 
 pub const REPLICAS_AGREE: &str = "all Active replicas hold the same value";
 pub const LATER_WRITE_STAYS: &str =
-    "a write that starts after another was acknowledged is never overwritten by it";
+    "a write that starts after another was acknowledged or abandoned is never overwritten by it";
 const REBUILT: &str = "both writes are acknowledged after the last Raft entry";
 
 const NODES: usize = 3;
@@ -52,6 +53,8 @@ pub enum Rule {
     ForwardsAreFenced,
     /// A write that was first sent to another ordering replica is ordered in a term from after that change.
     RerouteEndsTheTerm,
+    /// A node that has lost its quorum no longer sends the writes of its clients.
+    QuorumLossEndsWrites,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +63,8 @@ pub struct Ordering {
     /// The number of times that the ordering replica may time out while waiting for responses.
     pub timeouts: u8,
     pub change: Option<Change>,
+    /// The node that has received the first write may be partitioned, and then sees no disconnect.
+    pub partition: bool,
 }
 
 /// A Raft log index, and a counter within that index.
@@ -102,9 +107,11 @@ pub struct World {
     /// The Raft index that each write's sender had applied at its latest request.
     sent_at: [Option<u8>; 2],
     acknowledged: [bool; 2],
-    /// The second write started after the first was acknowledged.
+    /// The client has stopped waiting for the first write, whose node is partitioned.
+    abandoned: bool,
+    /// The second write started after the first was acknowledged or abandoned.
     sequential: bool,
-    /// Never removed, because each can arrive repeatedly.
+    /// Each can arrive repeatedly, unless its write is abandoned.
     forwards: BTreeSet<Forward>,
     /// Replication requests as (sender, receiver, write, term), sorted, with one entry per attempt.
     in_flight: Vec<(usize, usize, usize, Term)>,
@@ -121,6 +128,7 @@ pub enum Step {
     Complete { node: usize, write: usize },
     Fail { node: usize, write: usize },
     Acknowledge(usize),
+    Abandon,
 }
 
 fn first(applied: u8) -> usize {
@@ -171,9 +179,10 @@ impl Ordering {
             }
             Step::Forward { write, applied } => {
                 let new = Some(applied) > world.sent_at[write] && !world.acknowledged[write];
-                new.then_some(())?;
+                let ended = write == 0 && world.abandoned && self.keeps(Rule::QuorumLossEndsWrites);
+                (new && !ended).then_some(())?;
                 if write == 1 && world.sent_at[1].is_none() {
-                    world.sequential = world.acknowledged[0];
+                    world.sequential = world.acknowledged[0] || world.abandoned;
                 }
                 let rerouted = world.sent_at[write].replace(applied).is_some();
                 world.forwards.insert(Forward {
@@ -215,6 +224,15 @@ impl Ordering {
                 (completed.contains(&self.ticket(write, applied)))
                     .then(|| world.acknowledged[write] = true)
             }
+            Step::Abandon => {
+                let waits = world.sent_at[0].is_some() && !world.acknowledged[0];
+                (self.partition && waits && world.sent_at[1].is_none()).then_some(())?;
+                world.abandoned = true;
+                // A request in transit expires, but an ordering replica that has begun the write may repeat it.
+                let terms = world.nodes.each_ref().map(|node| node.term);
+                (world.forwards).retain(|it| terms[first(it.applied)] > (it.applied, 0));
+                Some(())
+            }
         }
     }
 
@@ -245,6 +263,10 @@ impl Ordering {
             };
             (round <= self.timeouts + 1).then_some(())?;
             (node.term, node.owns_term) = ((node.applied, round), true);
+        }
+        if write == 1 && world.abandoned {
+            // The abandoned write keeps its lock for as long as it is repeated.
+            (world.forwards).retain(|earlier| earlier.write == 1 || first(earlier.applied) != at);
         }
         node.value = Some(write);
         node.running[write] = Some(Attempt {
@@ -317,7 +339,7 @@ impl Model for Ordering {
     }
 
     fn actions(&self, world: &World, steps: &mut Vec<Step>) {
-        steps.push(Step::Commit);
+        steps.extend([Step::Commit, Step::Abandon]);
         steps.extend((0..NODES).map(Step::Apply));
         for write in 0..2 {
             steps.push(Step::Acknowledge(write));
