@@ -302,6 +302,8 @@ pub(super) const FOUNDER_SLEEPS: Scenario = Scenario {
 
 fn founder_sleeps_setup(setup: &mut Setup) {
     setup.at_least = 3;
+    // The freeze can interrupt the write of the claim.
+    setup.allowed.events = vec!["action.failed", "store.lost"];
     // The frozen task does not answer probes, and finds on resuming that it has held its claim for too long.
     setup.allowed.alarms = vec![AlarmName::NodeUnreadable, AlarmName::FoundingFails];
 }

@@ -144,9 +144,16 @@ impl World {
             return Ok(());
         }
         let detail = format!("before {before:?}, after {after:?}");
-        Err(Failure::new(
-            "the same cluster restarts from its disks",
-            detail,
-        ))
+        // A sample lacks the identity of a Qdrant that was too slow to answer the observer.
+        let may_be_same = after.len() == before.len()
+            && after.iter().zip(before).all(|(now, then)| {
+                now.0 == then.0
+                    && now.1.zip(then.1).is_none_or(|(now, then)| now == then)
+                    && (now.2.is_none() || then.2.is_none() || now.2 == then.2)
+            });
+        Err(match may_be_same {
+            true => Failure::late("every Qdrant answers the observer", detail),
+            false => Failure::new("the same cluster restarts from its disks", detail),
+        })
     }
 }
