@@ -80,11 +80,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "a-person-chooses",
-            setup: |choice| {
-                setup(choice);
-                choice.allowed.events.push("restore.asked");
-                choice.allowed.alarms.push(AlarmName::RestoreFails);
-            },
+            setup,
             run: |world| Box::pin(operator_chooses(world)),
         },
     ],
