@@ -67,6 +67,12 @@ fn lost_claim(lost: &mut Setup) {
 fn real(real: &mut Setup) {
     crash_loop(real);
     real.real = true;
+    // The panics on the corrupt segment, on the corrupt configuration and on the harmful entry.
+    real.allowed.crashes.extend([
+        "Failed to load local shard",
+        "Can't read collection config",
+        "lib/collection/src/config.rs",
+    ]);
     real.allowed
         .events
         .extend(["restore.replaced", "restore.done", "restore.waits"]);

@@ -32,9 +32,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         "raft-state-missing", setup, lose_raft_state, "raft_state.json is missing";
         "shard-not-loaded", setup, leave_shards_uninitialized, "";
         "layout", real, list_a_replica_as_dead, "replica states differ from";
-        "aliases", real, |disk| empty(disk, "aliases/data.json"), "";
-        "collection-config", real, |disk| empty(disk, "collections/points/config.json"), "";
-        "replica-state", real, |disk| empty(disk, "collections/points/0/replica_state.json"), "";
+        "aliases", crashing, |disk| empty(disk, "aliases/data.json"), "";
+        "collection-config", crashing, |disk| empty(disk, "collections/points/config.json"), "";
+        "replica-state", crashing, |disk| empty(disk, "collections/points/0/replica_state.json"), "";
     ],
 };
 
@@ -54,6 +54,14 @@ fn setup(setup: &mut Setup) {
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;
+}
+
+/// The setup for cases that empty a file without which Qdrant cannot start.
+fn crashing(crashing: &mut Setup) {
+    real(crashing);
+    super::qdrant_faults::allow_crash_loop(crashing);
+    let crashes = ["exited with code 1 ", "EOF while parsing a value"];
+    crashing.allowed.crashes.extend(crashes);
 }
 
 fn allow_recovery_mode(allowed: &mut Setup) {
