@@ -426,9 +426,11 @@ pub(super) async fn restored_within(
         let controller = backup.manifest.as_ref().map(|it| &it.provenance.controller);
         backup.id > from && controller.is_some_and(|controller| controller.0 == FOLDED)
     };
-    let folds = finished(world)?.into_iter().filter(is_later_fold);
-    let mut right = folds.map(|fold| fold.id).chain([from]);
-    if !right.any(|id| id.to_string() == restored_backup) {
+    let is_restored = |id: BackupId| id.to_string() == restored_backup;
+    // The store is read only for a fold, because a case may have left an invalid manifest in it.
+    let is_right = is_restored(from)
+        || (finished(world)?.into_iter()).any(|it| is_later_fold(&it) && is_restored(it.id));
+    if !is_right {
         let detail = format!("backup {restored_backup:?} was restored, not {from}");
         return Err(Failure::new("the right backup is restored", detail));
     }
