@@ -27,7 +27,7 @@ const RECOVERY_KEY: &str = "entrypoint.restore";
 /// Also the field of a collection's metadata that holds the token of the manual restore that is loading it.
 const JOB_KEY: &str = "entrypoint.restore_job";
 
-/// Set on the node that founds a cluster for a disaster recovery, which serves clients before it has the record.
+/// Set on a node that starts during a disaster recovery, which can serve clients before it has the record.
 const EXPECTS_RECOVERY_VARIABLE: &str = "QDRANT_EXPECTS_RECOVERY";
 
 /// How long a request waits for a closed name to open. An alias takes the place of a collection within this time.
