@@ -55,17 +55,20 @@ pub(crate) struct Args {
     pub repeat: u16,
     /// How many tasks `kill-any` kills [default: 3] and `thousand` replaces [default: 12]; how many
     /// collections `random-collections` has [default: 20], `bench-many` [default: 300] and `bench-idle` [default: 1];
-    /// how many days `recoveries/daily-keys` lasts [default: 12]; how many minutes of writes `bench-log` adds [default: 0]
+    /// how many days `recoveries/daily-keys` lasts [default: 12]; how many minutes of writes `bench-log` adds [default: 0];
+    /// how many `histories` are played [default: 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=3000))]
     pub times: Option<u16>,
     /// Number of faults that `chaos` injects
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub faults: u16,
-    /// Restrict `chaos` to faults whose name contains this text: `Damage`, `Deploy`, `Frozen`, `Leader`
+    /// Restrict `chaos` to faults whose name contains this text: `Damage`, `Deploy`, `Frozen`, `Leader`; likewise
+    /// the saved `histories`
     #[arg(long = "fault", value_name = "TEXT")]
     pub fault_filter: Option<String>,
     /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`; the length of a window
-    /// at rest in `bench-idle` and `bench-rollout`, and of each window in `bench-verification`
+    /// at rest in `bench-idle` and `bench-rollout`, and of each window in `bench-verification`; how long `histories`
+    /// shrinks a failure
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
     /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout` and `bench-verification`

@@ -117,9 +117,15 @@ mod tests {
     use crate::scenarios::ALL;
     use crate::verdict::FailureKind::{self, MissedDeadline, Violation};
 
+    fn parsed(line: impl ToString) -> Line {
+        parse(1, &line.to_string()).unwrap()
+    }
+
     fn failure(allowed: &Allowed, line: impl ToString) -> Option<FailureKind> {
-        let line = parse(1, &line.to_string()).unwrap();
-        allowed.check(&line).err().map(|failure| failure.kind)
+        allowed
+            .check(&parsed(line))
+            .err()
+            .map(|failure| failure.kind)
     }
 
     fn events(events: &[&'static str]) -> Allowed {

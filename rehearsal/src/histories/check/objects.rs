@@ -155,8 +155,8 @@ mod tests {
 
     fn difference(change: impl Fn(&mut Value)) -> Option<String> {
         let settings = json!({"hnsw_config": {"m": 4}, "vectors": {"v": {"on_disk": true}}});
-        let settings = collection(Change::Settings(serde_json::from_value(settings).unwrap()));
-        let schema = Schema::default().after(&create("c")).unwrap();
+        let settings = collection(Change::Settings(settings.as_object()?.clone()));
+        let schema = Schema::default().after(&create("c"))?;
         let vector = json!({"size": 1, "distance": "Dot", "on_disk": true});
         let mut info = json!({"config": {
             "params": {"vectors": {"v": vector}},
@@ -165,7 +165,7 @@ mod tests {
         change(&mut info);
         let mut objects = Objects::default();
         objects.add_collection("c", &info, &shards(&["Active"]));
-        objects.difference(&schema.after(&settings).unwrap())
+        objects.difference(&schema.after(&settings)?)
     }
 
     #[test]
