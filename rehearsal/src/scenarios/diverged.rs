@@ -257,17 +257,23 @@ async fn restart(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
         .await
 }
 
-/// Waits until the divergence alarm clears on all tasks, and checks that it stays clear.
+/// Waits until the divergence alarm clears on all tasks, and checks that it stays clear. A repair's alarm follows its
+/// writes, so a short time without one does not count.
 async fn nothing_differs(world: &World) -> Result<(), Failure> {
+    let mut clear_since = None;
+    let is_clear = |sample: &Sample| {
+        if let Some(alarm) = divergence(sample) {
+            clear_since = None;
+            bail!(alarm);
+        }
+        let seconds = sample.at - *clear_since.get_or_insert(sample.at);
+        if seconds < timing::WATCH.as_secs_f64() / 3.0 {
+            bail!("the alarm has only just cleared");
+        }
+        Ok(())
+    };
     world
-        .until(
-            "no divergence",
-            DIVERGENCE_TIMEOUT,
-            |sample| match divergence(sample) {
-                None => Ok(()),
-                Some(alarm) => bail!(alarm),
-            },
-        )
+        .until("no divergence", DIVERGENCE_TIMEOUT, is_clear)
         .await
         .map_err(|late| late.violates("replicas converge"))?;
     world

@@ -22,6 +22,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |setup| {
                 super::repairing::setup(setup);
                 setup.env.push(("ENTRYPOINT_CANARY", "10s".to_owned()));
+                // A canary can get a replica on the killed peer just before its removal, which Qdrant then refuses.
+                setup.allowed.events.push("heal.failed");
             },
             run: |world| Box::pin(run(world)),
         },

@@ -31,7 +31,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         case!("killed", setup, killed),
         case!("sources-die", four_tasks, sources_die),
-        case!("source-first", with_deaths, source_first),
+        case!("source-first", setup, source_first),
         case!("one-by-one", without_quorum, one_by_one),
         case!("revived", logged_transfers, revived),
         case!("unacknowledged", real_partitions, unacknowledged),
@@ -68,16 +68,13 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()),
     ];
     setup.allowed.events.extend(["set.incomplete", "log.waits"]);
-}
-
-/// For cases in which single tasks end. The clients do not repeat a failed write, so it may stay on only some replicas.
-fn with_deaths(deaths: &mut Setup) {
-    setup(deaths);
-    deaths.allowed.events.extend(super::diverged::EVENTS);
+    // The clients abandon a write that is slow or still in flight at the end, so it may stay on only some replicas.
+    setup.allowed.events.extend(super::diverged::EVENTS);
+    setup.allowed.alarms.push(AlarmName::CopiesDiverged);
 }
 
 fn rolling(rolling: &mut Setup) {
-    with_deaths(rolling);
+    setup(rolling);
     rolling
         .allowed
         .events
@@ -85,7 +82,7 @@ fn rolling(rolling: &mut Setup) {
 }
 
 fn without_quorum(minority: &mut Setup) {
-    with_deaths(minority);
+    setup(minority);
     minority.allowed.alarms.push(AlarmName::QuorumLost);
 }
 
@@ -103,7 +100,7 @@ fn with_poison(poisoned: &mut Setup) {
 }
 
 fn four_tasks(four: &mut Setup) {
-    with_deaths(four);
+    setup(four);
     four.size = 4;
 }
 
@@ -114,7 +111,7 @@ fn one_replica(one: &mut Setup) {
 }
 
 fn partitions(network: &mut Setup) {
-    with_deaths(network);
+    setup(network);
     network.breakable_network = true;
     network.allowed.events.extend(super::returns::EVENTS);
     network.allowed.alarms.extend(super::returns::ALARMS);
@@ -145,7 +142,7 @@ fn real(real: &mut Setup) {
 }
 
 fn real_kills(kills: &mut Setup) {
-    with_deaths(kills);
+    setup(kills);
     kills.real = true;
     kills.allowed.events.push("qdrant.exited");
 }

@@ -173,13 +173,12 @@ impl<'w> Shard<'w> {
         &self,
         mut expected: Versions,
     ) -> Result<(), Failure> {
-        let mut idle = expected.clone();
-        idle.retain(|id, _| !BUSY.contains(id));
+        let before = expected.clone();
         let stop = AtomicBool::new(false);
         let repair = async {
             self.alarm(|text| text.contains("disagrees with the majority on"))
                 .await?;
-            self.until_repaired(&idle).await?;
+            self.until_repaired(&before).await?;
             nothing_differs(self.world).await?;
             stop.store(true, Ordering::Relaxed);
             Ok(())
@@ -202,6 +201,8 @@ impl<'w> Shard<'w> {
     /// Waits until each replica holds these point versions. The alarm may clear prematurely once, because a comparison
     /// that was already running when the replicas were corrupted finds only some of the differences.
     pub(super) async fn until_repaired(&self, expected: &Versions) -> Result<(), Failure> {
+        let mut expected = expected.clone();
+        expected.retain(|id, _| !BUSY.contains(id));
         let mut ids: BTreeSet<u64> = POINTS.chain(expected.keys().copied()).collect();
         ids.retain(|id| !BUSY.contains(id));
         let path = format!("/collections/{COLLECTION}/shards/0/points");
@@ -209,7 +210,11 @@ impl<'w> Shard<'w> {
         eventually("the points are repaired", async || {
             for task in &self.holders {
                 let held = versions(&self.direct.post(&host(task), &path, &request).await?);
-                ensure!(held.as_ref() == Some(expected), "{}: {held:?}", task.name());
+                ensure!(
+                    held.as_ref() == Some(&expected),
+                    "{}: {held:?}",
+                    task.name()
+                );
             }
             Ok(())
         })
@@ -217,6 +222,7 @@ impl<'w> Shard<'w> {
     }
 
     pub(super) async fn ends_with(&self, expected: &Versions) -> Result<(), Failure> {
+        self.until_repaired(expected).await?;
         nothing_differs(self.world).await?;
         self.all_hold(expected).await
     }
