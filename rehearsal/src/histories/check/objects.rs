@@ -51,6 +51,8 @@ impl Objects {
         let optimizers = config.remove("optimizer_config").unwrap_or_default();
         config.insert("optimizers_config".into(), optimizers);
         config.insert("params".into(), params.into());
+        // Empty metadata is reported as absent if the answer has passed through another node.
+        config.insert("metadata".into(), fields("/config/metadata").into());
         self.0.insert(format!("collection {name}"), config.into());
     }
 
