@@ -149,7 +149,14 @@ pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(
         }
         over_tasks(&zones, &loads).with_context(|| name.clone())?;
     }
-    over_tasks(&zones, &all).context("all collections")
+    // The controller balances the total of all collections, so those that a scenario does not list can even it out.
+    let mut with_unlisted: BTreeMap<u64, usize> = BTreeMap::new();
+    let collections = newest.collections.iter().flat_map(BTreeMap::values);
+    for peer in collections.flat_map(|it| it.shards.values().flat_map(BTreeMap::keys)) {
+        *with_unlisted.entry(*peer).or_default() += 1;
+    }
+    (over_tasks(&zones, &all).or_else(|_| over_tasks(&zones, &with_unlisted)))
+        .context("all collections")
 }
 
 /// Checks that a shard's replica counts per zone differ by at most one, unless every task in the zone with fewer
