@@ -59,20 +59,14 @@ fn change(change: &Change, via: &Via) -> Result<(&'static str, Value)> {
 }
 
 fn create(new: &NewCollection) -> Value {
-    let of_kind = |dense: bool| -> Map<String, Value> {
-        let vectors = new.vectors.iter();
-        (vectors.filter(|(_, config)| matches!(config, VectorConfig::Dense(_)) == dense))
-            .map(|(name, config)| (name.clone(), vector_config(config)))
-            .collect()
-    };
-    let dense = of_kind(true);
+    let (dense, sparse) = rest::dense_and_sparse(new, vector_config);
     let dense = match dense.get("") {
         Some(unnamed) if dense.len() == 1 => json!({"params": unnamed}),
         _ => json!({"params_map": {"map": dense}}),
     };
     let message = json!({
         "vectors_config": dense,
-        "sparse_vectors_config": {"map": of_kind(false)},
+        "sparse_vectors_config": {"map": sparse},
         "shard_number": new.shards,
         "sharding_method": if new.custom_sharding { "Custom" } else { "Auto" },
     });

@@ -75,16 +75,25 @@ fn change(change: &Change, via: &Via) -> Result<(Method, String, Value)> {
     })
 }
 
-fn create(new: &NewCollection) -> Value {
-    let of_kind = |dense: bool| -> Map<String, Value> {
+/// The configurations of a new collection's dense and sparse vectors by name, each in a protocol's form.
+pub(super) fn dense_and_sparse(
+    new: &NewCollection,
+    form: fn(&VectorConfig) -> Value,
+) -> (Map<String, Value>, Map<String, Value>) {
+    let of_kind = |dense: bool| {
         let vectors = new.vectors.iter();
         (vectors.filter(|(_, config)| matches!(config, VectorConfig::Dense(_)) == dense))
-            .map(|(name, config)| (name.clone(), vector_config(config)))
+            .map(|(name, config)| (name.clone(), form(config)))
             .collect()
     };
+    (of_kind(true), of_kind(false))
+}
+
+fn create(new: &NewCollection) -> Value {
+    let (dense, sparse) = dense_and_sparse(new, vector_config);
     let body = json!({
-        "vectors": unnamed_or_all(of_kind(true)),
-        "sparse_vectors": of_kind(false),
+        "vectors": unnamed_or_all(dense),
+        "sparse_vectors": sparse,
         "shard_number": new.shards,
         "sharding_method": if new.custom_sharding { "custom" } else { "auto" },
     });
