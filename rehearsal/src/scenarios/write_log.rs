@@ -68,7 +68,7 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()),
     ];
     setup.allowed.events.extend(["set.incomplete", "log.waits"]);
-    // The clients abandon a write that is slow or still in flight at the end, so it may stay on only some replicas.
+    // The clients abandon a write that is slow, so it may stay on only some replicas.
     setup.allowed.events.extend(super::diverged::EVENTS);
     setup.allowed.alarms.push(AlarmName::CopiesDiverged);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::ledger::{WINDOW, dump};
+use super::ledger::{WINDOW, dump, expect_same};
 use super::{NAME, WEIGHT, begin, expect, host, made, pass, replace_all};
 use crate::direct::{Direct, Weight};
 use crate::scenarios::prelude::*;
@@ -32,11 +32,8 @@ pub(super) async fn lose_nothing(world: &World, names: &[&str]) -> Result<(), Fa
         before.0 == after.0,
         (&before.0, &after.0),
     )?;
-    for ((name, before), after) in before.1.iter().zip(after.1.values()) {
-        let mut ids = before.keys().chain(after.keys());
-        let differs = ids.find(|id| before.get(id) != after.get(id));
-        let seen = differs.map(|id| (name, before.get(id), after.get(id)));
-        expect("the points are back", seen.is_none(), seen)?;
+    for (before, after) in before.1.values().zip(after.1.values()) {
+        expect_same("the points are back", before, after)?;
     }
     Ok(())
 }

@@ -47,6 +47,18 @@ pub(super) async fn dump(world: &World, name: &str) -> Result<BTreeMap<u64, Valu
         .collect())
 }
 
+/// Fails with the first point that differs between two results of [`dump`].
+pub(super) fn expect_same(
+    what: &'static str,
+    expected: &BTreeMap<u64, Value>,
+    found: &BTreeMap<u64, Value>,
+) -> Result<(), Failure> {
+    let mut ids = expected.keys().chain(found.keys());
+    let differs = ids.find(|id| expected.get(id) != found.get(id));
+    let seen = differs.map(|id| (expected.get(id), found.get(id)));
+    super::expect(what, seen.is_none(), seen)
+}
+
 impl Ledger {
     pub(super) fn new(name: &'static str) -> Result<Self, Failure> {
         Ok(Self {
@@ -61,10 +73,10 @@ impl Ledger {
         self.count.replace(self.count.get() + 1)
     }
 
-    /// Writes for as long as `work` takes.
+    /// Writes for as long as `work` takes, and waits for the last answers: an abandoned write can stay on only some replicas.
     pub(super) async fn during<T>(&self, world: &World, work: impl Future<Output = T>) -> T {
         let done = CancellationToken::new();
-        let writers = (0..WRITERS).map(|_| done.run_until_cancelled(self.write(world)));
+        let writers = (0..WRITERS).map(|_| self.write(world, &done));
         let work = async {
             let _stops_the_writers = done.drop_guard_ref();
             work.await
@@ -72,10 +84,9 @@ impl Ledger {
         tokio::join!(work, join_all(writers)).0
     }
 
-    async fn write(&self, world: &World) {
+    async fn write(&self, world: &World, done: &CancellationToken) {
         let mut own: Vec<_> = (0..POINTS_PER_WRITER).map(|_| self.next()).collect();
-        loop {
-            tokio::time::sleep(PAUSE).await;
+        while (done.run_until_cancelled(tokio::time::sleep(PAUSE)).await).is_some() {
             let sample = world.observer.latest();
             let ready = sample.running().filter(|view| view.ready());
             let tasks: Vec<_> = ready.filter_map(|view| world.ecs.task(&view.id)).collect();

@@ -4,7 +4,7 @@ use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
-use super::ledger::{WINDOW, dump};
+use super::ledger::{WINDOW, dump, expect_same};
 use super::{NAME, begin, expect, host, lose, pass};
 use crate::direct::Direct;
 use crate::older;
@@ -71,22 +71,14 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
     }
     restore(world, &until, &["--as", "before", "--wait"]).await?;
     let restored = dump(world, "before").await?;
-    expect(
-        "the delete is undone",
-        restored == good,
-        (restored.len(), good.len()),
-    )?;
+    expect_same("the delete is undone", &good, &restored)?;
 
     let typed = (time + SignedDuration::from_hours(1))
         .strftime("%F %T +01:00")
         .to_string();
     restore(world, &typed, &["--replace", "--keep-name", "--wait"]).await?;
     let replaced = dump(world, NAME).await?;
-    expect(
-        "the collection is replaced",
-        replaced == good,
-        replaced.len(),
-    )?;
+    expect_same("the collection is replaced", &good, &replaced)?;
 
     pass(WINDOW / 2).await;
     direct
@@ -138,11 +130,7 @@ pub(super) async fn released(world: &World) -> Result<(), Failure> {
         .deploy(older::image(&world.qdrant, world.folder())?);
     super::recover(world).await?;
     let restored = dump(world, NAME).await?;
-    expect(
-        "the release restores the fold",
-        restored == folded,
-        restored.len(),
-    )?;
+    expect_same("the release restores the fold", &folded, &restored)?;
     let is_kept = world.efs.records().join("log").exists() && backups::all(world)?.len() == before;
     expect("the release leaves the log alone", is_kept, before)
 }
