@@ -212,7 +212,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     let (orders, received_orders) = tokio::sync::mpsc::channel(WAITING_ORDERS);
     let shipper = Shipper::default();
     if config.write_log_keep().is_some() {
-        let local = shipper::Local {
+        let local = shipper::LocalQdrant {
             task: planner::ids::TaskId(identity.task.to_string()),
             storage: config.qdrant.storage_path.clone(),
             client: qdrant_client.clone(),

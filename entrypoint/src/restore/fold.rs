@@ -19,7 +19,7 @@ use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::now;
-use crate::backup::write_log::fold::{Folding, Order};
+use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
 use crate::events;
 use crate::qdrant::metadata;
 
@@ -58,24 +58,24 @@ impl Restore<'_, RestoreProgress> {
     }
 
     async fn fold(&self, backups: &[CatalogedBackup], order: FoldOrder) -> Result<bool> {
-        let folding = Folding::read(
+        let builder = FoldBuilder::read(
             &self.context.backup_store,
             backups,
             Some(order.reference),
             None,
         );
-        let Some(mut folding) = folding.await? else {
+        let Some(mut builder) = builder.await? else {
             return Ok(false);
         };
-        folding.sources.failures = order.failures;
-        for manifest in &mut folding.sources.backups {
+        builder.sources.failures = order.failures;
+        for manifest in &mut builder.sources.backups {
             for entry in &mut manifest.collections {
                 if has_failed(&self.record, manifest.backup, &entry.name) {
                     discard(entry, "its backup cannot be restored");
                 }
             }
         }
-        let Some(fold) = folding.plan() else {
+        let Some(fold) = builder.plan() else {
             return Ok(false);
         };
         if Some(fold.generation) == order.complete_generation.as_ref() {
@@ -91,13 +91,13 @@ impl Restore<'_, RestoreProgress> {
             now().context("system time is out of range")?,
             self.context.backup_interval,
         );
-        let order = Order {
+        let order = FoldRequest {
             store_id: &self.store_and_generation.store,
             id: &|reached| recovery_id(backups, interval, reached.min(now)),
             requester: None,
             selection: None,
         };
-        Ok(folding.write(&order).await?.is_some())
+        Ok(builder.write(&order).await?.is_some())
     }
 }
 
@@ -122,14 +122,14 @@ impl Restore<'_, RestoreJob> {
                         .values()
                         .any(|it| it.name_in_backup == *name)
                 };
-                let order = Order {
+                let order = FoldRequest {
                     store_id,
                     id: &|_| job.backup,
                     requester: Some(requester.clone()),
                     selection: Some(&is_wanted),
                 };
-                match Folding::read(store, catalog.backups(), reference, Some(until)).await {
-                    Ok(Some(mut folding)) => folding.write(&order).await,
+                match FoldBuilder::read(store, catalog.backups(), reference, Some(until)).await {
+                    Ok(Some(mut builder)) => builder.write(&order).await,
                     other => other.map(|_| None),
                 }
             }

@@ -19,7 +19,7 @@ use crate::backup::BackupStore;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::sample_points::Sampler;
 use crate::backup::throttle::ReadThrottle;
-use crate::backup::write_log::fold::Folding;
+use crate::backup::write_log::fold::FoldBuilder;
 
 /// Covers the seconds that a backup's times are rounded to, and the one between two polls.
 const MARGIN: Duration = Duration::from_secs(3);
@@ -59,14 +59,14 @@ pub(super) async fn test_log(
         newest_full_backup_by(&earlier, file.started),
         file.ended.plus(MARGIN),
     );
-    let Some(folding) = Folding::read(store, &earlier, reference, Some(until)).await? else {
+    let Some(builder) = FoldBuilder::read(store, &earlier, reference, Some(until)).await? else {
         return Ok(LogVerdict::NotCovered);
     };
     let span = (
         millis(file.started.minus(MARGIN)),
         millis(file.ended) + 1000,
     );
-    let folded = folding.write_for_test((&collection.name, file.shard), span, max_bytes);
+    let folded = builder.write_for_verification((&collection.name, file.shard), span, max_bytes);
     let Some((folded, meanwhile)) = folded.await? else {
         return Ok(LogVerdict::NotCovered);
     };

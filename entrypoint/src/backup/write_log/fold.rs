@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::write_log::chain::Chain;
 use planner::backup::write_log::fold::{Fold, Folded, Sources, discard};
-use planner::backup::write_log::history::{History, Listed};
+use planner::backup::write_log::history::{History, LoggedCollection};
 use planner::backup::write_log::upkeep::{QUARTER, window};
 use planner::ids::{StoreId, TaskId};
 use planner::names::{CollectionName, ShardId};
@@ -23,7 +23,7 @@ use planner::release::is_older_version;
 use planner::time::Utc;
 
 use super::fold_shard::FoldError;
-use super::read::{Log, Progress};
+use super::read::{Log, ReadProgress};
 use crate::backup::BackupStore;
 use crate::backup::cluster_settings::ClusterSettings;
 use crate::events;
@@ -36,7 +36,7 @@ const COLLECTIONS_AT_ONCE: usize = 2;
 /// Chooses collections by their names and aliases.
 pub(crate) type Selection<'a> = &'a (dyn Fn(&CollectionName, &BTreeSet<String>) -> bool + Sync);
 
-pub(crate) struct Order<'a> {
+pub(crate) struct FoldRequest<'a> {
     pub store_id: &'a StoreId,
     /// Gives the id from the time that the fold reaches.
     pub id: &'a (dyn Fn(Utc) -> BackupId + Sync),
@@ -47,7 +47,7 @@ pub(crate) struct Order<'a> {
 }
 
 /// The log and the backups, as read for one fold.
-pub(crate) struct Folding {
+pub(crate) struct FoldBuilder {
     log: Log,
     history: History,
     pub sources: Sources,
@@ -58,10 +58,10 @@ pub(super) async fn read_sources(
     store: &BackupStore,
     sources: &mut Sources,
     backups: &[CatalogedBackup],
-    wanted: &BTreeSet<BackupId>,
+    base_ids: &BTreeSet<BackupId>,
 ) -> Result<()> {
     let mut known = std::mem::take(&mut sources.backups);
-    for backup in backups.iter().rev().filter(|it| wanted.contains(&it.id)) {
+    for backup in backups.iter().rev().filter(|it| base_ids.contains(&it.id)) {
         let Some(contents) = backup.contents() else {
             continue;
         };
@@ -79,7 +79,7 @@ pub(super) async fn read_sources(
     Ok(())
 }
 
-impl Folding {
+impl FoldBuilder {
     /// Reads what a fold up to `until` needs, or one up to the end of the log. Returns `None` if there is no log.
     pub(crate) async fn read(
         store: &BackupStore,
@@ -91,17 +91,17 @@ impl Folding {
             return Ok(None);
         };
         let end = until.unwrap_or(Utc::MAX);
-        let (start, mut wanted) = window(backups, reference, end);
+        let (start, mut base_ids) = window(backups, reference, end);
         let mut history = History::new(until.map(millis));
         let range = start..=end.plus(QUARTER);
-        log.read(range, &mut history, &mut Progress::default())
+        log.read(range, &mut history, &mut ReadProgress::default())
             .await?;
-        wanted.extend(history.origins());
+        base_ids.extend(history.origins());
         let mut sources = Sources {
             reference,
             ..Sources::default()
         };
-        read_sources(store, &mut sources, backups, &wanted).await?;
+        read_sources(store, &mut sources, backups, &base_ids).await?;
         Ok(Some(Self {
             log,
             history,
@@ -113,14 +113,20 @@ impl Folding {
         self.sources.plan(&self.history)
     }
 
-    /// The manifest that [`Folding::write`] would store, with estimated sizes. Returns `None` if the log adds nothing.
-    pub(crate) async fn preview(&mut self, order: &Order<'_>) -> Result<Option<BackupManifest>> {
-        self.build(order, false).await
+    /// The manifest that [`FoldBuilder::write`] would store, with estimated sizes. Returns `None` if the log adds nothing.
+    pub(crate) async fn preview(
+        &mut self,
+        request: &FoldRequest<'_>,
+    ) -> Result<Option<BackupManifest>> {
+        self.build(request, false).await
     }
 
     /// Writes the backup. Returns `None` if the log adds nothing, or has none of the selected collections.
-    pub(crate) async fn write(&mut self, order: &Order<'_>) -> Result<Option<BackupManifest>> {
-        let manifest = self.build(order, true).await?;
+    pub(crate) async fn write(
+        &mut self,
+        request: &FoldRequest<'_>,
+    ) -> Result<Option<BackupManifest>> {
+        let manifest = self.build(request, true).await?;
         let Some(manifest) = manifest.filter(|it| !it.collections.is_empty()) else {
             return Ok(None);
         };
@@ -147,7 +153,7 @@ impl Folding {
 
     /// Writes one shard into the repository, for a test restore. Also returns the entries that may have been logged
     /// since `time`. Returns `None` if the log does not lead from a base to `end`.
-    pub(crate) async fn write_for_test(
+    pub(crate) async fn write_for_verification(
         &self,
         (name, shard): (&CollectionName, ShardId),
         (time, end): (Millis, Millis),
@@ -191,12 +197,16 @@ impl Folding {
         }
     }
 
-    async fn build(&mut self, order: &Order<'_>, writes: bool) -> Result<Option<BackupManifest>> {
+    async fn build(
+        &mut self,
+        request: &FoldRequest<'_>,
+        writes: bool,
+    ) -> Result<Option<BackupManifest>> {
         for _ in 0..MAX_PLANS {
             let Some(fold) = self.plan() else {
                 return Ok(None);
             };
-            match self.manifest(&fold, order, writes).await {
+            match self.manifest(&fold, request, writes).await {
                 Ok(manifest) => return Ok(Some(manifest)),
                 Err(FoldError::CorruptBlock(location)) => self.history.discard(&location),
                 Err(FoldError::CorruptBase(tree)) => self.sources.discard_tree(tree),
@@ -209,11 +219,11 @@ impl Folding {
     async fn manifest(
         &self,
         fold: &Fold<'_>,
-        order: &Order<'_>,
+        request: &FoldRequest<'_>,
         writes: bool,
     ) -> Result<BackupManifest, FoldError> {
         let (reference, none) = (self.sources.reference(), BTreeSet::new());
-        let is_selected = |name, aliases| order.selection.is_none_or(|it| it(name, aliases));
+        let is_selected = |name, aliases| request.selection.is_none_or(|it| it(name, aliases));
         let mut entries = Vec::new();
         for (name, folded) in &fold.collections {
             let aliases = match folded {
@@ -242,7 +252,7 @@ impl Folding {
                 collections.push(entry);
             }
         }
-        let backup = (order.id)(second(fold.reached));
+        let backup = (request.id)(second(fold.reached));
         deleted.extend(fold.deleted.iter().map(|name| ((*name).clone(), backup)));
         deleted.retain(|name, _| collections.iter().all(|it| it.name != *name));
         let versions = self.sources.backups.iter();
@@ -258,18 +268,18 @@ impl Folding {
         Ok(BackupManifest {
             format: RESTIC_BACKUP_RECORD_FORMAT,
             backup,
-            trigger: match (&order.requester, fold.is_final) {
+            trigger: match (&request.requester, fold.is_final) {
                 (Some(_), _) => BackupTrigger::Manual,
                 (None, true) => BackupTrigger::Final,
                 (None, false) => BackupTrigger::Scheduled,
             },
-            requester: order.requester.clone(),
-            scope: match (order.selection, collections.as_slice()) {
+            requester: request.requester.clone(),
+            scope: match (request.selection, collections.as_slice()) {
                 (Some(_), [one]) => BackupScope::OneCollection(one.name.clone()),
                 _ => BackupScope::AllCollections,
             },
             provenance: BackupProvenance {
-                store_id: order.store_id.clone(),
+                store_id: request.store_id.clone(),
                 generation: fold.generation.clone(),
                 qdrant_version: version.cloned().unwrap_or_default(),
                 image_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -315,7 +325,7 @@ impl Folding {
 
     async fn description(
         &self,
-        listed: &Listed,
+        listed: &LoggedCollection,
         chains: &BTreeMap<ShardId, Chain<'_>>,
     ) -> Result<CollectionDescription, FoldError> {
         let block = self.log.block(&listed.description).await?;

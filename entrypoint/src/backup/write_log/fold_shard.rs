@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use planner::backup::write_log::chain::Chain;
-use planner::backup::write_log::history::Location;
+use planner::backup::write_log::history::BlockLocation;
 use planner::records::backup::ids::Sha256;
 use repository::{Repository, Writer, Written};
 use tar::{EntryType, Header};
@@ -29,7 +29,7 @@ const REPLICA_STATE: &str = r#"{"is_local":true,"this_peer_id":0,"peers":{"0":"A
 const SHARD_CONFIG: &str = r#"{"type":"ReplicaSet"}"#;
 
 pub(super) enum FoldError {
-    CorruptBlock(Location),
+    CorruptBlock(BlockLocation),
     CorruptBase(Sha256),
     Other(anyhow::Error),
 }

@@ -45,12 +45,12 @@ fn unpack(repository: &Repository, sealed: &[u8]) -> Option<Vec<u8>> {
 
 /// An object that has not been written yet.
 #[derive(Default)]
-pub(super) struct Draft {
+pub(super) struct UnsealedObject {
     pub polls: Vec<Poll>,
     body: Vec<u8>,
 }
 
-impl Draft {
+impl UnsealedObject {
     pub(super) fn add_block(&mut self, repository: &Repository, content: &[u8]) -> Result<Block> {
         let sealed = pack(repository, content)?;
         let block = Block {

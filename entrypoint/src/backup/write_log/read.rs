@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use futures::{StreamExt as _, stream};
-use planner::backup::write_log::history::{History, Location};
+use planner::backup::write_log::history::{BlockLocation, History};
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use repository::Repository;
@@ -29,7 +29,7 @@ pub(super) struct Log {
 
 /// What has been added to a history.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ReadProgress {
     /// For each quarter, how often it had nothing new, and the last object of each session.
     quarters: BTreeMap<Utc, (u8, BTreeMap<String, u64>)>,
 }
@@ -78,7 +78,7 @@ impl Log {
         &self,
         range: RangeInclusive<Utc>,
         history: &mut History,
-        progress: &mut Progress,
+        progress: &mut ReadProgress,
     ) -> Result<()> {
         let mut quarters = self.store.quarters().await?;
         quarters.retain(|it| range.contains(it));
@@ -119,7 +119,7 @@ impl Log {
     }
 
     /// The content of a block, or `None` if it is gone or corrupt.
-    pub(super) async fn block(&self, location: &Location) -> Result<Option<Vec<u8>>> {
+    pub(super) async fn block(&self, location: &BlockLocation) -> Result<Option<Vec<u8>>> {
         let (repository, key) = (
             Arc::clone(&self.repository),
             Key::new(&location.object.path)?,

@@ -12,9 +12,9 @@ use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::{Event, LoggedShard, Millis, Origin, Poll, Ticks};
 use repository::Repository;
 
-use super::object::{Draft, push_entry};
+use super::object::{UnsealedObject, push_entry};
 use super::storage::{Collection, Shard, flushed_clocks, wal_directory};
-use super::wal::{Next, Tail, tag};
+use super::wal::{ReadOutcome, WalReader, tag};
 
 /// A poll stops reading entries at this size, and the next one follows at once.
 const POLL_BYTES: usize = 4 << 20;
@@ -23,14 +23,14 @@ const POLL_BYTES: usize = 4 << 20;
 pub(super) type ReadClocks<'a> = &'a dyn Fn(&CollectionName, ShardId) -> Result<Ticks>;
 
 /// A place in a replica's log, and the writes before it.
-pub(super) struct Position {
-    pub tail: Tail,
+pub(super) struct WalCursor {
+    pub tail: WalReader,
     ticks: Ticks,
     /// What the replica held here, if that is known. It is dropped with the first entry.
     origin: Option<Origin>,
 }
 
-impl Position {
+impl WalCursor {
     /// The oldest entry of a replica's log, and the replica's clocks at the end of that log.
     ///
     /// Failed attempts use up ticks, so the tick before a clock's first entry may be that of no write, and a start that
@@ -40,7 +40,7 @@ impl Position {
         directory: &Path,
         read_clocks: impl FnOnce() -> Result<Ticks>,
     ) -> Result<(Self, Ticks)> {
-        let tail = Tail::open(directory)?;
+        let tail = WalReader::open(directory)?;
         let mut ticks = match tail.is_whole()? {
             true => flushed_clocks(directory)?,
             false => read_clocks()?,
@@ -69,7 +69,7 @@ impl Position {
 
     /// The end of the log of a replica that has just been loaded from `origin`.
     pub(super) fn loaded(directory: &Path, ticks: Ticks, origin: Origin) -> Result<Self> {
-        let mut tail = Tail::open(directory)?;
+        let mut tail = WalReader::open(directory)?;
         read_to_end(&mut tail, |_| {})?;
         let origin = Some(origin);
         Ok(Self {
@@ -80,12 +80,14 @@ impl Position {
     }
 }
 
-fn read_to_end(tail: &mut Tail, mut each: impl FnMut(&[u8])) -> Result<()> {
+fn read_to_end(tail: &mut WalReader, mut each: impl FnMut(&[u8])) -> Result<()> {
     loop {
         match tail.next()? {
-            Next::Entry(entry) => each(&entry),
-            Next::End => return Ok(()),
-            Next::Unsettled | Next::Gap | Next::Replaced => bail!("Qdrant is changing its log"),
+            ReadOutcome::Entry(entry) => each(&entry),
+            ReadOutcome::End => return Ok(()),
+            ReadOutcome::Unsettled | ReadOutcome::Gap | ReadOutcome::Replaced => {
+                bail!("Qdrant is changing its log")
+            }
         }
     }
 }
@@ -93,11 +95,11 @@ fn read_to_end(tail: &mut Tail, mut each: impl FnMut(&[u8])) -> Result<()> {
 struct Stream {
     id: u64,
     began: Millis,
-    position: Position,
+    position: WalCursor,
 }
 
 /// What a replica was before its files were replaced.
-struct Former {
+struct ReplacedReplica {
     /// When it was last seen so.
     at: Millis,
     /// Its clocks, or `None` if a user's snapshot is known to replace it.
@@ -109,7 +111,7 @@ struct Replica {
     stream: Option<Stream>,
     /// The Active peers as last recorded.
     active: BTreeSet<PeerId>,
-    former: Option<Former>,
+    former: Option<ReplacedReplica>,
 }
 
 /// What one task has recorded since its first checkpoint.
@@ -123,14 +125,14 @@ pub(super) struct Session {
 }
 
 /// The poll that is being made.
-pub(super) struct Look<'a> {
+pub(super) struct PollContext<'a> {
     pub storage: &'a Path,
     pub peer: PeerId,
     pub repository: &'a Repository,
     pub read_clocks: ReadClocks<'a>,
     /// The replicas that a restore has loaded, and whose streams have not begun.
-    pub loaded: &'a mut BTreeMap<LoggedShard, Position>,
-    pub draft: &'a mut Draft,
+    pub loaded: &'a mut BTreeMap<LoggedShard, WalCursor>,
+    pub draft: &'a mut UnsealedObject,
     pub poll: &'a mut Poll,
     /// Why a replica is not being shipped.
     pub problem: &'a mut Option<anyhow::Error>,
@@ -141,18 +143,18 @@ impl Session {
     pub(super) fn list(
         &mut self,
         now: BTreeMap<String, Collection>,
-        look: &mut Look<'_>,
+        context: &mut PollContext<'_>,
     ) -> Result<()> {
         for uuid in self.collections.keys().filter(|it| !now.contains_key(*it)) {
             let uuid = uuid.clone();
-            look.poll.events.push(Event::Deleted { uuid });
+            context.poll.events.push(Event::Deleted { uuid });
         }
         for (uuid, collection) in &now {
             let before = self.collections.get(uuid);
             for id in before.into_iter().flat_map(|it| it.shards.keys()) {
-                let (shard, after) = ((uuid.clone(), *id), look.poll.previous);
+                let (shard, after) = ((uuid.clone(), *id), context.poll.previous);
                 if before.is_some_and(|it| it.has_lost_key(*id, collection)) {
-                    look.poll.events.push(Event::Replaced {
+                    context.poll.events.push(Event::Replaced {
                         shard,
                         after,
                         may_be_transfer: false,
@@ -160,21 +162,22 @@ impl Session {
                 }
             }
             for (id, shard) in &collection.shards {
-                if shard.local_state(look.peer).is_some() {
+                if shard.local_state(context.peer).is_some() {
                     self.replicas.entry((uuid.clone(), *id)).or_default();
                 }
             }
             let is_known = before.is_some_and(|it| {
                 it.description == collection.description && it.aliases == collection.aliases
             });
-            if look.poll.is_checkpoint || !is_known {
+            if context.poll.is_checkpoint || !is_known {
                 let shards = collection.shards.iter();
-                look.poll.events.push(Event::Listed {
+                context.poll.events.push(Event::Listed {
                     uuid: uuid.clone(),
                     name: collection.name.clone(),
                     aliases: collection.aliases.clone(),
                     shards: shards.map(|(id, it)| (*id, it.key.clone())).collect(),
-                    block: (look.draft).add_block(look.repository, &collection.description)?,
+                    block: (context.draft)
+                        .add_block(context.repository, &collection.description)?,
                 });
             }
         }
@@ -183,7 +186,7 @@ impl Session {
     }
 
     /// Records the entries of all streams, and begins and ends streams as their replicas change.
-    pub(super) fn follow(&mut self, look: &mut Look<'_>) -> Result<()> {
+    pub(super) fn follow(&mut self, context: &mut PollContext<'_>) -> Result<()> {
         let (mut room, resume_after) = (POLL_BYTES, self.resume_after.take());
         let mut replicas: Vec<_> = self.replicas.iter_mut().collect();
         let done = replicas.partition_point(|(id, _)| Some(*id) <= resume_after.as_ref());
@@ -192,36 +195,41 @@ impl Session {
         for (id, replica) in replicas {
             let collection = self.collections.get(&id.0);
             let shard = collection.and_then(|it| it.shards.get(&id.1));
-            let state = shard.and_then(|it| it.local_state(look.peer));
+            let state = shard.and_then(|it| it.local_state(context.peer));
             let is_active = state == Some("Active");
-            if let Some(stream) = replica.stream.as_ref().filter(|_| look.poll.is_checkpoint) {
-                look.poll.events.push(stream.announcement(id));
+            if let Some(stream) = replica
+                .stream
+                .as_ref()
+                .filter(|_| context.poll.is_checkpoint)
+            {
+                context.poll.events.push(stream.announcement(id));
             }
-            replica.read(is_active, &mut room, look)?;
+            replica.read(is_active, &mut room, context)?;
             match state {
                 Some("Active") => {}
                 Some("ManualRecovery") => {
-                    let at = (replica.former.as_ref()).map_or(look.poll.previous, |it| it.at);
-                    replica.former = Some(Former { at, ticks: None });
+                    let at = (replica.former.as_ref()).map_or(context.poll.previous, |it| it.at);
+                    replica.former = Some(ReplacedReplica { at, ticks: None });
                 }
                 _ => replica.former = None,
             }
             if let Some(collection) = collection.filter(|_| is_active && replica.stream.is_none()) {
                 self.stream_count += 1;
-                match replica.begin(self.stream_count, id, &collection.name, look) {
-                    Ok(()) => replica.read(is_active, &mut room, look)?,
+                match replica.begin(self.stream_count, id, &collection.name, context) {
+                    Ok(()) => replica.read(is_active, &mut room, context)?,
                     Err(why) => {
                         let what = format!("shard {} of {} is not shipped", id.1, collection.name);
-                        *look.problem = Some(why.context(what));
+                        *context.problem = Some(why.context(what));
                     }
                 }
             }
             let peers = shard.map(Shard::active_peers);
-            if let Some(peers) = peers.filter(|it| *it != replica.active || look.poll.is_checkpoint)
+            if let Some(peers) =
+                peers.filter(|it| *it != replica.active || context.poll.is_checkpoint)
             {
                 replica.active.clone_from(&peers);
                 let shard = id.clone();
-                look.poll.events.push(Event::Active { shard, peers });
+                context.poll.events.push(Event::Active { shard, peers });
             }
             if room == 0 {
                 self.resume_after.get_or_insert_with(|| id.clone());
@@ -253,27 +261,27 @@ impl Replica {
         id: u64,
         shard: &LoggedShard,
         name: &CollectionName,
-        look: &mut Look<'_>,
+        context: &mut PollContext<'_>,
     ) -> Result<()> {
-        let loaded = look
+        let loaded = context
             .loaded
             .remove(shard)
             .filter(|it| !it.tail.is_replaced());
         let position = match loaded {
             Some(position) => position,
             None => {
-                let directory = wal_directory(look.storage, name, shard.1);
+                let directory = wal_directory(context.storage, name, shard.1);
                 // The replica may have been dropped since its state was read. The next poll tells.
                 ensure!(directory.try_exists()?, "its log is gone");
-                let oldest = Position::oldest(&directory, || (look.read_clocks)(name, shard.1));
-                if let Some(Former { at: after, ticks }) = self.former.take() {
+                let oldest = WalCursor::oldest(&directory, || (context.read_clocks)(name, shard.1));
+                if let Some(ReplacedReplica { at: after, ticks }) = self.former.take() {
                     // A copy of another replica has all the writes that this one had. But all collections number their
                     // writes alike, so another one's snapshot can seem to have them too.
                     let may_be_transfer = ticks.is_some_and(|former| {
                         oldest.as_ref().is_ok_and(|(_, now)| now.covers(&former))
                     });
                     let shard = shard.clone();
-                    look.poll.events.push(Event::Replaced {
+                    context.poll.events.push(Event::Replaced {
                         shard,
                         after,
                         may_be_transfer,
@@ -282,25 +290,30 @@ impl Replica {
                 oldest?.0
             }
         };
-        let began = look.poll.began;
+        let began = context.poll.began;
         let stream = self.stream.insert(Stream {
             id,
             began,
             position,
         });
-        look.poll.events.push(stream.announcement(shard));
+        context.poll.events.push(stream.announcement(shard));
         Ok(())
     }
 
     /// Records the stream's new entries, and ends it at a gap, or when all of a replica that has left is read.
-    fn read(&mut self, is_active: bool, room: &mut usize, look: &mut Look<'_>) -> Result<()> {
+    fn read(
+        &mut self,
+        is_active: bool,
+        room: &mut usize,
+        context: &mut PollContext<'_>,
+    ) -> Result<()> {
         let Some(Stream { id, position, .. }) = &mut self.stream else {
             return Ok(());
         };
         let (stream, mut content, mut ticks) = (*id, Vec::new(), Ticks::default());
         let end = loop {
             match (*room > 0).then(|| position.tail.next()) {
-                Some(Ok(Next::Entry(entry))) => {
+                Some(Ok(ReadOutcome::Entry(entry))) => {
                     if let Some((clock, tick)) = tag(&entry) {
                         ticks.advance(clock, tick);
                     }
@@ -309,36 +322,36 @@ impl Replica {
                 }
                 Some(Ok(end)) => break end,
                 Some(Err(error)) => {
-                    *look.problem = Some(anyhow::Error::new(error).context("cannot read a log"));
-                    break Next::Gap;
+                    *context.problem = Some(anyhow::Error::new(error).context("cannot read a log"));
+                    break ReadOutcome::Gap;
                 }
-                None => break Next::Unsettled,
+                None => break ReadOutcome::Unsettled,
             }
         };
         if !content.is_empty() {
             position.ticks.merge(&ticks);
             position.origin = None;
-            let block = look.draft.add_block(look.repository, &content)?;
-            look.poll.events.push(Event::Entries {
+            let block = context.draft.add_block(context.repository, &content)?;
+            context.poll.events.push(Event::Entries {
                 stream,
                 ticks,
                 block,
             });
         }
         match end {
-            Next::End if is_active => return Ok(()),
-            Next::Unsettled | Next::Entry(_) => {
-                look.poll.is_partial = true;
+            ReadOutcome::End if is_active => return Ok(()),
+            ReadOutcome::Unsettled | ReadOutcome::Entry(_) => {
+                context.poll.is_partial = true;
                 return Ok(());
             }
-            Next::Replaced => {
-                let (at, ticks) = (look.poll.previous, Some(position.ticks.clone()));
-                self.former = Some(Former { at, ticks });
+            ReadOutcome::Replaced => {
+                let (at, ticks) = (context.poll.previous, Some(position.ticks.clone()));
+                self.former = Some(ReplacedReplica { at, ticks });
             }
-            Next::End | Next::Gap => {}
+            ReadOutcome::End | ReadOutcome::Gap => {}
         }
         self.stream = None;
-        look.poll.events.push(Event::Ended { stream });
+        context.poll.events.push(Event::Ended { stream });
         Ok(())
     }
 }

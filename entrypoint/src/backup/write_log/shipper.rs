@@ -20,9 +20,9 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::now_millis;
-use super::object::{self, Draft};
-use super::session::{Look, Position, Session};
-use super::storage::{Raft, read_collections, wal_directory};
+use super::object::{self, UnsealedObject};
+use super::session::{PollContext, Session, WalCursor};
+use super::storage::{RaftProgress, read_collections, wal_directory};
 use crate::backup::BackupStore;
 use crate::backup::wait_log::WaitReasonLog;
 use crate::events;
@@ -37,24 +37,24 @@ const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Command {
     Ship(GenerationId),
-    Loaded(LoggedShard, Box<Position>),
+    Loaded(LoggedShard, Box<WalCursor>),
     Finish(oneshot::Sender<()>),
 }
 
 /// The way to the thread. Until [`Shipper::start`], and so without the write log, its calls do nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Shipper(Arc<OnceLock<(mpsc::Sender<Command>, Local)>>);
+pub(crate) struct Shipper(Arc<OnceLock<(mpsc::Sender<Command>, LocalQdrant)>>);
 
 /// This task and its Qdrant.
 #[derive(Clone)]
-pub(crate) struct Local {
+pub(crate) struct LocalQdrant {
     pub task: TaskId,
     pub storage: PathBuf,
     pub client: Client,
     pub qdrant_version: String,
 }
 
-impl Local {
+impl LocalQdrant {
     async fn clocks(&self, name: &CollectionName, shard: ShardId) -> Result<Ticks> {
         let client = self.client.with_timeout(CLOCKS_TIMEOUT);
         let Cluster::Enabled(info) = client.cluster().await? else {
@@ -66,7 +66,7 @@ impl Local {
 }
 
 impl Shipper {
-    pub(crate) fn start(&self, local: Local, store: BackupStore) -> std::io::Result<()> {
+    pub(crate) fn start(&self, local: LocalQdrant, store: BackupStore) -> std::io::Result<()> {
         let (commands, received) = mpsc::channel();
         let (runtime, own) = (Handle::current(), local.clone());
         let clocks = move |name: &CollectionName, shard| runtime.block_on(own.clocks(name, shard));
@@ -101,7 +101,8 @@ impl Shipper {
         let position = async {
             let ticks = local.clocks(name, shard.1).await?;
             let directory = wal_directory(&local.storage, name, shard.1);
-            tokio::task::spawn_blocking(move || Position::loaded(&directory, ticks, origin)).await?
+            tokio::task::spawn_blocking(move || WalCursor::loaded(&directory, ticks, origin))
+                .await?
         };
         match position.await {
             Ok(position) => self.send(Command::Loaded(shard, Box::new(position))),
@@ -125,11 +126,11 @@ struct Sequence {
     name: String,
     next_number: u64,
     session: Session,
-    draft: Draft,
+    draft: UnsealedObject,
     repository: Arc<Repository>,
     /// Raft's state when the collections were last read without an error.
-    listed: Option<Raft>,
-    raft: Raft,
+    listed: Option<RaftProgress>,
+    raft: RaftProgress,
     /// When the last complete poll began, and when any last ended.
     previous: Millis,
     ended: Millis,
@@ -140,21 +141,21 @@ struct Sequence {
 type Clocks = Box<dyn Fn(&CollectionName, ShardId) -> Result<Ticks> + Send>;
 
 pub(super) struct Worker {
-    local: Local,
+    local: LocalQdrant,
     store: BackupStore,
     clocks: Clocks,
     pub generation: Option<GenerationId>,
-    loaded: BTreeMap<LoggedShard, Position>,
+    loaded: BTreeMap<LoggedShard, WalCursor>,
     sequence: Option<Sequence>,
     /// Raft's state when there was nothing to ship yet.
-    empty_at: Option<Raft>,
+    empty_at: Option<RaftProgress>,
     /// An object that the store has not confirmed. No poll is made meanwhile.
     unwritten: Option<(Key, Vec<u8>)>,
     waits: WaitReasonLog,
 }
 
 impl Worker {
-    pub(super) fn new(local: Local, store: BackupStore, clocks: Clocks) -> Self {
+    pub(super) fn new(local: LocalQdrant, store: BackupStore, clocks: Clocks) -> Self {
         Self {
             local,
             store,
@@ -236,10 +237,10 @@ impl Worker {
         let is_due = recorded.is_none_or(|it| {
             it.is_partial || it.is_restoring != poll.is_restoring || began >= it.began + IDLE
         });
-        if !self.look(&mut sequence, &mut poll, is_due, problem)? {
+        if !self.add_events(&mut sequence, &mut poll, is_due, problem)? {
             return Ok(true);
         }
-        let after = Raft::read(&self.local.storage, Some(sequence.raft))?;
+        let after = RaftProgress::read(&self.local.storage, Some(sequence.raft))?;
         let Some(after) = after.filter(|it| it.peer == sequence.raft.peer) else {
             return Ok(false);
         };
@@ -267,7 +268,7 @@ impl Worker {
     /// Returns `sequence` with Raft's current state if it can go on, or else a new one if there is anything to ship.
     fn resume(&mut self, sequence: Option<Sequence>, now: Millis) -> Result<Option<Sequence>> {
         let known = sequence.as_ref().map(|it| it.raft).or(self.empty_at);
-        let raft = Raft::read(&self.local.storage, known)?;
+        let raft = RaftProgress::read(&self.local.storage, known)?;
         let Some(raft) = raft.filter(|_| self.generation.is_some()) else {
             return Ok(None);
         };
@@ -285,7 +286,7 @@ impl Worker {
             name: format!("{:016x}", rand::random::<u64>()),
             next_number: 0,
             session: Session::default(),
-            draft: Draft::default(),
+            draft: UnsealedObject::default(),
             repository: self.store.open_repository()?,
             listed: None,
             raft,
@@ -297,7 +298,7 @@ impl Worker {
 
     /// Adds the poll's events. Returns `false` if a collection has vanished without a change in Raft: it was not
     /// deleted then, and a new sequence must begin.
-    fn look(
+    fn add_events(
         &mut self,
         sequence: &mut Sequence,
         poll: &mut Poll,
@@ -305,7 +306,7 @@ impl Worker {
         problem: &mut Option<anyhow::Error>,
     ) -> Result<bool> {
         let (raft, session) = (sequence.raft, &mut sequence.session);
-        let mut look = Look {
+        let mut context = PollContext {
             storage: &self.local.storage,
             peer: raft.peer,
             repository: &sequence.repository,
@@ -316,19 +317,19 @@ impl Worker {
             problem,
         };
         let is_applying = raft.applied < raft.committed;
-        if is_due || is_applying || look.poll.is_checkpoint || sequence.listed != Some(raft) {
-            let (now, unread) = read_collections(look.storage, &session.collections)?;
+        if is_due || is_applying || context.poll.is_checkpoint || sequence.listed != Some(raft) {
+            let (now, unread) = read_collections(context.storage, &session.collections)?;
             let has_vanished = (session.collections.keys()).any(|it| !now.contains_key(it));
-            let after = Raft::read(look.storage, Some(raft))?;
+            let after = RaftProgress::read(context.storage, Some(raft))?;
             if has_vanished && !is_applying && sequence.listed == after {
                 return Ok(false);
             }
             sequence.listed = unread.is_none().then_some(raft);
-            *look.problem = unread;
-            session.list(now, &mut look)?;
-            look.loaded.retain(|_, it| !it.tail.is_replaced());
+            *context.problem = unread;
+            session.list(now, &mut context)?;
+            context.loaded.retain(|_, it| !it.tail.is_replaced());
         }
-        session.follow(&mut look)?;
+        session.follow(&mut context)?;
         Ok(true)
     }
 

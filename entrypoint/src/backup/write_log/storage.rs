@@ -21,17 +21,17 @@ use serde_json::{Value, json};
 /// Tells a file from a later one of the same name. Inodes are reused.
 pub(super) type FileId = (u64, Option<SystemTime>);
 /// Changes whenever a file does.
-pub(super) type Stamp = (FileId, Option<SystemTime>, u64);
+pub(super) type FileVersion = (FileId, Option<SystemTime>, u64);
 
 pub(super) fn file_id(file: &Metadata) -> FileId {
     (file.ino(), file.created().ok())
 }
 
-pub(super) fn stamp(file: &Metadata) -> Stamp {
+pub(super) fn stamp(file: &Metadata) -> FileVersion {
     (file_id(file), file.modified().ok(), file.len())
 }
 
-fn stamp_of(path: &Path) -> Option<Stamp> {
+fn stamp_of(path: &Path) -> Option<FileVersion> {
     fs::metadata(path).ok().as_ref().map(stamp)
 }
 
@@ -44,15 +44,15 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Raft {
+pub(super) struct RaftProgress {
     pub peer: PeerId,
     pub applied: u64,
     pub committed: u64,
     pub is_restoring: bool,
-    stamp: Option<Stamp>,
+    stamp: Option<FileVersion>,
 }
 
-impl Raft {
+impl RaftProgress {
     /// Reads `raft_state.json`, unless it is still as `known`.
     pub(super) fn read(storage: &Path, known: Option<Self>) -> Result<Option<Self>> {
         #[derive(Deserialize)]
@@ -110,7 +110,7 @@ pub(super) struct Collection {
     pub description: Vec<u8>,
     pub shards: BTreeMap<ShardId, Shard>,
     /// The stamps of [`FILES`], and of each shard's replica state.
-    stamps: Vec<Option<Stamp>>,
+    stamps: Vec<Option<FileVersion>>,
 }
 
 const FILES: [&str; 3] = [KEYS, "config.json", "payload_index.json"];
@@ -138,7 +138,10 @@ pub(super) fn flushed_clocks(wal: &Path) -> Result<Ticks> {
     Ok(Ticks(file.clocks.into_iter().map(tick).collect()))
 }
 
-fn stamps<'a>(directory: &Path, shards: impl Iterator<Item = &'a ShardId>) -> Vec<Option<Stamp>> {
+fn stamps<'a>(
+    directory: &Path,
+    shards: impl Iterator<Item = &'a ShardId>,
+) -> Vec<Option<FileVersion>> {
     let states = shards.map(|shard| format!("{}/replica_state.json", shard.0));
     let files = FILES.map(str::to_owned).into_iter().chain(states);
     files.map(|file| stamp_of(&directory.join(file))).collect()

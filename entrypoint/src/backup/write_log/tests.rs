@@ -14,10 +14,10 @@ use planner::records::write_log::Millis;
 use planner::time::Utc;
 use serde_json::json;
 
-use super::fold::{Folding, Order};
+use super::fold::{FoldBuilder, FoldRequest};
 use super::object::entries;
-use super::read::{Log, Progress};
-use super::shipper::{Local, Worker};
+use super::read::{Log, ReadProgress};
+use super::shipper::{LocalQdrant, Worker};
 use super::wal::{WalFile, tag};
 use crate::backup::tests::sample;
 use crate::backup::{BackupStore, OPEN};
@@ -63,7 +63,7 @@ impl Task {
 
     fn of_peer(peer: u64, root: tempfile::TempDir, store: BackupStore) -> Self {
         let url = "http://127.0.0.1:1".parse().unwrap();
-        let local = Local {
+        let local = LocalQdrant {
             task: TaskId("task".to_owned()),
             storage: root.path().to_owned(),
             client: qdrant_api::Client::new(url, None, Duration::ZERO).unwrap(),
@@ -170,7 +170,7 @@ impl Task {
             History::new(None),
         );
         let all = Utc::from_unix(0).unwrap()..=Utc::MAX;
-        log.read(all, &mut history, &mut Progress::default())
+        log.read(all, &mut history, &mut ReadProgress::default())
             .await
             .unwrap();
         (log, history)
@@ -192,21 +192,21 @@ impl Task {
 }
 
 impl Task {
-    async fn folding(&self) -> Folding {
+    async fn builder(&self) -> FoldBuilder {
         let until = Utc::from_unix(self.now / 1000 + 10);
-        let folding = Folding::read(&self.store, &[], None, until).await;
-        folding.unwrap().unwrap()
+        let builder = FoldBuilder::read(&self.store, &[], None, until).await;
+        builder.unwrap().unwrap()
     }
 }
 
-async fn write(folding: &mut Folding) -> anyhow::Result<BackupManifest> {
-    let order = Order {
+async fn write(builder: &mut FoldBuilder) -> anyhow::Result<BackupManifest> {
+    let order = FoldRequest {
         store_id: &sample::manifest().provenance.store_id,
         id: &BackupId::from_time,
         requester: None,
         selection: None,
     };
-    Ok(folding.write(&order).await?.unwrap())
+    Ok(builder.write(&order).await?.unwrap())
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
@@ -228,10 +228,10 @@ async fn a_fold_that_is_interrupted_leaves_no_backup_and_the_next_leader_repeats
     task.poll();
     let backups = task.root.path().join("store/sets");
     fs::write(&backups, "not a directory").unwrap();
-    assert!(write(&mut task.folding().await).await.is_err());
+    assert!(write(&mut task.builder().await).await.is_err());
     fs::remove_file(&backups).unwrap();
     assert!(task.store.list_backup_ids().await.unwrap().is_empty());
-    let manifest = write(&mut task.folding().await).await.unwrap();
+    let manifest = write(&mut task.builder().await).await.unwrap();
     assert_eq!(
         task.store.require_manifest(manifest.backup).await.unwrap(),
         manifest
@@ -248,11 +248,11 @@ async fn a_fold_ends_where_the_log_is_pruned_under_it_and_claims_no_more() {
     task.log("open-1", 1..5, 1);
     task.poll();
     task.poll();
-    let mut folding = task.folding().await;
+    let mut builder = task.builder().await;
     for pruned in files(&log).iter().filter(|it| !kept.contains(it)) {
         fs::remove_file(pruned).unwrap();
     }
-    let manifest = write(&mut folding).await.unwrap();
+    let manifest = write(&mut builder).await.unwrap();
     let reached = manifest.collections[0].files[0].started;
     assert_eq!(reached.unix_seconds(), first / 1000);
 }

@@ -14,7 +14,7 @@ use minicbor::Decoder;
 use minicbor::data::Type;
 use planner::records::write_log::Clock;
 
-use super::storage::{FileId, Stamp, file_id, stamp};
+use super::storage::{FileId, FileVersion, file_id, stamp};
 
 const MAGIC: [u8; 4] = *b"wal\0";
 const HEADER: u64 = 8;
@@ -81,12 +81,12 @@ pub(super) fn tag(entry: &[u8]) -> Option<(Clock, u64)> {
 
 /// The inodes of a log's files.
 #[derive(Default, PartialEq, Eq)]
-struct Listing {
+struct WalFiles {
     closed: BTreeMap<u64, u64>,
     open: BTreeMap<u64, u64>,
 }
 
-impl Listing {
+impl WalFiles {
     fn read(directory: &Path) -> io::Result<Self> {
         let mut listing = Self::default();
         for entry in fs::read_dir(directory)? {
@@ -127,7 +127,7 @@ impl Listing {
     }
 }
 
-pub(super) enum Next {
+pub(super) enum ReadOutcome {
     Entry(Vec<u8>),
     End,
     /// Qdrant is changing the files, so there may be more.
@@ -139,11 +139,11 @@ pub(super) enum Next {
 }
 
 /// Follows a log while Qdrant writes it. The descriptor keeps a file that Qdrant deletes.
-pub(super) struct Tail {
+pub(super) struct WalReader {
     directory: PathBuf,
     identity: FileId,
     /// The directory's stamp when the file was last found to be the open one.
-    listed: Option<Stamp>,
+    listed: Option<FileVersion>,
     file: File,
     offset: u64,
     crc: u32,
@@ -153,11 +153,11 @@ pub(super) struct Tail {
     pub index: u64,
 }
 
-impl Tail {
+impl WalReader {
     /// Begins at the oldest entry, within [`MAX_BACKLOG`].
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         let identity = file_id(&fs::metadata(directory)?);
-        let listing = Listing::read(directory)?;
+        let listing = WalFiles::read(directory)?;
         let (mut first, mut bytes) = (None, 0);
         for index in listing.closed.keys().rev() {
             if bytes < MAX_BACKLOG {
@@ -197,14 +197,14 @@ impl Tail {
         !fs::metadata(&self.directory).is_ok_and(|it| file_id(&it) == self.identity)
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Next> {
+    pub(super) fn next(&mut self) -> io::Result<ReadOutcome> {
         match self.next_in_any_file() {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Next::Unsettled),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(ReadOutcome::Unsettled),
             next => next,
         }
     }
 
-    fn next_in_any_file(&mut self) -> io::Result<Next> {
+    fn next_in_any_file(&mut self) -> io::Result<ReadOutcome> {
         loop {
             if let Some(next) = self.next_in_file()? {
                 return Ok(next);
@@ -218,15 +218,18 @@ impl Tail {
                     return Ok(next);
                 }
                 let Some(ahead) = self.ahead.take() else {
-                    return Ok(Next::Replaced);
+                    return Ok(ReadOutcome::Replaced);
                 };
                 self.go_on_in(ahead);
                 continue;
             };
             if self.listed == Some(stamp(&directory)) {
-                return Ok(Next::End);
+                return Ok(ReadOutcome::End);
             }
-            let (listing, own) = (Listing::read(&self.directory)?, self.file.metadata()?.ino());
+            let (listing, own) = (
+                WalFiles::read(&self.directory)?,
+                self.file.metadata()?.ino(),
+            );
             let mut open = listing.open.iter();
             if open.any(|(_, inode)| *inode == own) {
                 if let Some((number, _)) = open.next().filter(|_| self.ahead.is_none()) {
@@ -236,7 +239,7 @@ impl Tail {
                 // A change within the same tick of the file system's clock would leave the stamp as it is.
                 let age = directory.modified()?.elapsed().unwrap_or_default();
                 self.listed = (age.as_secs() > 0).then(|| stamp(&directory));
-                return Ok(Next::End);
+                return Ok(ReadOutcome::End);
             }
             // The file may have got more entries before it was closed.
             if let Some(next) = self.next_in_file()? {
@@ -244,11 +247,11 @@ impl Tail {
             }
             let is_next = (listing.closed.get(&self.index)).is_some_and(|inode| *inode != own);
             if !is_next && listing.closed.values().next_back() != Some(&own) {
-                let is_stable = Listing::read(&self.directory)? == listing;
+                let is_stable = WalFiles::read(&self.directory)? == listing;
                 return Ok(if is_stable {
-                    Next::Gap
+                    ReadOutcome::Gap
                 } else {
-                    Next::Unsettled
+                    ReadOutcome::Unsettled
                 });
             }
             self.go_on_in(listing.open(&self.directory, is_next.then_some(self.index))?);
@@ -260,12 +263,12 @@ impl Tail {
     }
 
     /// Returns `None` at the end of the file, or at an entry that is being written.
-    fn next_in_file(&mut self) -> io::Result<Option<Next>> {
+    fn next_in_file(&mut self) -> io::Result<Option<ReadOutcome>> {
         let mut start = [0; 12];
         let read = self.file.read_at(&mut start, self.offset - 4)?;
         let (previous, length) = start.split_at(4);
         if read < 4 || previous != self.crc.to_le_bytes() {
-            return Ok(Some(Next::Gap));
+            return Ok(Some(ReadOutcome::Gap));
         }
         let size = u64::from_le_bytes(length.try_into().map_err(io::Error::other)?);
         if size == 0 || size > self.file.metadata()?.len() {
@@ -285,6 +288,6 @@ impl Tail {
         self.offset += 8 + entry.len() as u64;
         (self.crc, self.index) = (crc, self.index + 1);
         entry.truncate(size);
-        Ok(Some(Next::Entry(entry)))
+        Ok(Some(ReadOutcome::Entry(entry)))
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::watch as channel;
 
 use super::fold::read_sources;
 use super::object::quarter_folder;
-use super::read::{Log, Progress};
+use super::read::{Log, ReadProgress};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::wait_log::WaitReasonLog;
 use crate::backup::{BackupStore, cluster_view, now};
@@ -46,12 +46,12 @@ pub(crate) struct LogWatch {
     leadership: Leadership,
     catalog: BackupCatalog,
     history: History,
-    progress: Progress,
+    progress: ReadProgress,
     sources: Sources,
     /// Whether the last step found a gap. Tasks ship at different moments, so only the second step in a row counts.
     has_seen_gap: bool,
     /// When a backup was last asked for, and how long the next request must wait.
-    asked: Option<(Instant, Duration)>,
+    last_backup_request: Option<(Instant, Duration)>,
     waits: WaitReasonLog,
 }
 
@@ -72,15 +72,15 @@ impl LogWatch {
             leadership,
             catalog: BackupCatalog::default(),
             history: History::coarse(grain.as_secs() * 1000),
-            progress: Progress::default(),
+            progress: ReadProgress::default(),
             sources: Sources::default(),
             has_seen_gap: false,
-            asked: None,
+            last_backup_request: None,
             waits: WaitReasonLog::default(),
         }
     }
 
-    async fn look(&mut self) -> Result<()> {
+    async fn check_log(&mut self) -> Result<()> {
         let Some(log) = Log::open(&self.store).await? else {
             return Ok(());
         };
@@ -104,12 +104,12 @@ impl LogWatch {
     async fn plan(&mut self, log: &Log, now: Utc) -> Result<bool> {
         let backups = self.catalog.backups();
         let reference = newest_full_backup(backups).map(|(id, _)| id);
-        let (start, mut wanted) = window(backups, reference, now.plus(Duration::from_secs(1)));
+        let (start, mut base_ids) = window(backups, reference, now.plus(Duration::from_secs(1)));
         (log.read(start..=Utc::MAX, &mut self.history, &mut self.progress)).await?;
         self.history.forget_before(millis(start));
-        wanted.extend(self.history.origins());
+        base_ids.extend(self.history.origins());
         self.sources.reference = reference;
-        read_sources(&self.store, &mut self.sources, backups, &wanted).await?;
+        read_sources(&self.store, &mut self.sources, backups, &base_ids).await?;
         for entry in (self.sources.backups.iter_mut()).flat_map(|it| &mut it.collections) {
             // They are most of a manifest's memory, and only a fold that is written needs them.
             if let Some(description) = &mut entry.description {
@@ -128,21 +128,26 @@ impl LogWatch {
 
     fn ask_for_backup(&mut self, needs_base: bool, now: Utc) {
         let is_confirmed = std::mem::replace(&mut self.has_seen_gap, needs_base) && needs_base;
-        let is_due = self.asked.is_none_or(|(at, wait)| at.elapsed() >= wait);
+        let is_due = self
+            .last_backup_request
+            .is_none_or(|(at, wait)| at.elapsed() >= wait);
         let since = match (is_confirmed, is_due) {
             (true, true) => Some(now),
             (true, false) => return,
             (false, _) => None,
         };
         if since.is_some() {
-            let wait = self.asked.map_or(self.settings.pause, |(_, wait)| wait);
-            self.asked = Some((Instant::now(), wait.saturating_mul(2).min(QUARTER * 4)));
+            let wait = self
+                .last_backup_request
+                .map_or(self.settings.pause, |(_, wait)| wait);
+            self.last_backup_request =
+                Some((Instant::now(), wait.saturating_mul(2).min(QUARTER * 4)));
             tracing::info!(
                 event = events::LOG_WAITS,
                 "The write log does not lead from a backup to the present; asking for a new backup"
             );
         } else if !needs_base {
-            self.asked = None;
+            self.last_backup_request = None;
         }
         self.shared_state
             .send_modify(|it| it.signals.write_log_needs_backup_since = since);
@@ -189,7 +194,7 @@ impl LeaderJob for LogWatch {
     async fn step(&mut self) -> NextStep {
         let is_restoring = (self.leadership.borrow().as_ref()).is_none_or(|it| it.may_be_restoring);
         if !is_restoring
-            && let Err(why) = self.look().await.map_err(|why| format!("{why:#}"))
+            && let Err(why) = self.check_log().await.map_err(|why| format!("{why:#}"))
             && self.waits.should_log(why.clone())
         {
             tracing::info!(
@@ -197,7 +202,7 @@ impl LeaderJob for LogWatch {
                 "Cannot check the write log: {why}"
             );
         }
-        let is_settled = self.asked.is_some() || !self.has_seen_gap;
+        let is_settled = self.last_backup_request.is_some() || !self.has_seen_gap;
         let has_result = self.sources.reference.is_some() || self.settings.keep.is_none();
         NextStep::AfterDelay(match !is_restoring && is_settled && has_result {
             true => self.settings.pause,

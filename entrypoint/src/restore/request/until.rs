@@ -16,7 +16,7 @@ use planner::time::Utc;
 use super::{
     LocalView, RequestError, RestoreRequest, RestoreRequests, STORE_ID_UNKNOWN, bad, conflict,
 };
-use crate::backup::write_log::fold::{Folding, Order};
+use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
 
 const EXAMPLES: &str = "such as 2027-01-05T14:02:59Z, \"2027-01-05 15:02:59+01:00\" or \"10m ago\"";
 
@@ -87,16 +87,16 @@ impl RestoreRequests {
                     || aliases.contains(&wanted.0)
             })
         };
-        let order = Order {
+        let order = FoldRequest {
             store_id,
             id: &|_| id,
             requester: None,
             selection: Some(&is_wanted),
         };
         let reference = newest_full_backup_by(backups, until);
-        let folding = Folding::read(&self.backup_store, backups, reference, Some(until)).await;
-        let fold = match folding.map_err(unreadable)? {
-            Some(mut folding) => folding.preview(&order).await.map_err(unreadable)?,
+        let builder = FoldBuilder::read(&self.backup_store, backups, reference, Some(until)).await;
+        let fold = match builder.map_err(unreadable)? {
+            Some(mut builder) => builder.preview(&order).await.map_err(unreadable)?,
             None => None,
         };
         let (manifest, is_fold) = match (fold, reference) {

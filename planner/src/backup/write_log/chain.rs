@@ -46,7 +46,7 @@ pub struct Chain<'a> {
 }
 
 /// A stream up to the target time.
-struct Piece<'a> {
+struct StreamPrefix<'a> {
     stream: &'a Stream,
     sections: &'a [Section],
     end: Ticks,
@@ -54,15 +54,15 @@ struct Piece<'a> {
     is_active: bool,
 }
 
-/// A piece that a replay can get to: from which section on, and after which other piece.
+/// A prefix that a replay can get to: from which section on, and after which other prefix.
 #[derive(Clone, Copy)]
-struct Hop {
-    piece: usize,
+struct ReplayStart {
+    prefix: usize,
     from: usize,
     after: Option<usize>,
 }
 
-impl Piece<'_> {
+impl StreamPrefix<'_> {
     /// The section at which a replay can begin on a state that has the writes of `cover`. Returns `None` if writes lie
     /// between that state and the stream's start.
     ///
@@ -134,14 +134,14 @@ impl ShardHistory {
             .filter(|it| it.state == StreamState::Open || it.reached >= started)
     }
 
-    fn piece<'a>(&self, stream: &'a Stream, until: Millis) -> Piece<'a> {
+    fn prefix<'a>(&self, stream: &'a Stream, until: Millis) -> StreamPrefix<'a> {
         let count = stream.sections.partition_point(|it| it.ended <= until);
         let (sections, later) = stream.sections.split_at(count);
         let reached = later.first().map_or(stream.reached, |it| it.after);
         let left = self.left(stream, until);
         let unseen = self.unseen.iter().filter(|it| it.0 > stream.position);
         let limits = unseen.map(|it| it.1).chain(left).chain([until]);
-        Piece {
+        StreamPrefix {
             stream,
             sections,
             end: ticks_after(stream, sections),
@@ -203,8 +203,11 @@ impl ShardHistory {
     /// The time up to which an Active replica that is still being shipped has its writes in the log.
     pub(super) fn live_until(&self) -> Option<Millis> {
         let open = (self.streams.values()).filter(|it| it.state == StreamState::Open);
-        let pieces = open.map(|it| self.piece(it, Millis::MAX));
-        pieces.filter(|it| it.is_active).map(|it| it.reached).max()
+        let prefixes = open.map(|it| self.prefix(it, Millis::MAX));
+        prefixes
+            .filter(|it| it.is_active)
+            .map(|it| it.reached)
+            .max()
     }
 
     /// The furthest replay on `base` that has no write after `until`.
@@ -215,15 +218,15 @@ impl ShardHistory {
             let next = replaced.iter().filter(|it| it.at > since);
             let until = next.fold(until, |until, it| until.min(it.after));
             let follows_one = replaced.iter().any(|it| it.at <= since);
-            let pieces: Vec<_> = (self.streams.values())
+            let prefixes: Vec<_> = (self.streams.values())
                 .filter(|it| it.known_since <= until)
                 .filter(|it| !follows_one || it.reached >= since || core::ptr::eq(*it, own))
-                .map(|it| self.piece(it, until))
+                .map(|it| self.prefix(it, until))
                 .filter(|it| !self.is_later(&it.end, until))
                 .collect();
-            let replay = |pieces: &[&Piece<'a>]| self.replay(base, own, pieces, until);
-            replay(&without_slow_clocks(&pieces, until))
-                .or_else(|| replay(&pieces.iter().collect::<Vec<_>>()))
+            let replay = |prefixes: &[&StreamPrefix<'a>]| self.replay(base, own, prefixes, until);
+            replay(&without_slow_clocks(&prefixes, until))
+                .or_else(|| replay(&prefixes.iter().collect::<Vec<_>>()))
         };
         match base {
             Base::Backup(file) => from(self.source_of(file)?, millis(file.started)),
@@ -253,12 +256,12 @@ impl ShardHistory {
         &self,
         base: Base<'a>,
         own: &'a Stream,
-        pieces: &[&Piece<'a>],
+        prefixes: &[&StreamPrefix<'a>],
         until: Millis,
     ) -> Option<Chain<'a>> {
-        let hops = hops(base, own, pieces);
-        let (source, left) = (self.piece(own, Millis::MAX), self.left(own, Millis::MAX));
-        let passes_base = |piece: &Piece<'_>| match base {
+        let hops = hops(base, own, prefixes);
+        let (source, left) = (self.prefix(own, Millis::MAX), self.left(own, Millis::MAX));
+        let passes_base = |prefix: &StreamPrefix<'_>| match base {
             Base::Origin(..) => true,
             Base::Backup(file) => {
                 let ended = millis(file.ended) + 1000;
@@ -266,14 +269,14 @@ impl ShardHistory {
                 let in_time = own.sections.partition_point(|it| it.ended <= until);
                 // The source's clock is compared with another only if its log has a gap.
                 let has_passed = own.reached >= ended
-                    || left.is_some_and(|left| piece.reached >= left.saturating_add(POLL_SLACK))
-                    || (own.state == StreamState::Ended && piece.reached >= ended);
-                has_passed && source.is_covered_up_to(maybe_in_base.min(in_time), &piece.end)
+                    || left.is_some_and(|left| prefix.reached >= left.saturating_add(POLL_SLACK))
+                    || (own.state == StreamState::Ended && prefix.reached >= ended);
+                has_passed && source.is_covered_up_to(maybe_in_base.min(in_time), &prefix.end)
             }
         };
         let reachable = hops
             .iter()
-            .filter_map(|hop| Some((hop, *pieces.get(hop.piece)?)));
+            .filter_map(|hop| Some((hop, *prefixes.get(hop.prefix)?)));
         let candidates: Vec<_> = reachable.filter(|(_, it)| passes_base(it)).collect();
         let (hop, last) = *candidates.iter().max_by_key(|(hop, it)| {
             let mut others = candidates.iter();
@@ -283,19 +286,19 @@ impl ShardHistory {
         let path = core::iter::successors(Some(hop), |hop| hops.get(hop.after?));
         let mut sections = Vec::new();
         for hop in path.collect::<Vec<_>>().into_iter().rev() {
-            sections.extend(pieces.get(hop.piece)?.sections.get(hop.from..)?);
+            sections.extend(prefixes.get(hop.prefix)?.sections.get(hop.from..)?);
         }
         // A replica that is no longer Active may have had everything that the Active ones have.
-        let equals = pieces
+        let equals = prefixes
             .iter()
             .filter(|it| it.is_active && it.is_within(last));
         let heir = equals.max_by_key(|it| it.reached);
-        let ends = |it: &Piece<'_>, state| it.is_active && it.stream.state == state;
+        let ends = |it: &StreamPrefix<'_>, state| it.is_active && it.stream.state == state;
         let last = heir
             .filter(|it| !ends(last, StreamState::Open) && it.reached > last.reached)
             .map_or(last, |it| *it);
         let has_stopped = |peer| {
-            let mut own = pieces.iter().filter(|it| it.stream.peer == peer);
+            let mut own = prefixes.iter().filter(|it| it.stream.peer == peer);
             own.any(|it| ends(it, StreamState::Stopped))
         };
         let view = self.views.iter().max_by_key(|it| it.position);
@@ -312,22 +315,29 @@ impl ShardHistory {
     }
 }
 
-/// Drops the pieces that have come further by `until` than most, because their task's clock may be slow.
-fn without_slow_clocks<'a, 'b>(pieces: &'b [Piece<'a>], until: Millis) -> Vec<&'b Piece<'a>> {
-    let spanning = pieces.iter().filter(|it| it.spans(until));
-    let mut progress: Vec<_> = spanning.map(Piece::progress).collect();
+/// Drops the prefixes that have come further by `until` than most, because their task's clock may be slow.
+fn without_slow_clocks<'a, 'b>(
+    prefixes: &'b [StreamPrefix<'a>],
+    until: Millis,
+) -> Vec<&'b StreamPrefix<'a>> {
+    let spanning = prefixes.iter().filter(|it| it.spans(until));
+    let mut progress: Vec<_> = spanning.map(StreamPrefix::progress).collect();
     progress.sort_unstable();
     let median = progress.get(progress.len().saturating_sub(1) / 2);
-    let is_in_time = |it: &&Piece<'_>| median.is_none_or(|median| it.progress() <= *median);
-    pieces.iter().filter(is_in_time).collect()
+    let is_in_time = |it: &&StreamPrefix<'_>| median.is_none_or(|median| it.progress() <= *median);
+    prefixes.iter().filter(is_in_time).collect()
 }
 
-/// Every piece that a replay on `base` can get to, by the fewest hops. `own` is the stream that the base belongs to.
-fn hops(base: Base<'_>, own: &Stream, pieces: &[&Piece<'_>]) -> Vec<Hop> {
-    let reach = |hops: &mut Vec<Hop>, cover: &Ticks, after| {
-        for (piece, it) in pieces.iter().enumerate() {
-            if !hops.iter().any(|hop| hop.piece == piece) {
-                hops.extend(it.entry(cover).map(|from| Hop { piece, from, after }));
+/// Every prefix that a replay on `base` can get to, by the fewest hops. `own` is the stream that the base belongs to.
+fn hops(base: Base<'_>, own: &Stream, prefixes: &[&StreamPrefix<'_>]) -> Vec<ReplayStart> {
+    let reach = |hops: &mut Vec<ReplayStart>, cover: &Ticks, after| {
+        for (prefix, it) in prefixes.iter().enumerate() {
+            if !hops.iter().any(|hop| hop.prefix == prefix) {
+                hops.extend(it.entry(cover).map(|from| ReplayStart {
+                    prefix,
+                    from,
+                    after,
+                }));
             }
         }
     };
@@ -335,14 +345,18 @@ fn hops(base: Base<'_>, own: &Stream, pieces: &[&Piece<'_>]) -> Vec<Hop> {
     match base {
         Base::Backup(file) => reach(&mut hops, &own.ticks_in(file), None),
         Base::Origin(..) => {
-            let piece = pieces.iter().position(|it| core::ptr::eq(it.stream, own));
+            let prefix = prefixes.iter().position(|it| core::ptr::eq(it.stream, own));
             let (from, after) = (0, None);
-            hops.extend(piece.map(|piece| Hop { piece, from, after }));
+            hops.extend(prefix.map(|prefix| ReplayStart {
+                prefix,
+                from,
+                after,
+            }));
         }
     }
     let mut next = 0;
-    while let Some(piece) = hops.get(next).and_then(|hop| pieces.get(hop.piece)) {
-        reach(&mut hops, &piece.end, Some(next));
+    while let Some(prefix) = hops.get(next).and_then(|hop| prefixes.get(hop.prefix)) {
+        reach(&mut hops, &prefix.end, Some(next));
         next += 1;
     }
     hops

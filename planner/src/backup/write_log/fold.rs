@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::chain::{Base, Chain};
-use super::history::{History, Listed, ShardHistory};
+use super::history::{History, LoggedCollection, ShardHistory};
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
@@ -48,7 +48,7 @@ pub struct Fold<'a> {
 #[derive(Debug)]
 pub enum Folded<'a> {
     /// A shard key that the log does not cover is left out.
-    FromLog(&'a Listed, BTreeMap<ShardId, Chain<'a>>),
+    FromLog(&'a LoggedCollection, BTreeMap<ShardId, Chain<'a>>),
     /// The reference's entry, with those of its aliases that are free.
     Unchanged(ManifestCollection),
 }
@@ -145,7 +145,7 @@ impl Sources {
         &'a self,
         history: &'a History,
         uuid: &str,
-        listed: &Listed,
+        listed: &LoggedCollection,
         needs_base: &mut bool,
     ) -> Option<BTreeMap<ShardId, Chain<'a>>> {
         let logged = |shard: ShardId| history.shards.get(&(uuid.to_owned(), shard));

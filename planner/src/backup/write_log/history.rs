@@ -20,7 +20,7 @@ pub struct StoredObject {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Location {
+pub struct BlockLocation {
     pub object: Arc<StoredObject>,
     pub block: Block,
 }
@@ -31,7 +31,7 @@ pub struct Section {
     pub after: Millis,
     pub ended: Millis,
     pub(super) ticks: Ticks,
-    pub location: Location,
+    pub location: BlockLocation,
 }
 
 /// The part of one replica's log that is in the store without a gap.
@@ -49,7 +49,7 @@ pub(super) struct Stream {
     pub reached: Millis,
     pub state: StreamState,
     /// How far its task has come in Raft's log.
-    pub position: Position,
+    pub position: RaftPosition,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ pub(super) enum StreamState {
 }
 
 /// A place in Raft's log that no clock affects: the generation, the applied index and the commit index.
-type Position = (u64, (u64, u64));
+type RaftPosition = (u64, (u64, u64));
 
 /// The Active peers of a shard, which a task saw after `after` and by `ended`.
 #[derive(Clone, Debug)]
-pub(super) struct View {
-    pub position: Position,
+pub(super) struct ActivePeers {
+    pub position: RaftPosition,
     pub after: Millis,
     pub ended: Millis,
     pub peers: BTreeSet<PeerId>,
@@ -75,9 +75,9 @@ pub(super) struct View {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShardHistory {
     pub streams: BTreeMap<u64, Stream>,
-    pub views: Vec<View>,
+    pub views: Vec<ActivePeers>,
     /// Raft reached each position after that time, with changes that were in an object that is missing.
-    pub unseen: Vec<(Position, Millis)>,
+    pub unseen: Vec<(RaftPosition, Millis)>,
     pub replacements: Vec<Replacement>,
 }
 
@@ -90,20 +90,20 @@ pub(super) struct Replacement {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct LoggedCollection {
     pub name: CollectionName,
     pub aliases: BTreeSet<String>,
     pub shards: BTreeMap<ShardId, Option<ShardKey>>,
-    pub description: Location,
+    pub description: BlockLocation,
 }
 
 /// The collections as one task saw them, by uuid.
 #[derive(Clone, Debug)]
 pub struct Listing {
     pub generation: GenerationId,
-    pub collections: BTreeMap<String, Listed>,
+    pub collections: BTreeMap<String, LoggedCollection>,
     pub is_restoring: bool,
-    position: Position,
+    position: RaftPosition,
     at: Millis,
 }
 
@@ -116,7 +116,7 @@ struct Session {
     streams: BTreeMap<u64, (LoggedShard, u64)>,
     listing: Option<Listing>,
     last_poll: Millis,
-    position: Option<Position>,
+    position: Option<RaftPosition>,
 }
 
 #[derive(Debug)]
@@ -211,7 +211,7 @@ impl History {
         } else if let Some(listing) = &mut session.listing {
             listing.at = listing.at.max(poll.previous.min(self.until));
         }
-        let location = |block| Location {
+        let location = |block| BlockLocation {
             object: Arc::clone(object),
             block,
         };
@@ -224,7 +224,7 @@ impl History {
                     shards,
                     block,
                 } => {
-                    let listed = Listed {
+                    let listed = LoggedCollection {
                         name,
                         aliases,
                         shards: shards.into_iter().collect(),
@@ -242,12 +242,16 @@ impl History {
                     }
                 }
                 Event::Active { shard, peers } => {
-                    self.shards.entry(shard).or_default().views.push(View {
-                        position,
-                        after: poll.previous,
-                        ended: poll.ended,
-                        peers,
-                    });
+                    self.shards
+                        .entry(shard)
+                        .or_default()
+                        .views
+                        .push(ActivePeers {
+                            position,
+                            after: poll.previous,
+                            ended: poll.ended,
+                            peers,
+                        });
                 }
                 Event::Replaced {
                     shard,
@@ -343,7 +347,7 @@ impl History {
     }
 
     /// Ends the stream before a block that is corrupt, and forgets a listing that has one.
-    pub fn discard(&mut self, corrupt: &Location) {
+    pub fn discard(&mut self, corrupt: &BlockLocation) {
         for stream in (self.shards.values_mut()).flat_map(|it| it.streams.values_mut()) {
             let mut sections = stream.sections.iter().enumerate();
             if let Some((at, first)) = sections.find(|(_, it)| it.location == *corrupt) {
@@ -389,7 +393,7 @@ impl Stream {
         }
     }
 
-    fn append(&mut self, poll: &Poll, ticks: Ticks, location: Location, grain: Millis) {
+    fn append(&mut self, poll: &Poll, ticks: Ticks, location: BlockLocation, grain: Millis) {
         self.reach(poll.previous);
         let period = |time: Millis| time.checked_div(grain);
         match self.sections.last_mut() {
