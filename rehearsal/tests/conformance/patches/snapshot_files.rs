@@ -129,7 +129,8 @@ async fn a_node_joins_although_the_snapshot_directory_is_broken(lab: Lab) {
 
 async fn a_shard_with_a_long_name_is_streamed_and_restored(lab: Lab) {
     let node = lab.founder().await;
-    let collection = format!("/collections/{}", "c".repeat(250));
+    // The name ends in a newline.
+    let collection = format!("/collections/{}%0A", "c".repeat(249));
     let config = json!({"vectors": {"size": 1, "distance": "Dot"}});
     node.put(&collection, config).await.result();
     let (status, stream) = node.bytes(&format!("{collection}/shards/0/snapshot")).await;
