@@ -844,6 +844,11 @@ Resources:
             - HasCopy
             - {Id: heartbeats, Status: Enabled, Prefix: cluster/members/, NoncurrentVersionExpiration: {NoncurrentDays: 1}}
             - !Ref AWS::NoValue
+          # Six busy tasks delete 260,000 objects of the write log a day, and each marker stays as long as its version.
+          - !If
+            - HasCopy
+            - {Id: write-log, Status: Enabled, Prefix: cluster/log/, NoncurrentVersionExpiration: {NoncurrentDays: 1}}
+            - !Ref AWS::NoValue
 
   BucketPolicy:
     Type: AWS::S3::BucketPolicy

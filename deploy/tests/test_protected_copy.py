@@ -1,5 +1,6 @@
 """The stack keeps a copy of its backups. test_rights.py keeps the tasks from it, and test_guide.py restores it."""
 
+import json
 import re
 
 import boto3
@@ -40,15 +41,24 @@ def test_an_existing_file_system_is_copied_too() -> None:
 
 @pytest.mark.parametrize(
     ("key", "days"),
-    [("identity.json", 14), ("sets/20261227T051939Z/manifest.json", 14), ("restic/data/00/00", 14), ("members/a", 1)],
+    [
+        ("identity.json", 14),
+        ("sets/20261227T051939Z/manifest.json", 14),
+        ("restic/data/00/00", 14),
+        ("members/a", 1),
+        ("log/20261227T051500Z/a-1", 1),
+    ],
 )
-def test_the_bucket_keeps_old_versions_of_backups_but_not_of_heartbeats(key: str, days: int) -> None:
+def test_the_bucket_keeps_old_versions_of_backups_but_not_of_heartbeats_or_the_log(key: str, days: int) -> None:
     bucket = _resources("cluster-full.yaml", Store="s3")["Bucket"]["Properties"]
     assert bucket["VersioningConfiguration"] == {"Status": "Enabled"}
     rules = [
         one for one in bucket["LifecycleConfiguration"]["Rules"] if f"cluster/{key}".startswith(one.get("Prefix", ""))
     ]
     assert min(int(one["NoncurrentVersionExpiration"]["NoncurrentDays"]) for one in rules) == days
+    shipped = json.loads((DEPLOY / "bucket-lifecycle.json").read_text())["Rules"]
+    rules = [one for one in shipped if f"cluster/{key}".startswith(one["Filter"]["Prefix"])]
+    assert min(one["NoncurrentVersionExpiration"]["NoncurrentDays"] for one in rules) == days
 
 
 @pytest.mark.parametrize("store", ["efs", "s3"])
