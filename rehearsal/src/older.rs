@@ -17,9 +17,16 @@ const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
 /// The version that the stand-in reports when it acts as the older Qdrant.
 const PRETENDED: &str = "1.18.3";
 
+/// The older Qdrant that the environment names.
+pub(crate) fn program() -> Option<std::path::PathBuf> {
+    std::env::var_os(VARIABLE)
+        .filter(|path| !path.is_empty())
+        .map(Into::into)
+}
+
 /// The reason why no older Qdrant is available, if any. The stand-in can report any version.
 pub(crate) fn missing(qdrant: &Qdrant) -> Option<String> {
-    let named = std::env::var_os(VARIABLE).is_some_and(|path| !path.is_empty());
+    let named = program().is_some();
     let none = || {
         format!(
             "requires a Qdrant older than {}: set {VARIABLE}",

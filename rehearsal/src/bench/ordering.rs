@@ -1,5 +1,5 @@
 //! `bench-ordering`: measures the cost of the default write ordering, compared with `ordering=weak` on the same
-//! cluster.
+//! cluster. If `QDRANT_BIN_OLD` is set, the baseline is the default ordering on a cluster of that binary.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +12,7 @@ use super::percentile;
 use super::raw::Bench;
 use crate::direct::{Direct, Weight};
 use crate::report::figures::Spread;
+use crate::tools::Qdrant;
 use crate::world::Plan;
 
 const SHARDS: usize = 2;
@@ -20,8 +21,6 @@ const WEIGHT: Weight = Weight {
     dimensions: 64,
     payload: 0,
 };
-/// Query strings for the default ordering and for the baseline.
-const QUERIES: [&str; 2] = ["wait=true", "wait=true&ordering=weak"];
 
 struct Workload {
     name: &'static str,
@@ -65,10 +64,12 @@ struct Measured {
     seconds: f64,
 }
 
-struct Cluster {
-    direct: Direct,
+/// A cluster, and how it is written to.
+struct Cluster<'a> {
+    query: &'static str,
+    direct: &'a Direct,
     hosts: Vec<String>,
-    next_id: AtomicU64,
+    next_id: &'a AtomicU64,
 }
 
 /// Prints each workload's latency or throughput under both write orderings, as medians over all runs.
@@ -76,27 +77,40 @@ struct Cluster {
 /// # Errors
 /// When a write fails.
 pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitCode> {
+    let old = crate::older::program().map(|program| Qdrant {
+        program,
+        ..plan.qdrant.clone()
+    });
     let mut nodes = Bench::new(&plan.qdrant, 1)?;
-    let first = nodes.form(tasks).await?.to_string();
-    let cluster = Cluster {
-        direct: Direct::new()?,
-        hosts: nodes.hosts(),
-        next_id: AtomicU64::new(0),
+    let mut old_nodes = old.as_ref().map(|old| Bench::new(old, 1)).transpose()?;
+    let mut founders = Vec::new();
+    for nodes in [&mut nodes].into_iter().chain(&mut old_nodes) {
+        founders.push(nodes.form(tasks).await?.to_string());
+    }
+    let (direct, next_id) = (&Direct::new()?, &AtomicU64::new(0));
+    let baseline = match &old_nodes {
+        Some(old) => (old.hosts(), "wait=true"),
+        None => (nodes.hosts(), "wait=true&ordering=weak"),
     };
+    let clusters = [(nodes.hosts(), "wait=true"), baseline].map(|(hosts, query)| Cluster {
+        query,
+        direct,
+        hosts,
+        next_id,
+    });
     for workload in &WORKLOADS {
-        let direct = &cluster.direct;
-        direct
-            .create(&first, "c", WEIGHT, SHARDS, REPLICAS.min(tasks))
-            .await?;
-        for query in QUERIES {
-            // An unmeasured warm-up, which opens the connections between the nodes.
-            cluster
-                .turn(workload, query, &mut Measured::default())
+        for founder in &founders {
+            direct
+                .create(founder, "c", WEIGHT, SHARDS, REPLICAS.min(tasks))
                 .await?;
+        }
+        for cluster in &clusters {
+            // An unmeasured warm-up, which opens the connections between the nodes.
+            cluster.turn(workload, &mut Measured::default()).await?;
         }
         let mut measured = Vec::new();
         for _ in 0..runs {
-            measured.push(cluster.run(workload).await?);
+            measured.push(run(&clusters, workload).await?);
         }
         println!("{}", workload.name);
         if workload.batch == 1 {
@@ -106,37 +120,40 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitC
             print("p99, ms", &measured, |run| {
                 percentile(&run.latencies_ms, 99)
             })?;
-        } else {
-            let points = |run: &Measured| run.latencies_ms.len() as f64 * workload.batch as f64;
-            print("points/s", &measured, |run| Some(points(run) / run.seconds))?;
         }
-        direct.delete(&first, "/collections/c").await?;
+        let points = |run: &Measured| run.latencies_ms.len() as f64 * workload.batch as f64;
+        print("points/s", &measured, |run| Some(points(run) / run.seconds))?;
+        for founder in &founders {
+            direct.delete(founder, "/collections/c").await?;
+        }
     }
-    nodes.end().await;
+    for nodes in [nodes].into_iter().chain(old_nodes) {
+        nodes.end().await;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-impl Cluster {
-    /// Alternates the two write orderings, and which goes first, so that background load and data growth affect both
-    /// equally.
-    async fn run(&self, workload: &Workload) -> Result<[Measured; 2]> {
-        let mut measured = [Measured::default(), Measured::default()];
-        for turn in 0..workload.turns {
-            let mut order: Vec<_> = QUERIES.into_iter().zip(&mut measured).collect();
-            order.rotate_left(turn % 2);
-            for (query, measured) in order {
-                self.turn(workload, query, measured).await?;
-            }
+/// Alternates the two write orderings, and which goes first, so that background load and data growth affect both
+/// equally.
+async fn run(clusters: &[Cluster<'_>; 2], workload: &Workload) -> Result<[Measured; 2]> {
+    let mut measured = [Measured::default(), Measured::default()];
+    for turn in 0..workload.turns {
+        let mut order: Vec<_> = clusters.iter().zip(&mut measured).collect();
+        order.rotate_left(turn % 2);
+        for (cluster, measured) in order {
+            cluster.turn(workload, measured).await?;
         }
-        for measured in &mut measured {
-            measured.latencies_ms.sort_by(f64::total_cmp);
-        }
-        Ok(measured)
     }
+    for measured in &mut measured {
+        measured.latencies_ms.sort_by(f64::total_cmp);
+    }
+    Ok(measured)
+}
 
-    async fn turn(&self, workload: &Workload, query: &str, measured: &mut Measured) -> Result<()> {
+impl Cluster<'_> {
+    async fn turn(&self, workload: &Workload, measured: &mut Measured) -> Result<()> {
         let began = Instant::now();
-        let clients = (0..workload.clients).map(|client| self.client(workload, query, client));
+        let clients = (0..workload.clients).map(|client| self.client(workload, client));
         let latencies = try_join_all(clients).await?;
         measured.seconds += began.elapsed().as_secs_f64();
         measured.latencies_ms.extend(latencies.concat());
@@ -144,7 +161,7 @@ impl Cluster {
     }
 
     /// Writes new points round-robin through all nodes.
-    async fn client(&self, workload: &Workload, query: &str, client: usize) -> Result<Vec<f64>> {
+    async fn client(&self, workload: &Workload, client: usize) -> Result<Vec<f64>> {
         let mut latencies_ms = Vec::new();
         for host in self
             .hosts
@@ -156,7 +173,7 @@ impl Cluster {
             let first = self.next_id.fetch_add(workload.batch, Ordering::Relaxed);
             let began = Instant::now();
             self.direct
-                .upsert(host, "c", first..first + workload.batch, WEIGHT, query)
+                .upsert(host, "c", first..first + workload.batch, WEIGHT, self.query)
                 .await?;
             latencies_ms.push(began.elapsed().as_secs_f64() * 1000.0);
         }
@@ -171,18 +188,18 @@ fn print(
 ) -> Result<()> {
     let pairs = runs
         .iter()
-        .filter_map(|[default, weak]| metric(default).zip(metric(weak)));
-    let (default, weak): (Vec<f64>, Vec<f64>) = pairs.unzip();
+        .filter_map(|[default, baseline]| metric(default).zip(metric(baseline)));
+    let (default, baseline): (Vec<f64>, Vec<f64>) = pairs.unzip();
     let ratios = default
         .iter()
-        .zip(&weak)
-        .map(|(default, weak)| default / weak)
+        .zip(&baseline)
+        .map(|(default, baseline)| default / baseline)
         .collect();
     let spread = |values| Spread::of(values).context("no write was measured");
-    let (ratio, default, weak) = (spread(ratios)?, spread(default)?, spread(weak)?);
+    let (ratio, default, baseline) = (spread(ratios)?, spread(default)?, spread(baseline)?);
     println!(
-        "  {name:<9} default {:.2}, weak {:.2}; default/weak: median {:.3}, from {:.3} to {:.3}",
-        default.median, weak.median, ratio.median, ratio.min, ratio.max
+        "  {name:<9} default {:.2}, baseline {:.2}; default/baseline: median {:.3}, from {:.3} to {:.3}",
+        default.median, baseline.median, ratio.median, ratio.min, ratio.max
     );
     Ok(())
 }
