@@ -358,7 +358,7 @@ fn the_longest_name_is_restored_under_a_name_that_qdrant_accepts() {
 }
 
 #[test]
-fn an_alias_that_was_switched_since_the_backup_stands_for_its_present_collection() {
+fn an_alias_that_was_switched_since_the_backup_brings_back_what_it_served_then() {
     let mut manifest = manifest();
     manifest.collections[0]
         .description
@@ -376,6 +376,6 @@ fn an_alias_that_was_switched_since_the_backup_stands_for_its_present_collection
             piece.name_in_backup.0.as_str(),
             piece.existing_name().0.as_str()
         ),
-        ("films", "films")
+        ("books", "films")
     );
 }

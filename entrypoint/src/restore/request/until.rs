@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use planner::backup::catalog::BackupContents;
 use planner::backup::restore::protection::RestoreSupport;
-use planner::backup::restore::request::{ExistingCollections, check_qdrant_version};
+use planner::backup::restore::request::{
+    ExistingCollections, check_qdrant_version, resolve_collection,
+};
 use planner::backup::write_log::recovery::point_in_time_id;
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::CollectionName;
@@ -117,7 +119,12 @@ impl RestoreRequests {
                 "there was no collection {name} at {until}: check the name, or choose a time before it was deleted"
             )));
         }
-        let mut collections = manifest.collections.iter();
+        let chosen = (request.collection.as_ref())
+            .and_then(|name| resolve_collection(name, &manifest, existing));
+        let mut collections = manifest
+            .collections
+            .iter()
+            .filter(|it| chosen.is_none_or(|one| one.name == it.name));
         if let Some(lost) = collections.find(|it| is_fold && !it.has_all_shards) {
             return Err(RequestError::NotFound(format!(
                 "no backup and log lead to {} at {until}: choose another time, or one of `entrypoint backup list` with --backup",

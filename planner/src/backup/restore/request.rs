@@ -263,8 +263,8 @@ impl ExistingCollections {
     }
 }
 
-/// Finds the collection in a backup that `name` refers to. If `name` is an alias whose current target is in the backup,
-/// that target is used. Otherwise it is the collection that had this name or alias when the backup was taken.
+/// Finds the collection that had this name or alias when the backup was taken. Only a name that meant nothing then
+/// stands for its current target, which may still have been loading when the alias pointed elsewhere.
 pub fn resolve_collection<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
@@ -274,7 +274,7 @@ pub fn resolve_collection<'a>(
         .collections
         .iter()
         .find(|entry| entry.name == *existing.resolve_alias(name));
-    now.or_else(|| manifest.collection_by_name_or_alias(&name.0))
+    manifest.collection_by_name_or_alias(&name.0).or(now)
 }
 
 /// Plans the collections that the job creates, keyed by their new names.
