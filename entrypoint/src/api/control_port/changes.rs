@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use planner::ids::{StoreId, TaskId};
 use serde::Deserialize;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use super::access::Credential;
 use super::{Shared, origin};
@@ -52,6 +53,8 @@ pub(super) struct Caller {
     log: ChangeLog,
     task: TaskId,
     store: Option<StoreId>,
+    /// Cancelled when the connection closes.
+    pub(super) gone: CancellationToken,
 }
 
 impl Caller {
@@ -70,6 +73,7 @@ impl Caller {
             from: client.unwrap_or(peer),
             via: client.map(|_| peer),
             is_forwarded,
+            gone: CancellationToken::new(),
             log: shared.backups.monitoring.change_log.clone(),
             task: status.task.clone(),
             store: status.store_id.clone(),

@@ -63,7 +63,9 @@ pub(super) async fn enforce_route_policy(
     let mut request = limits::read_limited_body(request).await?;
     check_query_parameters(&request)?;
     let caller = Caller::new(&shared, credential, peer, request.headers(), is_forwarded);
+    let client_gone = caller.gone.clone();
     request.extensions_mut().insert(caller);
+    let _tells_the_handler = client_gone.drop_guard();
     // The server drops this future if the client disconnects. A change must not stop halfway or go unrecorded.
     let finished = tokio::spawn(next.run(request)).await;
     Ok(finished.unwrap_or_else(|error| {

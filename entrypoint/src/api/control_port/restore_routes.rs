@@ -153,6 +153,7 @@ pub(super) async fn start(
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
             member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
             support: status.restore_support,
+            client_gone: caller.gone.clone(),
         }
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));

@@ -32,6 +32,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
 use planner::release::UNKNOWN_VERSION;
 use qdrant_api::Client;
+use tokio_util::sync::CancellationToken;
 
 pub use self::bodies::{AcceptedRequest, CancelRestore, RestoreRecords};
 pub(crate) use self::bodies::{RestoreReport, RestoredBytes};
@@ -65,6 +66,8 @@ pub struct LocalView {
     pub support: RestoreSupport,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
+    /// Cancelled once the client, or its load balancer, no longer waits for the answer.
+    pub client_gone: CancellationToken,
 }
 
 /// Handles restore requests for the control port.
@@ -195,6 +198,9 @@ impl RestoreRequests {
                     "{} requested another restore first, at {}",
                     other.requested_by, other.requested_at
                 ));
+            }
+            if here.client_gone.is_cancelled() {
+                return conflict("the client has disconnected, so the restore was not started");
             }
             metadata::MANUAL_RESTORE_JOB
                 .write(&self.qdrant, &job)

@@ -213,6 +213,7 @@ impl Recovery {
             ..RestoreRequest::default()
         };
         let here = LocalView {
+            client_gone: Default::default(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
             member_too_old_for_other_store: None,

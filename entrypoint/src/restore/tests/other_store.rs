@@ -65,6 +65,7 @@ struct Staging {
     keys: Keys,
     sources: RestoreSources,
     restoring: RestoreRequests,
+    client_gone: tokio_util::sync::CancellationToken,
 }
 
 impl Staging {
@@ -82,11 +83,13 @@ impl Staging {
             keys,
             sources,
             restoring,
+            client_gone: Default::default(),
         }
     }
 
-    async fn dry_run(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
+    async fn submit(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
         let here = LocalView {
+            client_gone: self.client_gone.clone(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
             member_too_old_for_other_store: None,
@@ -102,7 +105,7 @@ impl Staging {
 
     /// Writes a restore job that reads from `store` to the cluster metadata.
     async fn start(&self, store: &Bench) -> RestoreJob {
-        let job = self.dry_run(request(store.dir.path())).await.unwrap();
+        let job = self.submit(request(store.dir.path())).await.unwrap();
         let record = serde_json::to_value(&job).unwrap();
         self.keys
             .lock()
@@ -222,11 +225,11 @@ async fn each_refusal_is_one_line_with_the_store_and_a_remedy() {
         (missing(Some(backup(SET))), "check that --collection"),
     ] {
         let store = ask.source_store_url.clone().unwrap();
-        let line = staging.dry_run(ask).await.unwrap_err().to_string();
+        let line = staging.submit(ask).await.unwrap_err().to_string();
         assert!(line.contains(&store) && line.contains(remedy), "{line}");
         assert!(!line.contains('\n'), "{line}");
     }
-    let invalid = staging.dry_run(request(Path::new("s3://id:secret@bucket")));
+    let invalid = staging.submit(request(Path::new("s3://id:secret@bucket")));
     let line = invalid.await.unwrap_err().to_string();
     assert!(
         line.contains("--from") && !line.contains("secret"),
@@ -240,7 +243,7 @@ async fn either_variable_may_hold_the_password_and_no_key_file_is_added() {
     let production = store_with(&small(20), "hunter2").await;
     let root = production.dir.path();
     let before = tree(root);
-    let wrong = Staging::new(&[]).await.dry_run(request(root)).await;
+    let wrong = Staging::new(&[]).await.submit(request(root)).await;
     let line = wrong.unwrap_err().to_string();
     assert!(line.contains("set ENTRYPOINT_RESTORE_PASSWORD"), "{line}");
     for variable in ["ENTRYPOINT_RESTORE_PASSWORD", "ENTRYPOINT_BACKUP_PASSWORD"] {
@@ -249,4 +252,30 @@ async fn either_variable_may_hold_the_password_and_no_key_file_is_added() {
         assert!(!format!("{job:?}").contains("hunter2"));
     }
     assert!(tree(root) == before, "the store has changed");
+}
+
+#[tokio::test]
+async fn a_request_whose_client_has_gone_starts_nothing() {
+    let source = store_with(&small(20), OPEN).await;
+    for has_gone in [true, false] {
+        let staging = Staging::new(&[]).await;
+        if has_gone {
+            staging.client_gone.cancel();
+        }
+        let request = RestoreRequest {
+            dry_run: false,
+            ..request(source.dir.path())
+        };
+        let answer = staging.submit(request).await;
+        let has_job = staging
+            .keys
+            .lock()
+            .unwrap()
+            .contains_key(RESTORE_JOB_METADATA_KEY);
+        assert_eq!(
+            (answer.is_ok(), has_job),
+            (!has_gone, !has_gone),
+            "{answer:?}"
+        );
+    }
 }
