@@ -11,6 +11,7 @@ pub mod missing;
 pub mod read;
 pub mod refusal;
 pub mod samples;
+pub mod vectors;
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};

@@ -198,7 +198,14 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
     }
     let mut unread = seen(MIDDLE, &[]);
     unread.state = BackupState::Unreadable("it hangs".to_owned());
-    for doubt in [unread, seen(MIDDLE, &["b"]), seen(MIDDLE, &["a", "b", "c"])] {
+    // The older `a` is another collection. The newer one is left out, and does not hold up `b`.
+    backups[1] = seen(MIDDLE, &["b"]);
+    let (choice, older) = choose_after_total_loss(&backups, &initial_progress(generation(2)));
+    assert_eq!(
+        (choice.backup, choice.skipped_newer_backups, older),
+        (Some(backup_id(NEW)), vec![], [].into())
+    );
+    for doubt in [unread, seen(MIDDLE, &["a", "b", "c"])] {
         backups[1] = doubt;
         let (choice, older) = choose_after_total_loss(&backups, &initial_progress(generation(2)));
         assert!(

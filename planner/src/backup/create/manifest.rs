@@ -248,8 +248,8 @@ fn entry(
     }
 }
 
-/// Checks that the collection's sharding and parameters have not changed since the backup was planned. Aliases, indexes
-/// and optimizer settings may change; the manifest keeps the values from the plan.
+/// Checks that the collection's sharding and vectors have not changed since the backup was planned. Aliases, indexes
+/// and other settings may change; the manifest keeps the values from the plan.
 fn unchanged(
     planned: &PlannedCollection,
     end: ClusterAtBackupEnd<'_>,
@@ -274,14 +274,9 @@ fn unchanged(
         return Err(MissingReason::Resharding);
     }
     let sharding_of = |d: &CollectionDescription| (d.sharding, d.shard_count, d.shard_keys.clone());
-    let same = sharding_of(before) == sharding_of(after) && params(before) == params(after);
+    let same = sharding_of(before) == sharding_of(after) && before.vectors() == after.vectors();
     same.then_some(())
         .ok_or(MissingReason::ConfigChangedDuringBackup)
-}
-
-/// The collection's creation parameters, including its vector configuration.
-fn params(description: &CollectionDescription) -> Option<&serde_json::Value> {
-    description.config.get("params")
 }
 
 fn file(

@@ -177,7 +177,7 @@ fn older_sources(
         .keys()
         .filter(|name| may_be_good_somewhere(backups, name))
         .collect();
-    restorable.first()?;
+    let mut has_any = false;
     for name in restorable {
         let desired = DesiredCollections::Named([name.clone()].into());
         let own = choose_backup_to_restore(&candidates, &desired, given_up);
@@ -185,14 +185,21 @@ fn older_sources(
         let passed = |why: &SkipReason| {
             why.allows_automatic_fallback() || matches!(why, SkipReason::IncompleteCollections(_))
         };
-        let from = own
-            .backup
-            .filter(|_| own.skipped_newer_backups.iter().all(|(_, why)| passed(why)))?;
-        if from != newest {
-            older.insert(name.clone(), from);
+        let obstacle = own
+            .skipped_newer_backups
+            .iter()
+            .find(|(_, why)| !passed(why));
+        match (obstacle, own.backup) {
+            (None, Some(from)) => {
+                has_any = true;
+                older.extend((from != newest).then(|| (name.clone(), from)));
+            }
+            // It is left out, with an alarm that names the backup which has a collection of this name.
+            (None, None) | (Some((_, SkipReason::MissingCollection(_))), _) => {}
+            (Some(_), _) => return None,
         }
     }
-    Some(older)
+    has_any.then_some(older)
 }
 
 fn may_be_good_somewhere(backups: &[CatalogedBackup], name: &CollectionName) -> bool {
