@@ -20,6 +20,7 @@ use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult};
 use super::progress::Progress;
+use super::replay::Replays;
 use super::retry::retry_briefly;
 use crate::events;
 use crate::restore::serve_file;
@@ -74,6 +75,7 @@ pub(super) struct Batch<'a> {
     pub(super) collection_identities: CoalescedRead<BTreeMap<String, CollectionIdentity>>,
     pub(super) cluster_view: CoalescedRead<ClusterView>,
     pub(super) dead_voters_at_start: BTreeSet<PeerId>,
+    pub(super) replays: Replays,
     loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
 }
 
@@ -226,6 +228,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
             collection_identities: CoalescedRead::default(),
             cluster_view: CoalescedRead::default(),
             dead_voters_at_start: self.context.dead_voters(),
+            replays: Replays::default(),
             loads: Mutex::default(),
         };
         let restores = collections.iter().map(|source| {

@@ -107,7 +107,7 @@ impl CollectionRestore<'_> {
         let holders = self.placed().await?;
         let _exempt = RepairExemption::new(&self.context.shared_state, target_name);
         enter(Phase::LoadingReplicas);
-        self.load_replicas(&holders, &uuid).await?;
+        self.load_or_replay(&holders, &uuid).await?;
         enter(Phase::ComparingReplicas);
         self.check_loaded_replicas(&holders, &uuid).await?;
         retry_for(PLACEMENT_TIMEOUT, || self.start_optimizers(&uuid)).await?;

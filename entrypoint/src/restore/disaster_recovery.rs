@@ -280,6 +280,7 @@ impl Restore<'_, RestoreProgress> {
                 disaster_recovery::pending_collections(&self.record).chunks(COLLECTIONS_PER_BATCH)
             {
                 let mut outcome = self.restore_pending(pending).await?;
+                self.record_given_up_replays(&outcome).await?;
                 outcome.failures.retain(|(name, failure)| {
                     let (StepError::CollectionConfigRejected(why), Some(backup)) = (
                         failure,

@@ -6,19 +6,25 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use planner::backup::catalog::CatalogedBackup;
-use planner::backup::write_log::fold::discard;
-use planner::backup::write_log::recovery::{FoldOrder, fold_order, has_failed, recovery_id};
+use planner::backup::write_log::fold::{Fold, discard};
+use planner::backup::write_log::recovery::{
+    FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id,
+};
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::CollectionName;
-use planner::records::backup::Requester;
+use planner::records::backup::{BackupManifest, Requester};
+use planner::records::write_log::second;
 use planner::records::{RestoreJob, RestoreProgress};
+use planner::release::is_older_version;
 use planner::time::Utc;
 
+use super::aliases_and_quotas::restore_quotas;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::now;
+use crate::backup::recovery_losses::pin_backup_with_loss;
 use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
 use crate::events;
 use crate::qdrant::metadata;
@@ -67,8 +73,17 @@ impl Restore<'_, RestoreProgress> {
         let Some(mut builder) = builder.await? else {
             return Ok(false);
         };
+        if !order.is_needed(&builder.history) {
+            return Ok(false);
+        }
         builder.sources.failures = order.failures;
+        let running = self.context.oldest_qdrant_version();
         for manifest in &mut builder.sources.backups {
+            // A reference from a newer Qdrant has passed a test restore, which its fold cannot wait for.
+            let version = &mut manifest.provenance.qdrant_version;
+            if is_older_version(Some(&running), Some(version)) == Some(true) {
+                version.clone_from(&running);
+            }
             for entry in &mut manifest.collections {
                 if has_failed(&self.record, manifest.backup, &entry.name) {
                     discard(entry, "its backup cannot be restored");
@@ -78,8 +93,12 @@ impl Restore<'_, RestoreProgress> {
         let Some(fold) = builder.plan() else {
             return Ok(false);
         };
-        if Some(fold.generation) == order.complete_generation.as_ref() {
-            return Ok(false);
+        if let Some(reference) = builder
+            .sources
+            .reference()
+            .filter(|_| fold.is_empty() && self.record.collections.is_empty())
+        {
+            return self.start_empty(reference, &fold).await.map(|()| true);
         }
         for name in &fold.lost {
             tracing::error!(
@@ -99,6 +118,23 @@ impl Restore<'_, RestoreProgress> {
         };
         Ok(builder.write(&order).await?.is_some())
     }
+
+    /// Records that all collections were deleted, which no backup can say.
+    async fn start_empty(&self, reference: &BackupManifest, fold: &Fold<'_>) -> Result<()> {
+        restore_quotas(self.context, reference).await?;
+        if !fold.is_final {
+            let loss = format!(
+                "writes since {} are missing, when all collections had been deleted",
+                second(fold.reached)
+            );
+            pin_backup_with_loss(&self.context.backup_store, reference.backup, loss).await?;
+        }
+        let record = RestoreProgress {
+            deleted_collections: fold.deleted.iter().copied().cloned().collect(),
+            ..self.record.clone()
+        };
+        Ok(self.write_record(&record).await?)
+    }
 }
 
 impl Restore<'_, RestoreJob> {
@@ -109,45 +145,52 @@ impl Restore<'_, RestoreJob> {
             request_token: job.token.clone(),
             name: job.requested_by.clone(),
         };
-        let manifest = match valid_record_or_absent(store.read_manifest(job.backup).await)? {
-            Some(manifest) => Ok(Some(manifest)),
-            None => {
-                let activity = format!("Folding the write log up to {until}");
-                self.context.publish_activity(&activity);
-                let store_id = &self.store_and_generation.store;
-                let catalog = BackupCatalog::read(store, store_id, "").await?;
-                let reference = newest_full_backup_by(catalog.backups(), until);
-                let is_wanted = |name: &CollectionName, _: &BTreeSet<String>| {
-                    job.collections
-                        .values()
-                        .any(|it| it.name_in_backup == *name)
+        let existing = valid_record_or_absent(store.read_manifest(job.backup).await)?;
+        if existing.is_none_or(|it| it.requester.as_ref() != Some(&requester)) {
+            let activity = format!("Folding the write log up to {until}");
+            self.context.publish_activity(&activity);
+            let store_id = &self.store_and_generation.store;
+            let catalog = BackupCatalog::read(store, store_id, "").await?;
+            let backups = catalog.backups();
+            // A backup that began at that time may have appeared only after the request.
+            if backups.iter().any(|it| it.id == job.backup) {
+                return match point_in_time_id(backups, self.context.backup_interval, until) {
+                    Some(backup) => {
+                        self.write_record(&RestoreJob {
+                            backup,
+                            ..job.clone()
+                        })
+                        .await
+                    }
+                    None => {
+                        self.abort(format!("no backup id before {until} is free"))
+                            .await
+                    }
                 };
-                let order = FoldRequest {
-                    store_id,
-                    id: &|_| job.backup,
-                    requester: Some(requester.clone()),
-                    selection: Some(&is_wanted),
-                };
-                match FoldBuilder::read(store, catalog.backups(), reference, Some(until)).await {
-                    Ok(Some(mut builder)) => builder.write(&order).await,
-                    other => other.map(|_| None),
-                }
             }
-        };
-        match manifest {
-            Ok(Some(manifest)) if manifest.requester == Some(requester) => {}
-            Ok(Some(_)) => {
-                let why = format!("another backup has taken the id {}: try again", job.backup);
-                return self.abort(why).await;
-            }
-            Ok(None) => {
+            let is_wanted = |name: &CollectionName, _: &BTreeSet<String>| {
+                job.collections
+                    .values()
+                    .any(|it| it.name_in_backup == *name)
+            };
+            let request = FoldRequest {
+                store_id,
+                id: &|_| job.backup,
+                requester: Some(requester),
+                selection: Some(&is_wanted),
+            };
+            let reference = newest_full_backup_by(backups, until);
+            let manifest = match FoldBuilder::read(store, backups, reference, Some(until)).await {
+                Ok(Some(mut builder)) => builder.write(&request).await,
+                other => other.map(|_| None),
+            };
+            let failed = |why| {
+                StepError::BackupCorrupt(job.backup, format!("cannot fold the write log: {why:#}"))
+            };
+            if manifest.map_err(failed)?.is_none() {
                 return self
                     .abort(format!("the write log no longer reaches {until}"))
                     .await;
-            }
-            Err(why) => {
-                let why = format!("cannot fold the write log: {why:#}");
-                return Err(StepError::BackupCorrupt(job.backup, why));
             }
         }
         let expiry = job.requested_at.plus(KEEP);

@@ -13,6 +13,7 @@
 //! | [`undo_backup`] | its step that backs up the replaced collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
+//! | [`fold`], [`replay`] | folds the write log into a backup, and bounds the attempts to load that |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
 //! | [`serve_file`], [`serve_other_store`] | serve backup files to the local Qdrant through the control port |
 //! | [`foreign_data`] | finds data that disaster recovery did not create |
@@ -43,6 +44,7 @@ pub(crate) mod loader;
 mod missing_data;
 mod outcome;
 mod progress;
+mod replay;
 pub mod request;
 mod retry;
 pub(crate) mod serve_file;

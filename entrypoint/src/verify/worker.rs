@@ -9,6 +9,7 @@ use planner::backup::verify::plan::{
     VerificationProgress,
 };
 use planner::backup::verify::samples::TestRestoreVerdict;
+use planner::backup::write_log::upkeep::file_that_tests_the_log;
 use planner::ids::TaskId;
 use planner::observed::Observed;
 use planner::records::backup::{
@@ -259,7 +260,7 @@ impl VerificationWorker {
         }];
         let record = self.record(&manifest, level, &qdrant, checked);
         self.put(&manifest, &known, record).await?;
-        if has_passed {
+        if has_passed && file_that_tests_the_log(&manifest) == Some(file) {
             let (stores, shard) = ((&self.backup_store, scratch), (&manifest, collection, file));
             let tested = tokio::select! {
                 biased;

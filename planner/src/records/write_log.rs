@@ -16,6 +16,9 @@ pub const FORMAT: u32 = 1;
 /// Unix time in milliseconds, by the clock of the task that wrote the object.
 pub type Millis = u64;
 
+/// An idle task records a poll this often, so that silence can be told from a failure.
+pub const IDLE: Millis = 60_000;
+
 pub fn millis(time: Utc) -> Millis {
     time.unix_seconds() * 1000
 }
@@ -111,7 +114,7 @@ pub type LoggedShard = (String, ShardId);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// A collection exists. The block holds its description.
+    /// A collection exists. The block holds its description. `shards` lacks the keys that have never been Active.
     Listed {
         uuid: String,
         name: CollectionName,

@@ -103,7 +103,13 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
     let earliest = crate::sample::at("2026-02-28T09:00:07Z");
     chosen.collections[0].files.last_mut().unwrap().started = earliest;
     let own = chosen.provenance.generation.clone();
-    let missing = Some(format!("writes since {earliest} are missing"));
+    let (short, others) = (
+        &chosen.collections[0].name,
+        chosen.collections[1].files[0].started,
+    );
+    let missing = Some(format!(
+        "writes since {earliest} are missing in {short}; writes since {others} are missing in the other collections"
+    ));
     assert_eq!(lost_writes_warning(&chosen, Some(&own)), missing);
     chosen.trigger = BackupTrigger::Final;
     assert_eq!(lost_writes_warning(&chosen, Some(&own)), None);
@@ -112,4 +118,9 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
         missing
     );
     assert_eq!(lost_writes_warning(&chosen, None), missing);
+    chosen.collections.truncate(1);
+    assert_eq!(
+        lost_writes_warning(&chosen, None),
+        Some(format!("writes since {earliest} are missing"))
+    );
 }

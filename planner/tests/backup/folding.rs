@@ -3,6 +3,8 @@
 
 #[path = "folding/model.rs"]
 mod model;
+#[path = "folding/moments.rs"]
+mod moments;
 
 use core::time::Duration;
 
@@ -11,10 +13,12 @@ use planner::backup::schedule::Interval;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::recovery::{fold_order, point_in_time_id, recovery_id};
-use planner::backup::write_log::upkeep::{extra_backup_id, may_delete_quarter};
+use planner::backup::write_log::upkeep::{
+    extra_backup_id, file_that_tests_the_log, may_delete_quarter, window,
+};
 use planner::names::ShardId;
+use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupTrigger, RESTIC_BACKUP_RECORD_FORMAT};
 use planner::records::write_log::Millis;
 
 use self::model::{Faults, Points, Run, START};
@@ -210,12 +214,33 @@ fn recovery_folds_again_after_a_failure_and_gives_up_after_three() {
 }
 
 #[test]
-fn a_final_backup_needs_no_fold_unless_a_later_cluster_has_served() {
-    let (mut backup, record) = (restic("20260228T091507Z"), initial_progress(generation(3)));
-    sample::contents(&mut backup).trigger = BackupTrigger::Final;
-    let order = |lost| fold_order(&[backup.clone()], &record, Some(&generation(lost)));
-    assert_eq!(order(1), None);
-    assert_eq!(order(2).unwrap().complete_generation, Some(generation(1)));
+fn the_window_reaches_back_to_the_last_backup_in_which_a_collection_is_whole() {
+    let mut backups =
+        ["0800", "0815", "0830", "0845", "0900"].map(|it| restic(&format!("20260228T{it}00Z")));
+    let (reference, now) = (Some(backups[4].id), at("2026-02-28T09:10:00Z"));
+    assert_eq!(
+        window(&backups, reference, now).0,
+        at("2026-02-28T08:30:00Z")
+    );
+    for backup in &mut backups[2..] {
+        sample::standing(backup, "notes").has_all_shards = false;
+    }
+    let (start, bases) = window(&backups, reference, now);
+    assert_eq!(start, at("2026-02-28T08:00:00Z"));
+    assert!(bases.contains(&backups[1].id));
+}
+
+#[test]
+fn every_shard_has_its_turn_to_test_the_log() {
+    let mut manifest = sample::manifest();
+    let files = manifest.collections.iter().flat_map(|it| &it.files);
+    let mut untested: Vec<_> = files.cloned().collect();
+    for _ in 0..untested.len() {
+        manifest.backup =
+            BackupId::from_time(manifest.backup.time().plus(Duration::from_secs(6 * 3600)));
+        untested.retain(|file| Some(file) != file_that_tests_the_log(&manifest));
+    }
+    assert_eq!(untested, []);
 }
 
 #[test]

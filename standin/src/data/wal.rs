@@ -219,13 +219,15 @@ pub(crate) fn replay(files: &BTreeMap<u64, Vec<u8>>) -> io::Result<(Vec<Value>, 
         }
         for entry in parse(file)?.0 {
             let mut entry = Decoder::new(entry);
-            let text = entry
-                .map()
-                .and_then(|_| entry.str())
-                .and_then(|_| entry.str());
-            points.extend(serde_json::from_str::<Vec<Value>>(
-                text.map_err(io::Error::other)?,
-            )?);
+            let operation = entry.map().and_then(|_| entry.str());
+            // A fold begins by defining its vectors, which never change in the stand-in.
+            if !operation
+                .map_err(io::Error::other)?
+                .ends_with("_vector_name")
+            {
+                let text = entry.str().map_err(io::Error::other)?;
+                points.extend(serde_json::from_str::<Vec<Value>>(text)?);
+            }
             next += 1;
         }
     }

@@ -9,7 +9,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::write_log::chain::Chain;
 use planner::backup::write_log::fold::{Fold, Folded, Sources, discard};
-use planner::backup::write_log::history::{History, LoggedCollection};
+use planner::backup::write_log::history::History;
+use planner::backup::write_log::listing::{DescriptionId, LoggedCollection};
 use planner::backup::write_log::upkeep::{QUARTER, window};
 use planner::ids::{StoreId, TaskId};
 use planner::names::{CollectionName, ShardId};
@@ -19,17 +20,18 @@ use planner::records::backup::{
     ManifestCollection, ManifestSnapshotEntry, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
 };
 use planner::records::write_log::{Millis, millis, second};
-use planner::release::is_older_version;
 use planner::time::Utc;
 
 use super::fold_shard::FoldError;
 use super::read::{Log, ReadProgress};
+use super::vector_filter::VectorFilter;
 use crate::backup::BackupStore;
 use crate::backup::cluster_settings::ClusterSettings;
+use crate::backup::store::MAX_CONCURRENT_LOG_READS;
 use crate::events;
 use crate::store::CreateOutcome;
 
-/// How many corrupt blocks and bases a fold steps around before it gives up.
+/// How many corrupt objects and bases a fold steps around before it gives up.
 const MAX_PLANS: usize = 64;
 const COLLECTIONS_AT_ONCE: usize = 2;
 
@@ -49,7 +51,7 @@ pub(crate) struct FoldRequest<'a> {
 /// The log and the backups, as read for one fold.
 pub(crate) struct FoldBuilder {
     log: Log,
-    history: History,
+    pub history: History,
     pub sources: Sources,
 }
 
@@ -94,8 +96,13 @@ impl FoldBuilder {
         let (start, mut base_ids) = window(backups, reference, end);
         let mut history = History::new(until.map(millis));
         let range = start..=end.plus(QUARTER);
-        log.read(range, &mut history, &mut ReadProgress::default())
-            .await?;
+        log.read(
+            range,
+            &mut history,
+            &mut ReadProgress::default(),
+            4 * MAX_CONCURRENT_LOG_READS,
+        )
+        .await?;
         base_ids.extend(history.origins());
         let mut sources = Sources {
             reference,
@@ -161,13 +168,18 @@ impl FoldBuilder {
     ) -> Result<Option<(ManifestSnapshotEntry, Vec<u8>)>> {
         const MAX_RECENT_BYTES: u64 = 64 << 20;
         let fold = self.plan();
-        let chain = match fold.as_ref().and_then(|it| it.collections.get(name)) {
-            Some(Folded::FromLog(_, chains)) => chains.get(&shard),
-            _ => None,
+        let Some(Folded::FromLog(listed, chains)) =
+            fold.as_ref().and_then(|it| it.collections.get(name))
+        else {
+            return Ok(None);
         };
         let index = CollectionDirectoryIndex(0);
         let fits = |it: &&Chain<'_>| it.entry(index, shard).bytes <= max_bytes;
-        let Some(chain) = chain.filter(|it| it.reached >= end).filter(fits) else {
+        let Some(chain) = chains
+            .get(&shard)
+            .filter(|it| it.reached >= end)
+            .filter(fits)
+        else {
             return Ok(None);
         };
         let recent = chain.sections.iter().filter(|it| it.ended >= time);
@@ -189,7 +201,7 @@ impl FoldBuilder {
                     .context("a block is corrupt")?,
             );
         }
-        match self.file(chain, index, shard, true).await {
+        match self.file(listed, chain, index, shard).await {
             Ok(file) => Ok(Some((file, entries))),
             Err(FoldError::Other(why)) => Err(why),
             Err(FoldError::CorruptBase(_)) => Ok(None),
@@ -208,7 +220,15 @@ impl FoldBuilder {
             };
             match self.manifest(&fold, request, writes).await {
                 Ok(manifest) => return Ok(Some(manifest)),
-                Err(FoldError::CorruptBlock(location)) => self.history.discard(&location),
+                Err(FoldError::CorruptBlock(location)) => {
+                    // An object that is cut short or gone has a block for every shard.
+                    self.history.discard(&location);
+                    for other in self.history.blocks_in(&location.object) {
+                        if self.log.block(&other).await?.is_none() {
+                            self.history.discard(&other);
+                        }
+                    }
+                }
                 Err(FoldError::CorruptBase(tree)) => self.sources.discard_tree(tree),
                 Err(FoldError::Other(why)) => return Err(why),
             }
@@ -238,8 +258,7 @@ impl FoldBuilder {
         let entries = stream::iter(entries).buffered(COLLECTIONS_AT_ONCE);
         let mut collections: Vec<_> = entries.try_collect().await?;
         let mut deleted = reference.map_or_else(BTreeMap::new, |it| it.deleted_collections.clone());
-        // An older backup may have another collection of this name, so recovery would wait for an operator.
-        for name in fold.lost.iter().filter(|it| !deleted.contains_key(**it)) {
+        for name in &fold.lost {
             if is_selected(name, &none) {
                 let mut entry = empty_entry(
                     name,
@@ -255,15 +274,9 @@ impl FoldBuilder {
         let backup = (request.id)(second(fold.reached));
         deleted.extend(fold.deleted.iter().map(|name| ((*name).clone(), backup)));
         deleted.retain(|name, _| collections.iter().all(|it| it.name != *name));
-        let versions = self.sources.backups.iter();
-        let versions = versions.map(|it| &it.provenance.qdrant_version);
-        let newer = |one: &'_ String, other: &'_ String| is_older_version(Some(one), Some(other));
-        let version = (versions.chain(&self.history.qdrant)).reduce(|one, other| {
-            if newer(one, other) == Some(true) {
-                other
-            } else {
-                one
-            }
+        // Entries of a newer Qdrant are worth a try, because a replay that fails has a fallback.
+        let version = reference.map_or(&fold.listing.qdrant_version, |it| {
+            &it.provenance.qdrant_version
         });
         Ok(BackupManifest {
             format: RESTIC_BACKUP_RECORD_FORMAT,
@@ -280,8 +293,8 @@ impl FoldBuilder {
             },
             provenance: BackupProvenance {
                 store_id: request.store_id.clone(),
-                generation: fold.generation.clone(),
-                qdrant_version: version.cloned().unwrap_or_default(),
+                generation: fold.listing.generation.clone(),
+                qdrant_version: version.clone(),
                 image_version: env!("CARGO_PKG_VERSION").to_owned(),
                 controller: TaskId(FOLDED.to_owned()),
             },
@@ -312,11 +325,18 @@ impl FoldBuilder {
             }
             Folded::FromLog(listed, chains) => {
                 let mut entry = empty_entry(&listed.name, index);
-                entry.description = Some(self.description(listed, chains).await?);
+                let mut description = self.description(listed, listed.description).await?;
+                description.aliases.clone_from(&listed.aliases);
+                description
+                    .shard_keys
+                    .retain(|shard, _| chains.contains_key(shard));
+                description.shard_count = chains.len().try_into()?;
+                entry.description = Some(description);
                 for (shard, chain) in chains {
-                    entry
-                        .files
-                        .push(self.file(chain, index, *shard, writes).await?);
+                    entry.files.push(match writes {
+                        true => self.file(listed, chain, index, *shard).await?,
+                        false => chain.entry(index, *shard),
+                    });
                 }
                 Ok(entry)
             }
@@ -326,34 +346,54 @@ impl FoldBuilder {
     async fn description(
         &self,
         listed: &LoggedCollection,
-        chains: &BTreeMap<ShardId, Chain<'_>>,
+        id: DescriptionId,
     ) -> Result<CollectionDescription, FoldError> {
-        let block = self.log.block(&listed.description).await?;
-        let block = block.ok_or_else(|| FoldError::CorruptBlock(listed.description.clone()))?;
-        let mut description: CollectionDescription = serde_json::from_slice(&block)?;
-        description.aliases.clone_from(&listed.aliases);
-        description
-            .shard_keys
-            .retain(|shard, _| chains.contains_key(shard));
-        description.shard_count = chains.len().try_into()?;
-        Ok(description)
+        let copy = self
+            .history
+            .copies_of(&listed.uuid, id)
+            .and_then(<[_]>::first);
+        let copy = copy.with_context(|| format!("the log has no settings of {}", listed.name))?;
+        let block = self.log.block(copy).await?;
+        let block = block.ok_or_else(|| FoldError::CorruptBlock(copy.clone()))?;
+        Ok(serde_json::from_slice(&block)?)
     }
 
     async fn file(
         &self,
+        listed: &LoggedCollection,
         chain: &Chain<'_>,
         index: CollectionDirectoryIndex,
         shard: ShardId,
-        writes: bool,
     ) -> Result<ManifestSnapshotEntry, FoldError> {
         let mut file = chain.entry(index, shard);
-        match file.restic_tree_id {
-            _ if !writes => {}
-            Some(tree) if chain.sections.is_empty() => self.log.check_base(tree).await?,
-            _ => {
-                let written = self.log.write_shard(chain).await?;
-                (file.restic_tree_id, file.bytes) = (Some(written.tree), written.size);
-            }
+        let mut ids: BTreeSet<_> = chain
+            .sections
+            .iter()
+            .filter_map(|it| it.description)
+            .collect();
+        ids.retain(|id| self.history.copies_of(&listed.uuid, *id) != Some(&[]));
+        ids.remove(&listed.description);
+        let mut vectors = BTreeMap::new();
+        for id in ids {
+            vectors.insert(id, self.description(listed, id).await?.vectors());
+        }
+        let at_end = self
+            .description(listed, listed.description)
+            .await?
+            .vectors();
+        let in_base = self
+            .sources
+            .base_description(chain)
+            .map(CollectionDescription::vectors);
+        let is_base = chain.sections.is_empty() && in_base.as_ref() == Some(&at_end);
+        if let Some(tree) = file.restic_tree_id.filter(|_| is_base) {
+            return self.log.check_base(tree).await.map(|()| file);
+        }
+        let mut pass = Some(VectorFilter::new(in_base.unwrap_or_default(), at_end));
+        while let Some(mut filter) = pass {
+            let written = self.log.write_shard(chain, &vectors, &mut filter).await?;
+            (file.restic_tree_id, file.bytes) = (Some(written.tree), written.size);
+            pass = filter.second_pass();
         }
         Ok(file)
     }

@@ -3,17 +3,21 @@
 //!
 //! Like Qdrant's own snapshots, the result ends with an empty log file, so it can be the base of another fold.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use planner::backup::write_log::chain::Chain;
 use planner::backup::write_log::history::BlockLocation;
+use planner::backup::write_log::listing::DescriptionId;
 use planner::records::backup::ids::Sha256;
+use planner::records::backup::vectors::VectorDefinitions;
 use repository::{Repository, Writer, Written};
 use tar::{EntryType, Header};
 
 use super::object::entries;
 use super::read::Log;
+use super::vector_filter::VectorFilter;
 use super::wal::WalFile;
 use crate::backup::archive::write::{BLOCK_BYTES, append, finish};
 use crate::backup::increment::SHARD;
@@ -113,7 +117,12 @@ impl Log {
     }
 
     /// Writes the shard into the repository. Until a restic snapshot refers to it, it is pruned like any unused data.
-    pub(super) async fn write_shard(&self, chain: &Chain<'_>) -> Result<Written, FoldError> {
+    pub(super) async fn write_shard(
+        &self,
+        chain: &Chain<'_>,
+        vectors: &BTreeMap<DescriptionId, VectorDefinitions>,
+        filter: &mut VectorFilter,
+    ) -> Result<Written, FoldError> {
         let (mut writer, mut index) = self.begin(chain).await?;
         let mut close = |file: &mut WalFile, output: &mut Vec<u8>| {
             let (file, name) = (
@@ -126,17 +135,27 @@ impl Log {
         let locations: Vec<_> = chain
             .sections
             .iter()
-            .map(|it| it.location.clone())
+            .map(|it| (it.location.clone(), it.description))
             .collect();
         let mut blocks = stream::iter(locations)
-            .map(|location| async move {
+            .map(|(location, description)| async move {
                 let content = self.block(&location).await?;
-                content.ok_or(FoldError::CorruptBlock(location))
+                content
+                    .zip(Some(description))
+                    .ok_or(FoldError::CorruptBlock(location))
             })
             .buffered(BLOCKS_AT_ONCE);
         let (mut file, mut output) = (WalFile::new(), Vec::new());
-        while let Some(content) = blocks.next().await {
-            entries(&content?).for_each(|entry| file.append(entry));
+        filter
+            .first_entries()?
+            .iter()
+            .for_each(|entry| file.append(entry));
+        while let Some(block) = blocks.next().await {
+            let (content, description) = block?;
+            filter.enter_section(description.and_then(|id| vectors.get(&id)));
+            for entry in entries(&content).filter_map(|entry| filter.apply(entry)) {
+                file.append(&entry);
+            }
             if file.bytes.len() >= FILE_BYTES {
                 close(&mut file, &mut output)?;
                 writer = self.push(writer, std::mem::take(&mut output)).await?;

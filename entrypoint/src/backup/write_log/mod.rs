@@ -4,6 +4,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `wal` | the files of Qdrant's write-ahead log |
+//! | `entry` | the entries in them |
 //! | `storage` | Qdrant's files about Raft, collections and replicas |
 //! | `session` | turns what has changed in those files into events |
 //! | [`shipper`] | the thread that polls, and writes objects |
@@ -11,17 +12,22 @@
 //! | `read` | reads the objects' headers and blocks |
 //! | [`fold`] | writes a folded backup |
 //! | `fold_shard` | writes one shard of it |
+//! | `vector_filter` | fits its entries to the final vectors |
+//! | `replays` | counts how often disaster recovery has begun to replay it |
 //! | [`watch`] | on the leader: how far a fold would get, and deletes old objects |
 
+mod entry;
 pub(crate) mod fold;
 mod fold_shard;
 mod object;
 mod read;
+mod replays;
 mod session;
 pub(crate) mod shipper;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod vector_filter;
 mod wal;
 pub(crate) mod watch;
 

@@ -3,22 +3,26 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::{StreamExt as _, stream};
 use planner::backup::write_log::history::{BlockLocation, History};
+use planner::backup::write_log::upkeep::QUARTER;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use repository::Repository;
 
 use super::object::{self, FOLDER, quarter_folder};
-use crate::backup::BackupStore;
-use crate::backup::store::MAX_CONCURRENT_READS;
+use crate::backup::{BackupStore, now};
 use crate::events;
 use crate::store::{Key, ListedBlob, Op, Prefix};
 
-/// A quarter is not listed again once it has had nothing new this often, unless it is the newest.
+/// A quarter is not listed again once it has had nothing new this often since its end.
 const QUIET_READS: u8 = 3;
+/// Up to this long, each quarter of a range is tried. A listing of all quarters would have to pass the delete markers
+/// that the expired ones leave in a versioned bucket, for about as long.
+const MAX_UNLISTED_RANGE: Duration = Duration::from_secs(3 * 24 * 3600);
 
 /// The log's store, with the key that opens its objects.
 #[derive(Clone)]
@@ -61,11 +65,8 @@ impl BackupStore {
 }
 
 impl Log {
-    /// Returns `None` if the store has no log.
+    /// Returns `None` if the store has no repository, and so no log.
     pub(super) async fn open(store: &BackupStore) -> Result<Option<Self>> {
-        if store.quarters().await?.is_empty() {
-            return Ok(None);
-        }
         let repository = store.run_on_log(Op::Open, |it| it.existing_repository());
         Ok(repository.await?.map(|repository| Self {
             store: store.clone(),
@@ -73,19 +74,31 @@ impl Log {
         }))
     }
 
-    /// Adds the objects of the quarters in `range` that `progress` does not have yet.
+    /// Adds the objects of the quarters in `range` that `progress` does not have yet, reading `ahead` at a time.
     pub(super) async fn read(
         &self,
         range: RangeInclusive<Utc>,
         history: &mut History,
         progress: &mut ReadProgress,
+        ahead: usize,
     ) -> Result<()> {
-        let mut quarters = self.store.quarters().await?;
+        let (start, now) = (
+            *range.start(),
+            now().context("system time is out of range")?,
+        );
+        // A task's clock may be ahead.
+        let end = now.plus(QUARTER).min(*range.end());
+        let mut quarters = if start <= now && end.since(start) <= MAX_UNLISTED_RANGE {
+            let all = std::iter::successors(Some(start), |it| Some(it.plus(QUARTER)));
+            all.take_while(|it| *it <= end).collect()
+        } else {
+            self.store.quarters().await?
+        };
         quarters.retain(|it| range.contains(it));
         progress.quarters.retain(|it, _| range.contains(it));
         for quarter in &quarters {
             let (quiet, last) = progress.quarters.entry(*quarter).or_default();
-            if *quiet >= QUIET_READS && Some(quarter) != quarters.last() {
+            if *quiet >= QUIET_READS {
                 continue;
             }
             let listed = self.store.objects(*quarter).await?.into_iter();
@@ -93,7 +106,7 @@ impl Log {
             let new: BTreeMap<_, _> = named
                 .filter(|((session, number), _)| last.get(session) < Some(number))
                 .collect();
-            *quiet = if new.is_empty() {
+            *quiet = if new.is_empty() && quarter.plus(QUARTER) < now {
                 quiet.saturating_add(1)
             } else {
                 0
@@ -106,7 +119,7 @@ impl Log {
                     });
                     (name, path, header.await)
                 })
-                .buffered(MAX_CONCURRENT_READS);
+                .buffered(ahead);
             while let Some(((session, number), path, header)) = headers.next().await {
                 match header.with_context(|| format!("cannot read {path}"))? {
                     Some((body, header)) => history.add(&session, number, body, header),

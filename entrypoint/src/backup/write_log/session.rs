@@ -12,9 +12,10 @@ use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::{Event, LoggedShard, Millis, Origin, Poll, Ticks};
 use repository::Repository;
 
+use super::entry::tag;
 use super::object::{UnsealedObject, push_entry};
 use super::storage::{Collection, Shard, flushed_clocks, wal_directory};
-use super::wal::{ReadOutcome, WalReader, tag};
+use super::wal::{ReadOutcome, WalReader};
 
 /// A poll stops reading entries at this size, and the next one follows at once.
 const POLL_BYTES: usize = 4 << 20;
@@ -167,15 +168,16 @@ impl Session {
                 }
             }
             let is_known = before.is_some_and(|it| {
-                it.description == collection.description && it.aliases == collection.aliases
+                it.description == collection.description
+                    && it.aliases == collection.aliases
+                    && it.served_shards() == collection.served_shards()
             });
             if context.poll.is_checkpoint || !is_known {
-                let shards = collection.shards.iter();
                 context.poll.events.push(Event::Listed {
                     uuid: uuid.clone(),
                     name: collection.name.clone(),
                     aliases: collection.aliases.clone(),
-                    shards: shards.map(|(id, it)| (*id, it.key.clone())).collect(),
+                    shards: collection.served_shards(),
                     block: (context.draft)
                         .add_block(context.repository, &collection.description)?,
                 });

@@ -12,7 +12,7 @@ use planner::backup::write_log::upkeep::quarter;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::{
-    Event, FORMAT, LoggedShard, Millis, ObjectHeader, Origin, Poll, Ticks, second,
+    Event, FORMAT, IDLE, LoggedShard, Millis, ObjectHeader, Origin, Poll, Ticks, second,
 };
 use qdrant_api::{Client, Cluster};
 use repository::Repository;
@@ -31,8 +31,6 @@ use crate::store::{Key, StoreError};
 
 /// Polls begin this long after a full second, so that a restore to a second misses little of the one before.
 const PHASE: Millis = 900;
-/// An idle task records a poll this often, so that silence can be told from a failure.
-const IDLE: Millis = 60_000;
 const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Command {

@@ -89,6 +89,9 @@ pub(super) struct Shard {
     pub key: Option<ShardKey>,
     #[serde(skip)]
     directory: Option<FileId>,
+    /// Its key is new, and no replica has been Active yet.
+    #[serde(skip)]
+    is_being_filled: bool,
 }
 
 impl Shard {
@@ -148,6 +151,17 @@ fn stamps<'a>(
 }
 
 impl Collection {
+    /// The shards with their keys, except the keys that serve no points yet.
+    pub(super) fn served_shards(&self) -> Vec<(ShardId, Option<ShardKey>)> {
+        let unserved = self.shards.values().filter(|shard| shard.is_being_filled);
+        let unserved: BTreeSet<_> = unserved.map(|shard| &shard.key).collect();
+        let served = self
+            .shards
+            .iter()
+            .filter(|(_, shard)| !unserved.contains(&shard.key));
+        served.map(|(id, shard)| (*id, shard.key.clone())).collect()
+    }
+
     /// Whether the shard's key was deleted between this and `later`. Qdrant gives the shard's id to the next key.
     pub(super) fn has_lost_key(&self, shard: ShardId, later: &Self) -> bool {
         let directory = |it: &Self| it.shards.get(&shard).map(|shard| shard.directory);
@@ -155,7 +169,11 @@ impl Collection {
     }
 
     /// Returns the collection with its uuid, or `None` while it is being created, deleted or restored.
-    fn read(directory: &Path, name: CollectionName) -> Result<Option<(String, Self)>> {
+    fn read(
+        directory: &Path,
+        name: CollectionName,
+        before: Option<&Self>,
+    ) -> Result<Option<(String, Self)>> {
         #[derive(Deserialize)]
         struct Key {
             key: ShardKey,
@@ -195,6 +213,17 @@ impl Collection {
             let mut shard: Shard = read_json(&own.join("replica_state.json"))?.unwrap_or_default();
             shard.key = shard_keys.get(&id).cloned();
             shard.directory = stamp_of(&own).map(|(id, ..)| id);
+            let known = before.and_then(|it| it.shards.get(&id));
+            shard.is_being_filled = match known.filter(|it| it.directory == shard.directory) {
+                Some(known) => known.is_being_filled && shard.active_peers().is_empty(),
+                None => {
+                    let is_new =
+                        |state: &String| ["Partial", "Initializing"].contains(&state.as_str());
+                    shard.key.is_some()
+                        && !shard.peers.is_empty()
+                        && shard.peers.values().all(is_new)
+                }
+            };
             shards.insert(id, shard);
         }
         let description = CollectionDescription {
@@ -259,10 +288,11 @@ pub(super) fn read_collections(
         let before = (known.get(&name)).map(|(uuid, it)| ((*uuid).clone(), (*it).clone()));
         let found = match before {
             Some((_, ref it)) if it.stamps == stamps(&directory, it.shards.keys()) => before,
-            _ => Collection::read(&directory, name).unwrap_or_else(|error| {
-                problem = Some(error);
-                before
-            }),
+            _ => Collection::read(&directory, name, before.as_ref().map(|it| &it.1))
+                .unwrap_or_else(|error| {
+                    problem = Some(error);
+                    before
+                }),
         };
         if let Some((uuid, mut collection)) = found {
             collection.aliases = aliases_of.remove(&collection.name.0).unwrap_or_default();

@@ -14,11 +14,12 @@ use planner::records::write_log::Millis;
 use planner::time::Utc;
 use serde_json::json;
 
+use super::entry::tag;
 use super::fold::{FoldBuilder, FoldRequest};
 use super::object::entries;
 use super::read::{Log, ReadProgress};
 use super::shipper::{LocalQdrant, Worker};
-use super::wal::{WalFile, tag};
+use super::wal::WalFile;
 use crate::backup::tests::sample;
 use crate::backup::{BackupStore, OPEN};
 use crate::store::DirectoryStore;
@@ -80,7 +81,7 @@ impl Task {
             store,
             worker,
             peer,
-            now: 1_800_000_001_900,
+            now: 1_790_000_101_900,
         };
         task.create("notes");
         task.commit(1);
@@ -170,7 +171,7 @@ impl Task {
             History::new(None),
         );
         let all = Utc::from_unix(0).unwrap()..=Utc::MAX;
-        log.read(all, &mut history, &mut ReadProgress::default())
+        log.read(all, &mut history, &mut ReadProgress::default(), 4)
             .await
             .unwrap();
         (log, history)
@@ -434,6 +435,70 @@ async fn a_collection_that_vanishes_without_raft_does_not_count_as_deleted() {
         assert_eq!(
             sources.plan(&history).unwrap().deleted.contains(&name),
             is_deleted
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_object_that_is_cut_short_costs_only_its_own_writes_however_many_shards_it_has() {
+    let mut task = Task::new();
+    let names = Vec::from_iter((0..70).map(|number| format!("other-{number}")));
+    names.iter().for_each(|name| task.create(name));
+    task.commit(2);
+    task.poll();
+    let log = task.root.path().join("store/log");
+    let (whole, first, mut file) = (files(&log), task.now, WalFile::new());
+    file.append(&entry(1, 1));
+    for name in &names {
+        task.put(&format!("collections/{name}/0/wal/open-1"), &file.bytes);
+    }
+    task.poll();
+    for path in files(&log).iter().filter(|it| !whole.contains(it)) {
+        let bytes = fs::read(path).unwrap();
+        let header = 4 + u32::from_le_bytes(*bytes.first_chunk().unwrap()) as usize;
+        fs::remove_file(path).unwrap();
+        fs::write(path, &bytes[..header]).unwrap();
+    }
+    let manifest = write(&mut task.builder().await).await.unwrap();
+    let reached = manifest
+        .collections
+        .iter()
+        .map(|it| it.files[0].started.unix_seconds());
+    assert_eq!(
+        Vec::from_iter(reached),
+        [vec![task.now / 1000], vec![first / 1000; 70]].concat()
+    );
+}
+
+#[tokio::test]
+async fn a_new_shard_key_is_listed_from_its_first_active_replica_on() {
+    let mut task = Task::new();
+    let params = json!({"sharding_method": "custom", "replication_factor": 1});
+    task.put(
+        "collections/tenants/config.json",
+        json!({"params": params}).to_string(),
+    );
+    task.put(
+        "collections/tenants/shard_key_mapping.json",
+        r#"[{"key": "big", "shard_ids": [1]}]"#,
+    );
+    for (index, (state, listed)) in
+        (2..).zip([("Partial", 0), ("Dead", 0), ("Active", 1), ("Partial", 1)])
+    {
+        let replicas = json!({"is_local": false, "peers": {"8": state}});
+        task.put(
+            "collections/tenants/1/replica_state.json",
+            replicas.to_string(),
+        );
+        task.commit(index);
+        task.poll();
+        let history = task.history().await.1;
+        assert_eq!(
+            history.listing().unwrap().0.collections["tenants"]
+                .shards
+                .len(),
+            listed,
+            "{state}"
         );
     }
 }

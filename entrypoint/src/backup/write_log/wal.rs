@@ -10,10 +10,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirEntryExt as _, FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use minicbor::Decoder;
-use minicbor::data::Type;
-use planner::records::write_log::Clock;
-
 use super::storage::{FileId, FileVersion, file_id, stamp};
 
 const MAGIC: [u8; 4] = *b"wal\0";
@@ -59,24 +55,6 @@ impl WalFile {
         self.bytes.extend(self.crc.to_le_bytes());
         self.entries += 1;
     }
-}
-
-/// The clock and the tick of an entry, which is a CBOR map (lib/shard/src/operations/mod.rs, `OperationWithClockTag`).
-/// Changes of indexes and vector names have none.
-pub(super) fn tag(entry: &[u8]) -> Option<(Clock, u64)> {
-    fn field<'a>(mut map: Decoder<'a>, name: &str) -> Option<Decoder<'a>> {
-        for _ in 0..map.map().ok()?.unwrap_or(u64::MAX) {
-            if map.datatype().ok()? == Type::Break || map.str().ok()? == name {
-                return Some(map);
-            }
-            map.skip().ok()?;
-        }
-        None
-    }
-    let tag = field(Decoder::new(entry), "clock_tag")?;
-    let number = |name| field(tag.clone(), name)?.u64().ok();
-    let clock = (number("peer_id")?, number("clock_id")?.try_into().ok()?);
-    Some((clock, number("clock_tick")?))
 }
 
 /// The inodes of a log's files.

@@ -19,6 +19,7 @@ use super::fold::read_sources;
 use super::object::quarter_folder;
 use super::read::{Log, ReadProgress};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
+use crate::backup::store::MAX_CONCURRENT_READS;
 use crate::backup::wait_log::WaitReasonLog;
 use crate::backup::{BackupStore, cluster_view, now};
 use crate::events;
@@ -81,6 +82,9 @@ impl LogWatch {
     }
 
     async fn check_log(&mut self) -> Result<()> {
+        if self.settings.keep.is_none() && self.store.quarters().await?.is_empty() {
+            return Ok(());
+        }
         let Some(log) = Log::open(&self.store).await? else {
             return Ok(());
         };
@@ -105,7 +109,13 @@ impl LogWatch {
         let backups = self.catalog.backups();
         let reference = newest_full_backup(backups).map(|(id, _)| id);
         let (start, mut base_ids) = window(backups, reference, now.plus(Duration::from_secs(1)));
-        (log.read(start..=Utc::MAX, &mut self.history, &mut self.progress)).await?;
+        log.read(
+            start..=Utc::MAX,
+            &mut self.history,
+            &mut self.progress,
+            MAX_CONCURRENT_READS,
+        )
+        .await?;
         self.history.forget_before(millis(start));
         base_ids.extend(self.history.origins());
         self.sources.reference = reference;
@@ -116,7 +126,10 @@ impl LogWatch {
                 description.config = serde_json::Value::Null;
             }
         }
-        let fold = self.sources.plan(&self.history);
+        let fold = self
+            .sources
+            .plan(&self.history)
+            .filter(|it| !it.listing.collections.is_empty());
         // Without a backup, a new cluster would start empty.
         let until = fold.as_ref().filter(|_| reference.is_some());
         let until = until.map(|it| second(it.reached).min(now));

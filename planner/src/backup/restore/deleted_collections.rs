@@ -37,8 +37,8 @@ pub fn deletions_to_record(
 }
 
 /// The collections that count as deleted when they are missing, even though no backup of this generation lists them.
-/// These are the collections that disaster recovery restored, and those whose loss an operator accepted in a decision
-/// that has taken effect.
+/// These are the collections that disaster recovery restored or found deleted, and those whose loss an operator
+/// accepted in a decision that has taken effect.
 pub fn counted_as_deleted_if_missing(
     generation: &GenerationId,
     restore: Option<&RestoreProgress>,
@@ -49,6 +49,11 @@ pub fn counted_as_deleted_if_missing(
     let mut accepted: BTreeSet<_> = brought_back
         .filter(|(_, at)| matches!(at, CollectionProgress::Done { .. }))
         .map(|(name, _)| name.clone())
+        .chain(
+            restore
+                .into_iter()
+                .flat_map(|record| record.deleted_collections.clone()),
+        )
         .collect();
     let decision = decision.filter(|decision| decision.generation == *generation);
     let decision = decision.filter(|decision| match decision.choice {

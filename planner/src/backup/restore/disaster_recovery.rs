@@ -35,7 +35,7 @@ pub enum RestoreStep {
     /// Create this collection, load its replicas and compare them.
     RestoreCollection(BackupId, CollectionName),
     /// Restore the aliases and mark the restore as finished. The backup is `None` if an operator accepted the loss
-    /// before one was chosen.
+    /// before one was chosen, or if all collections were deleted.
     RestoreAliasesAndFinish(Option<BackupId>),
 }
 
@@ -56,7 +56,9 @@ pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     ) {
         (_, Some((backup, name))) => RestoreStep::RestoreCollection(backup, name),
         (Some(backup), None) => RestoreStep::RestoreAliasesAndFinish(Some(backup)),
-        (None, None) if record.loss_accepted_by.is_some() => {
+        (None, None)
+            if record.loss_accepted_by.is_some() || !record.deleted_collections.is_empty() =>
+        {
             RestoreStep::RestoreAliasesAndFinish(None)
         }
         (None, None) => RestoreStep::ChooseBackup,
@@ -109,6 +111,8 @@ pub fn initial_progress(generation: GenerationId) -> RestoreProgress {
         times_found_corrupt: 0,
         abandoned_backups: BTreeSet::new(),
         corrupt_collections: BTreeSet::new(),
+        has_given_up_folding: false,
+        deleted_collections: BTreeSet::new(),
         closed: BTreeSet::new(),
         finished: false,
         loss_accepted_by: None,
@@ -292,12 +296,21 @@ pub fn with_collections_corrupt(
     if after.times_found_corrupt < MAX_CORRUPT_BACKUP_ATTEMPTS {
         return (after, false);
     }
+    (with_collections_abandoned(record, bad), true)
+}
+
+/// Returns the restore progress in which a backup is chosen again, without the collections in `bad`.
+pub fn with_collections_abandoned(
+    record: &RestoreProgress,
+    bad: BTreeSet<(BackupId, CollectionName)>,
+) -> RestoreProgress {
+    let mut after = record.clone();
     after.fallback_backups = restored_collections(record)
         .map(|(name, from)| (name.clone(), from))
         .collect();
     (after.backup, after.times_found_corrupt) = (None, 0);
     after.corrupt_collections.extend(bad);
-    (after, true)
+    after
 }
 
 /// Returns the restore progress with these collections pending again, because they are missing or incomplete.

@@ -1,6 +1,7 @@
 //! Handles disaster recovery that cannot bring everything back: resolves the aliases of collections that come from
 //! several backups, and reports the lost collections and writes to the operator.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 
 use super::disaster_recovery::{restored_collections, source_backup};
@@ -10,6 +11,10 @@ use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, BackupScope, BackupTrigger};
+
+/// A collection that ends more than this before another one is named in the alarm, up to [`MAX_NAMED`] of them.
+const SAME_MOMENT: Duration = Duration::from_secs(5);
+const MAX_NAMED: usize = 20;
 
 /// The aliases of the restored cluster. `manifests` are those of the source backups.
 ///
@@ -104,12 +109,29 @@ pub fn lost_writes_warning(
     if is_final && previous == Some(&chosen.provenance.generation) {
         return None;
     }
-    let files = chosen.collections.iter().flat_map(|entry| &entry.files);
-    let since = files.map(|file| file.started).min();
-    Some(format!(
-        "writes since {} are missing",
-        since.unwrap_or(chosen.started)
-    ))
+    let mut ends: Vec<_> = (chosen.collections.iter())
+        .filter_map(|entry| {
+            Some((
+                entry.files.iter().map(|file| file.started).min()?,
+                &entry.name,
+            ))
+        })
+        .collect();
+    ends.sort();
+    let newest = ends.last().map_or(chosen.started, |(end, _)| *end);
+    let short = ends.partition_point(|(end, _)| newest.since(*end) > SAME_MOMENT);
+    let (short, others) = ends.split_at(short.min(MAX_NAMED));
+    let mut parts: Vec<_> = (short.iter())
+        .map(|(end, name)| format!("writes since {end} are missing in {name}"))
+        .collect();
+    let since = others.first().map_or(newest, |(end, _)| *end);
+    let scope = if short.is_empty() {
+        ""
+    } else {
+        " in the other collections"
+    };
+    parts.push(format!("writes since {since} are missing{scope}"));
+    Some(parts.join("; "))
 }
 
 fn span(seconds: u64) -> String {

@@ -8,12 +8,12 @@ use core::cmp::Reverse;
 
 use super::history::{Replacement, Section, ShardHistory, Stream, StreamState};
 use crate::records::backup::ManifestSnapshotEntry;
-use crate::records::write_log::{Millis, Origin, Ticks, millis};
+use crate::records::write_log::{IDLE, Millis, Origin, Ticks, millis};
 
 /// A write that an Active replica lacks after this time was never acknowledged.
 const SETTLED: Millis = 120_000;
 /// How far a stream may end before a time, and still count as reaching it.
-const POLL_SLACK: Millis = 2_500;
+pub(super) const POLL_SLACK: Millis = 2_500;
 
 /// What a replay starts from.
 #[derive(Clone, Copy, Debug)]
@@ -210,6 +210,24 @@ impl ShardHistory {
             .max()
     }
 
+    /// Whether the replica may have logged more than its stream has. A task that starts again begins another stream.
+    fn has_ended(&self, stream: &Stream) -> bool {
+        let is_successor =
+            |it: &Stream| it.peer == stream.peer && it.known_since > stream.known_since;
+        stream.state == StreamState::Ended || self.streams.values().any(is_successor)
+    }
+
+    /// Whether a lack of writes explains why a replay that has `reached` that time does not get to `end`: an Active
+    /// replica's task has reported nothing since, and did not have to.
+    pub(super) fn is_idle(&self, reached: Millis, end: Millis) -> bool {
+        self.streams.values().any(|stream| {
+            !self.has_ended(stream)
+                && stream.reached <= reached.saturating_add(POLL_SLACK)
+                && end <= stream.reached.saturating_add(IDLE + POLL_SLACK)
+                && self.left(stream, end).is_none()
+        })
+    }
+
     /// The furthest replay on `base` that has no write after `until`.
     pub(super) fn chain<'a>(&'a self, base: Base<'a>, until: Millis) -> Option<Chain<'a>> {
         let replaced: Vec<_> = self.replaced().collect();
@@ -269,8 +287,9 @@ impl ShardHistory {
                 let in_time = own.sections.partition_point(|it| it.ended <= until);
                 // The source's clock is compared with another only if its log has a gap.
                 let has_passed = own.reached >= ended
+                    || own.state == StreamState::Stopped
                     || left.is_some_and(|left| prefix.reached >= left.saturating_add(POLL_SLACK))
-                    || (own.state == StreamState::Ended && prefix.reached >= ended);
+                    || (self.has_ended(own) && prefix.reached >= ended);
                 has_passed && source.is_covered_up_to(maybe_in_base.min(in_time), &prefix.end)
             }
         };
@@ -298,15 +317,19 @@ impl ShardHistory {
             .filter(|it| !ends(last, StreamState::Open) && it.reached > last.reached)
             .map_or(last, |it| *it);
         let has_stopped = |peer| {
-            let mut own = prefixes.iter().filter(|it| it.stream.peer == peer);
-            own.any(|it| ends(it, StreamState::Stopped))
+            let own = prefixes.iter().filter(|it| it.stream.peer == peer);
+            let newest = own.max_by_key(|it| it.stream.known_since);
+            newest.is_some_and(|it| {
+                ends(it, StreamState::Stopped) && it.stream.known_since <= last.reached
+            })
         };
         let view = self.views.iter().max_by_key(|it| it.position);
         let is_uncut = until == Millis::MAX;
         Some(Chain {
             base,
             sections,
-            reached: last.reached,
+            // The furthest replica may have a slow clock.
+            reached: heir.map_or(last.reached, |it| it.reached.max(last.reached)),
             is_live: is_uncut && ends(last, StreamState::Open),
             is_final: is_uncut
                 && ends(last, StreamState::Stopped)

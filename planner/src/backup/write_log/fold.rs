@@ -1,22 +1,19 @@
-//! Chooses the collections of a folded backup, and the base and the entries of each shard.
+//! Chooses the collections of a folded backup, and their aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::chain::{Base, Chain};
-use super::history::{History, LoggedCollection, ShardHistory};
-use crate::ids::{GenerationId, PeerId, TaskId};
+use super::chain::Chain;
+use super::history::History;
+use super::listing::{Listing, LoggedCollection};
+use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{
-    BackupManifest, FOLDED, ManifestCollection, ManifestSnapshotEntry, PointCount, layout,
+    BackupManifest, CollectionDescription, FOLDED, ManifestCollection, ManifestSnapshotEntry,
+    PointCount, layout,
 };
-use crate::records::write_log::{Millis, Origin, millis, second};
-
-/// How far a fold may end before a stream that is being shipped, until a new base is needed.
-const MAX_LAG: Millis = 150_000;
-/// How much of its log a collection gives up after Qdrant has rejected two folds of it.
-const SETBACK: Millis = 60_000;
+use crate::records::write_log::{Millis, millis, second};
 
 /// The backups that a fold can use. A collection that is corrupt in one must be marked with [`discard`].
 #[derive(Clone, Debug, Default)]
@@ -31,7 +28,7 @@ pub struct Sources {
 
 #[derive(Debug)]
 pub struct Fold<'a> {
-    pub generation: &'a GenerationId,
+    pub listing: &'a Listing,
     pub collections: BTreeMap<&'a CollectionName, Folded<'a>>,
     /// Collections that the log names, and that neither it nor the reference can bring back.
     pub lost: BTreeSet<&'a CollectionName>,
@@ -47,8 +44,7 @@ pub struct Fold<'a> {
 
 #[derive(Debug)]
 pub enum Folded<'a> {
-    /// A shard key that the log does not cover is left out.
-    FromLog(&'a LoggedCollection, BTreeMap<ShardId, Chain<'a>>),
+    FromLog(LoggedCollection, BTreeMap<ShardId, Chain<'a>>),
     /// The reference's entry, with those of its aliases that are free.
     Unchanged(ManifestCollection),
 }
@@ -71,7 +67,7 @@ impl Sources {
         backups.find(|it| Some(it.backup) == self.reference)
     }
 
-    /// Plans the fold. Returns `None` if the log adds nothing to the reference, or shows an empty cluster.
+    /// Plans the fold. Returns `None` if the log adds nothing to the reference.
     pub fn plan<'a>(&'a self, history: &'a History) -> Option<Fold<'a>> {
         let (listing, listed_at) = history.listing()?;
         let reference = self.reference();
@@ -80,41 +76,41 @@ impl Sources {
             !it.is_in_restic_repository()
                 || listing.generation.number < it.provenance.generation.number
         });
-        if is_stale || listed_at < since || listing.collections.is_empty() {
+        if is_stale || listed_at < since {
             return None;
         }
         let mut fold = Fold {
-            generation: &listing.generation,
+            listing,
             collections: BTreeMap::new(),
             lost: BTreeSet::new(),
             deleted: BTreeSet::new(),
             reached: listed_at,
-            is_final: true,
+            is_final: listing.has_stopped || !listing.collections.is_empty(),
             needs_base: false,
         };
         let entries = || reference.into_iter().flat_map(|it| &it.collections);
-        let mut taken = BTreeSet::new();
-        for (uuid, listed) in &listing.collections {
-            let chains = self.chains(history, uuid, listed, &mut fold.needs_base);
-            let backed_up = entries().find(|it| it.name == listed.name && it.has_all_shards);
+        for newest in listing.collections.values() {
+            let found = self.at_one_moment(history, newest, listed_at, &mut fold.needs_base);
+            let backed_up = entries().find(|it| it.name == newest.name && it.has_all_shards);
             let backed_up = backed_up.and_then(|it| oldest(&it.files));
             let reached = |it: &BTreeMap<_, Chain<'_>>| {
                 (it.values().map(|it| it.reached).min()).unwrap_or(listed_at)
             };
-            let Some(chains) = chains.filter(|it| Some(reached(it)) >= backed_up) else {
-                fold.lost.insert(&listed.name);
+            let Some((listed, chains)) = found.filter(|it| Some(reached(&it.1)) >= backed_up)
+            else {
+                fold.lost.insert(&newest.name);
                 continue;
             };
-            let is_whole = chains.len() == listed.shards.len();
-            let reached = reached(&chains);
-            fold.reached = (fold.reached.min(reached)).min(if is_whole { reached } else { since });
-            fold.is_final &= is_whole && chains.values().all(|it| it.is_final);
-            taken.extend(listed.aliases.iter().chain([&listed.name.0]));
-            let folded = Folded::FromLog(listed, chains);
-            fold.collections.insert(&listed.name, folded);
+            fold.reached = fold.reached.min(reached(&chains));
+            fold.is_final &= listed == newest && chains.values().all(|it| it.is_final);
+            let folded = Folded::FromLog(listed.clone(), chains);
+            fold.collections.insert(&newest.name, folded);
         }
-        // A restore may have deleted a collection for one that cannot be brought back.
-        let trusts_deletions = fold.lost.is_empty() && !listing.is_restoring;
+        let taken = fold.assign_aliases(reference.filter(|_| history.until == Millis::MAX));
+        // A collection may have been deleted in favor of one that cannot be brought back, or only half filled.
+        let mut aliases = listing.collections.values().flat_map(|it| &it.aliases);
+        let trusts_deletions =
+            fold.lost.is_empty() && !listing.is_restoring && aliases.all(|it| taken.contains(it));
         if !fold.lost.is_empty() {
             (fold.reached, fold.is_final) = (fold.reached.min(since), false);
         }
@@ -140,106 +136,12 @@ impl Sources {
         Some(fold)
     }
 
-    /// The chain of each shard, or `None` if the collection cannot be folded.
-    fn chains<'a>(
-        &'a self,
-        history: &'a History,
-        uuid: &str,
-        listed: &LoggedCollection,
-        needs_base: &mut bool,
-    ) -> Option<BTreeMap<ShardId, Chain<'a>>> {
-        let logged = |shard: ShardId| history.shards.get(&(uuid.to_owned(), shard));
-        let failures = self.failures.get(&listed.name).copied().unwrap_or(0);
-        // A backup names no uuid, but the stream of any of its sources does.
-        let is_same = |entry: &&ManifestCollection| {
-            let is_logged = |file: &ManifestSnapshotEntry| {
-                logged(file.shard).is_some_and(|it| it.source_of(file).is_some())
-            };
-            entry.name == listed.name && entry.has_all_shards && entry.files.iter().any(is_logged)
-        };
-        let entries = self.restic_backups().flat_map(|it| &it.collections);
-        let mut entries: Vec<_> = entries.filter(is_same).collect();
-        // The first failure may be the base's, and the second is probably that of a recent entry.
-        if failures == 1 && !entries.is_empty() {
-            entries.rotate_left(1);
-        }
-        let mut chains = BTreeMap::new();
-        for (shard, key) in &listed.shards {
-            let files = entries.iter().filter(|entry| {
-                let keys = entry.description.as_ref().map(|it| &it.shard_keys);
-                keys.and_then(|keys| keys.get(shard)) == key.as_ref()
-            });
-            let files = files.flat_map(|entry| &entry.files);
-            let files: Vec<_> = files.filter(|file| file.shard == *shard).collect();
-            let log = logged(*shard);
-            let mut all = self.candidates(log, *shard, &files, history.until);
-            if let Some(live) = log.and_then(ShardHistory::live_until) {
-                let keeps_up = |it: &Chain<'_>| it.is_live && it.reached + MAX_LAG >= live;
-                *needs_base |= !all.iter().any(keeps_up);
-            }
-            if failures > 1 {
-                let end = all.iter().flat_map(|it| it.sections.last());
-                if let Some(end) = end.map(|it| it.ended).max() {
-                    all = self.candidates(log, *shard, &files, end.saturating_sub(SETBACK));
-                }
-            }
-            // Among equals the first wins, which has the least to replay.
-            let best = all.into_iter().rev().max_by_key(|it| it.reached);
-            chains.extend(best.map(|it| (*shard, it)));
-        }
-        let uncovered = (listed.shards.iter()).filter(|(shard, _)| !chains.contains_key(*shard));
-        let keys: BTreeSet<_> = uncovered.map(|(_, key)| key).collect();
-        chains.retain(|shard, _| !listed.shards.get(shard).is_some_and(|it| keys.contains(it)));
-        (keys.is_empty() || !chains.is_empty()).then_some(chains)
-    }
-
-    fn restic_backups(&self) -> impl Iterator<Item = &BackupManifest> {
-        (self.backups.iter()).filter(|it| it.is_in_restic_repository())
-    }
-
-    /// Every way to restore a shard: each backup with the log or else by itself, and each origin with the log.
-    fn candidates<'a>(
-        &'a self,
-        log: Option<&'a ShardHistory>,
-        shard: ShardId,
-        files: &[&'a ManifestSnapshotEntry],
-        until: Millis,
-    ) -> Vec<Chain<'a>> {
-        let mut all = Vec::new();
-        for file in files.iter().filter(|it| millis(it.ended) < until) {
-            let base = Base::Backup(file);
-            let reached = log.map_or(Some(millis(file.started)), |it| it.time_of(file, until));
-            let alone = reached.map(|reached| Chain {
-                base,
-                sections: Vec::new(),
-                reached,
-                is_live: false,
-                is_final: false,
-            });
-            all.extend(log.and_then(|log| log.chain(base, until)).or(alone));
-        }
-        let streams = log.into_iter().flat_map(|log| log.streams.values());
-        let mut origins: Vec<_> = streams.filter_map(|it| it.origin).collect();
-        origins.dedup();
-        for origin in origins {
-            let file = match origin {
-                Origin::Empty => Some(None),
-                Origin::Backup(backup, index) => self.file(backup, index, shard).map(Some),
-            };
-            all.extend(file.and_then(|file| log?.chain(Base::Origin(origin, file), until)));
-        }
-        all
-    }
-
-    fn file(
-        &self,
-        backup: BackupId,
-        index: CollectionDirectoryIndex,
-        shard: ShardId,
-    ) -> Option<&ManifestSnapshotEntry> {
-        let manifest = self.restic_backups().find(|it| it.backup == backup)?;
-        let entry = (manifest.collections.iter()).find(|it| it.directory_index == index)?;
-        entry.files.iter().find(|file| file.shard == shard)
+    /// The description of the backup from which a chain starts.
+    pub fn base_description(&self, chain: &Chain<'_>) -> Option<&CollectionDescription> {
+        let base = chain.base.file()?;
+        let mut entries = self.backups.iter().flat_map(|it| &it.collections);
+        let entry = entries.find(|it| it.files.iter().any(|file| core::ptr::eq(file, base)));
+        entry?.description.as_ref()
     }
 
     /// Stops using every collection that has this restic tree.
@@ -249,6 +151,54 @@ impl Sources {
                 discard(entry, "its backup is corrupt");
             }
         }
+    }
+}
+
+impl Fold<'_> {
+    /// Whether all collections have been deleted.
+    pub fn is_empty(&self) -> bool {
+        self.collections.is_empty() && self.lost.is_empty()
+    }
+
+    /// Settles which folded collection has each alias, and returns the names and aliases that are then in use.
+    ///
+    /// A collection that ends early has the aliases of its moment, unless they have moved on. An alias that moved to it
+    /// only later goes back to its collection in `reference`.
+    fn assign_aliases(&mut self, reference: Option<&BackupManifest>) -> BTreeSet<String> {
+        let newest = &self.listing.collections;
+        let mut folded: Vec<_> = (self.collections.values_mut())
+            .filter_map(|folded| match folded {
+                Folded::FromLog(listed, _) => Some(listed),
+                Folded::Unchanged(_) => None,
+            })
+            .collect();
+        let (mut kept, mut former) = (Vec::new(), Vec::new());
+        for listed in &mut folded {
+            for alias in core::mem::take(&mut listed.aliases) {
+                let is_kept = newest
+                    .get(&listed.uuid)
+                    .is_some_and(|it| it.aliases.contains(&alias));
+                let claims = if is_kept { &mut kept } else { &mut former };
+                claims.push((alias, listed.name.clone()));
+            }
+        }
+        let backed_up = newest
+            .values()
+            .flat_map(|it| &it.aliases)
+            .filter_map(|alias| {
+                let entry = reference?.collection_by_name_or_alias(alias)?;
+                Some((alias.clone(), entry.name.clone()))
+            });
+        let mut taken: BTreeSet<_> = folded.iter().map(|it| it.name.0.clone()).collect();
+        for (alias, name) in kept.into_iter().chain(former).chain(backed_up) {
+            if let Some(listed) = folded.iter_mut().find(|it| it.name == name)
+                && !self.lost.contains(&CollectionName(alias.clone()))
+                && taken.insert(alias.clone())
+            {
+                listed.aliases.insert(alias);
+            }
+        }
+        taken
     }
 }
 

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::names::{CollectionName, ShardId};
-use crate::records::backup::ShardKey;
+use super::listing::{DescriptionId, Listing};
+use crate::ids::{PeerId, TaskId};
+use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::write_log::{
     Block, Event, LoggedShard, Millis, ObjectHeader, Origin, Poll, Ticks,
 };
-use crate::release::is_older_version;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredObject {
@@ -32,6 +31,8 @@ pub struct Section {
     pub ended: Millis,
     pub(super) ticks: Ticks,
     pub location: BlockLocation,
+    /// The description that the same poll read, just before the entries.
+    pub description: Option<DescriptionId>,
 }
 
 /// The part of one replica's log that is in the store without a gap.
@@ -61,7 +62,7 @@ pub(super) enum StreamState {
 }
 
 /// A place in Raft's log that no clock affects: the generation, the applied index and the commit index.
-type RaftPosition = (u64, (u64, u64));
+pub(super) type RaftPosition = (u64, (u64, u64));
 
 /// The Active peers of a shard, which a task saw after `after` and by `ended`.
 #[derive(Clone, Debug)]
@@ -89,24 +90,6 @@ pub(super) struct Replacement {
     pub may_be_transfer: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoggedCollection {
-    pub name: CollectionName,
-    pub aliases: BTreeSet<String>,
-    pub shards: BTreeMap<ShardId, Option<ShardKey>>,
-    pub description: BlockLocation,
-}
-
-/// The collections as one task saw them, by uuid.
-#[derive(Clone, Debug)]
-pub struct Listing {
-    pub generation: GenerationId,
-    pub collections: BTreeMap<String, LoggedCollection>,
-    pub is_restoring: bool,
-    position: RaftPosition,
-    at: Millis,
-}
-
 /// The objects that one task has written in a row.
 #[derive(Debug, Default)]
 struct Session {
@@ -127,8 +110,8 @@ pub struct History {
     pub(super) shards: BTreeMap<LoggedShard, ShardHistory>,
     /// When a collection of each name was last deleted.
     pub(super) deletions: BTreeMap<CollectionName, Millis>,
-    /// The newest Qdrant version that wrote an entry.
-    pub qdrant: Option<String>,
+    /// The copies of each collection's descriptions that are not known to be corrupt. A coarse history has no entries.
+    descriptions: BTreeMap<(String, DescriptionId), Vec<BlockLocation>>,
     stream_count: u64,
 }
 
@@ -141,7 +124,7 @@ impl History {
             sessions: BTreeMap::new(),
             shards: BTreeMap::new(),
             deletions: BTreeMap::new(),
-            qdrant: None,
+            descriptions: BTreeMap::new(),
             stream_count: 0,
         }
     }
@@ -179,10 +162,23 @@ impl History {
                 }
             }
             own.next_object = Some(number.saturating_add(1));
+            self.update_listing(&mut own, &header, &poll);
             let events = core::mem::take(&mut poll.events);
             self.add_poll(&mut own, &header, &poll, events, &object);
         }
         self.sessions.insert(session.to_owned(), own);
+    }
+
+    fn update_listing(&mut self, session: &mut Session, header: &ObjectHeader, poll: &Poll) {
+        if poll.ended <= self.until {
+            let listing = session.listing.get_or_insert_with(|| Listing::new(header));
+            for name in listing.apply(poll) {
+                let at = self.deletions.entry(name).or_default();
+                *at = poll.ended.max(*at);
+            }
+        } else if let Some(listing) = &mut session.listing {
+            listing.reported_until = listing.reported_until.max(poll.previous.min(self.until));
+        }
     }
 
     fn add_poll(
@@ -194,53 +190,17 @@ impl History {
         object: &Arc<StoredObject>,
     ) {
         let position = (header.generation.number, poll.raft);
-        let mut listing = None;
-        if poll.ended <= self.until {
-            let earlier = session.listing.take().filter(|_| !poll.is_checkpoint);
-            listing = Some(session.listing.insert(Listing {
-                generation: header.generation.clone(),
-                collections: earlier.map(|it| it.collections).unwrap_or_default(),
-                is_restoring: poll.is_restoring,
-                position,
-                at: poll.ended,
-            }));
-            let newest = self.qdrant.get_or_insert_with(|| header.qdrant.clone());
-            if is_older_version(Some(newest), Some(&header.qdrant)) == Some(true) {
-                newest.clone_from(&header.qdrant);
-            }
-        } else if let Some(listing) = &mut session.listing {
-            listing.at = listing.at.max(poll.previous.min(self.until));
-        }
         let location = |block| BlockLocation {
             object: Arc::clone(object),
             block,
         };
         for event in events {
             match event {
-                Event::Listed {
-                    uuid,
-                    name,
-                    aliases,
-                    shards,
-                    block,
-                } => {
-                    let listed = LoggedCollection {
-                        name,
-                        aliases,
-                        shards: shards.into_iter().collect(),
-                        description: location(block),
-                    };
-                    if let Some(listing) = &mut listing {
-                        listing.collections.insert(uuid, listed);
-                    }
+                Event::Listed { uuid, block, .. } if self.grain == 0 => {
+                    let copies = self.descriptions.entry((uuid, (block.bytes, block.sum)));
+                    copies.or_default().push(location(block));
                 }
-                Event::Deleted { uuid } => {
-                    let gone = listing.as_mut().and_then(|it| it.collections.remove(&uuid));
-                    if let Some(gone) = gone {
-                        let at = self.deletions.entry(gone.name).or_default();
-                        *at = poll.ended.max(*at);
-                    }
-                }
+                Event::Listed { .. } | Event::Deleted { .. } => {}
                 Event::Active { shard, peers } => {
                     self.shards
                         .entry(shard)
@@ -296,8 +256,13 @@ impl History {
                     block,
                 } => {
                     let (grain, location) = (self.grain, location(block));
-                    if let Some(stream) = session.streams.get(&stream) {
-                        self.change(stream, |it| it.append(poll, ticks, location, grain));
+                    if let Some(stream @ ((uuid, _), _)) = session.streams.get(&stream) {
+                        let listed =
+                            (session.listing.as_ref()).and_then(|it| it.collections.get(uuid));
+                        let description = listed.map(|collection| collection.description);
+                        self.change(stream, |it| {
+                            it.append(poll, ticks, location, description, grain)
+                        });
                     }
                 }
                 Event::Ended { stream } => {
@@ -327,26 +292,60 @@ impl History {
         }
     }
 
-    /// The collections according to the task that has come furthest in Raft's log, and the time up to which any task
-    /// of its generation has reported.
+    fn listings(&self) -> impl Iterator<Item = &Listing> {
+        self.sessions.values().filter_map(|it| it.listing.as_ref())
+    }
+
+    fn streams(&self) -> impl Iterator<Item = &Stream> {
+        self.shards.values().flat_map(|it| it.streams.values())
+    }
+
+    /// The listing of the task that had come furthest in Raft's log by `time`.
+    pub(super) fn listing_at(&self, time: Millis) -> Option<&Listing> {
+        (self.listings()).max_by_key(|it| (it.position_at(time), it.reported_until))
+    }
+
+    /// The newest listing, and the time up to which any task of its generation has reported.
     pub fn listing(&self) -> Option<(&Listing, Millis)> {
-        let all = || self.sessions.values().filter_map(|it| it.listing.as_ref());
-        let newest = all().max_by_key(|it| (it.position, it.at))?;
-        let peers = all().filter(|it| it.generation == newest.generation);
-        Some((newest, peers.map(|it| it.at).max()?))
+        let newest = self.listing_at(self.until)?;
+        let peers = self
+            .listings()
+            .filter(|it| it.generation == newest.generation);
+        Some((newest, peers.map(|it| it.reported_until).max()?))
+    }
+
+    /// Whether a poll after `time` has recorded a write, a change of a collection, or the start of a task.
+    pub fn has_changed_after(&self, time: Millis) -> bool {
+        let mut last_sections = self.streams().filter_map(|it| it.sections.last());
+        last_sections.any(|it| it.ended > time)
+            || self.listings().any(|it| it.has_changed_after(time))
+    }
+
+    /// The blocks that hold a description. There are none if all are corrupt.
+    pub fn copies_of(&self, uuid: &str, description: DescriptionId) -> Option<&[BlockLocation]> {
+        let copies = self.descriptions.get(&(uuid.to_owned(), description));
+        copies.map(Vec::as_slice)
+    }
+
+    pub fn blocks_in(&self, object: &StoredObject) -> Vec<BlockLocation> {
+        let entries = self
+            .streams()
+            .flat_map(|it| &it.sections)
+            .map(|it| &it.location);
+        let all = entries.chain(self.descriptions.values().flatten());
+        all.filter(|it| *it.object == *object).cloned().collect()
     }
 
     /// The backups from which replicas were restored.
     pub fn origins(&self) -> BTreeSet<BackupId> {
-        let streams = self.shards.values().flat_map(|it| it.streams.values());
         let backup = |stream: &Stream| match stream.origin? {
             Origin::Backup(backup, _) => Some(backup),
             Origin::Empty => None,
         };
-        streams.filter_map(backup).collect()
+        self.streams().filter_map(backup).collect()
     }
 
-    /// Ends the stream before a block that is corrupt, and forgets a listing that has one.
+    /// Ends the stream before a block that is corrupt, or forgets that copy of a description.
     pub fn discard(&mut self, corrupt: &BlockLocation) {
         for stream in (self.shards.values_mut()).flat_map(|it| it.streams.values_mut()) {
             let mut sections = stream.sections.iter().enumerate();
@@ -355,18 +354,17 @@ impl History {
                 stream.sections.truncate(at);
             }
         }
-        for session in self.sessions.values_mut() {
-            let has_it = |it: &mut Listing| {
-                let mut collections = it.collections.values();
-                collections.any(|listed| listed.description == *corrupt)
-            };
-            session.listing.take_if(has_it);
+        for copies in self.descriptions.values_mut() {
+            copies.retain(|copy| copy != corrupt);
         }
     }
 
     /// Drops what a history that begins at `time` would not have.
     pub fn forget_before(&mut self, time: Millis) {
         self.sessions.retain(|_, it| it.last_poll >= time);
+        for listing in self.sessions.values_mut().flat_map(|it| &mut it.listing) {
+            listing.forget_before(time);
+        }
         self.deletions.retain(|_, at| *at >= time);
         self.shards.retain(|_, shard| {
             shard.views.retain(|it| it.ended >= time);
@@ -393,7 +391,14 @@ impl Stream {
         }
     }
 
-    fn append(&mut self, poll: &Poll, ticks: Ticks, location: BlockLocation, grain: Millis) {
+    fn append(
+        &mut self,
+        poll: &Poll,
+        ticks: Ticks,
+        location: BlockLocation,
+        description: Option<DescriptionId>,
+        grain: Millis,
+    ) {
         self.reach(poll.previous);
         let period = |time: Millis| time.checked_div(grain);
         match self.sections.last_mut() {
@@ -406,6 +411,7 @@ impl Stream {
                 ended: poll.ended,
                 ticks,
                 location,
+                description,
             }),
         }
     }

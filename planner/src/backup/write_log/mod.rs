@@ -2,8 +2,10 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | [`history`] | turns the headers of the log's objects into streams and collections |
+//! | [`history`] | turns the headers of the log's objects into streams and listings |
+//! | [`listing`] | the collections that one task saw, at any time |
 //! | [`chain`] | chooses one shard's base and the entries to replay on it |
+//! | `moment` | ends the shards and the description of one collection at the same time |
 //! | [`fold`] | chooses the collections of a folded backup |
 //! | [`recovery`] | decides whether disaster recovery folds, and how far it falls back |
 //! | [`upkeep`] | decides which backups are bases, when the log needs a new one, and what may be deleted |
@@ -11,5 +13,7 @@
 pub mod chain;
 pub mod fold;
 pub mod history;
+pub mod listing;
+mod moment;
 pub mod recovery;
 pub mod upkeep;

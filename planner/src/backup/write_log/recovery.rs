@@ -3,6 +3,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::chain::POLL_SLACK;
+use super::history::History;
 use crate::backup::catalog::{BackupContents, CatalogedBackup, newest_full_backup};
 use crate::backup::restore::choose::choose_after_total_loss;
 use crate::backup::schedule::Interval;
@@ -11,10 +13,13 @@ use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::BackupTrigger;
 use crate::records::backup::ids::BackupId;
+use crate::records::write_log::{Millis, millis};
 use crate::time::Utc;
 
 /// After this many folds have failed, recovery uses backups alone.
 const MAX_FOLDS: usize = 3;
+/// How often disaster recovery begins to replay one collection of one fold.
+pub const MAX_REPLAYS: usize = 2;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -22,8 +27,18 @@ pub struct FoldOrder {
     pub reference: BackupId,
     /// How many folds of each collection have failed.
     pub failures: BTreeMap<CollectionName, usize>,
-    /// The reference already has all writes of this generation, so only the log of a later one adds any.
-    pub complete_generation: Option<GenerationId>,
+    /// The reference has all writes that this generation made by this time, after which it was to make none.
+    complete: Option<(GenerationId, Millis)>,
+}
+
+impl FoldOrder {
+    /// Whether the log has anything that the reference lacks. Tasks that keep their disks go on after a final backup.
+    pub fn is_needed(&self, history: &History) -> bool {
+        let logged = history.listing().map(|(listing, _)| &listing.generation);
+        self.complete.as_ref().is_none_or(|(generation, time)| {
+            logged != Some(generation) || history.has_changed_after(*time)
+        })
+    }
 }
 
 /// Whether the recovery has given up on this collection of a backup.
@@ -50,7 +65,7 @@ pub fn fold_order(
     }
     let (newest, contents) = newest_full_backup(backups)?;
     let is_retried = contents.is_folded && failed.last().is_some_and(|last| *last < newest);
-    if is_retried || failed.len() >= MAX_FOLDS {
+    if is_retried || record.has_given_up_folding || failed.len() >= MAX_FOLDS {
         return None;
     }
     let mut others = backups.to_vec();
@@ -63,13 +78,20 @@ pub fn fold_order(
     };
     let mut names = contents.collections.keys();
     let is_intact = !names.any(|name| has_failed(record, reference, name));
-    let complete_generation = Some(contents).filter(|it| is_intact && is_end(it));
-    let complete_generation = complete_generation.map(|it| it.generation.clone());
-    let is_complete = previous.is_some() && complete_generation.as_ref() == previous;
-    (contents.is_in_restic_repository && !is_complete).then_some(FoldOrder {
+    let is_complete = is_intact && is_end(&contents);
+    if !contents.is_in_restic_repository
+        || (is_complete && contents.is_folded && previous == Some(&contents.generation))
+    {
+        return None;
+    }
+    let closed = match contents.is_folded {
+        true => Millis::MAX,
+        false => millis(reference.time()) + POLL_SLACK,
+    };
+    Some(FoldOrder {
         reference,
         failures,
-        complete_generation,
+        complete: is_complete.then(|| (contents.generation.clone(), closed)),
     })
 }
 

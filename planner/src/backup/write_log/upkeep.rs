@@ -8,11 +8,14 @@ use std::collections::BTreeSet;
 use crate::backup::catalog::CatalogedBackup;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
+use crate::records::backup::{BackupManifest, ManifestSnapshotEntry};
 use crate::time::Utc;
 
 pub const QUARTER: Duration = Duration::from_secs(900);
 const HOUR: Duration = Duration::from_secs(3600);
 const MAX_BASES: usize = 6;
+/// How far before the reference a fold looks for a collection that is incomplete in it.
+const MAX_REACH: Duration = Duration::from_secs(2 * 3600);
 
 /// The start of the quarter of an hour in which `time` lies.
 pub fn quarter(time: Utc) -> Utc {
@@ -40,7 +43,8 @@ pub fn newest_full_backup_by(backups: &[CatalogedBackup], until: Utc) -> Option<
 /// The first quarter that a fold reads, and the backups that may be its bases.
 ///
 /// The backup before the reference counts too, unless it is much older: the reference may hold a write that the log
-/// lacks. One more quarter shows which differences between the replicas are old.
+/// lacks. So do the last ones before a collection became incomplete, as it does while its vectors or shard keys keep
+/// changing. One more quarter shows which differences between the replicas are old.
 pub fn window(
     backups: &[CatalogedBackup],
     reference: Option<BackupId>,
@@ -50,14 +54,52 @@ pub fn window(
     let newest = reference.map_or(until, BackupId::time);
     let full =
         (real.clone()).filter(|it| it.contents().is_some_and(|it| it.covers_all_collections));
-    let before = full.map(|it| it.id.time()).find(|time| *time < newest);
-    let oldest = before.filter(|time| newest.since(*time) <= HOUR);
+    let earlier = full.filter(|it| it.id.time() < newest);
+    let before = earlier.clone().next().map(|it| it.id.time());
+    let before = before.filter(|time| newest.since(*time) <= HOUR);
+    let is_incomplete = |backup: &CatalogedBackup, name| {
+        let entry = backup.contents().and_then(|it| it.collections.get(name));
+        entry.is_some_and(|it| !it.is_restorable())
+    };
+    let mut last_whole = BTreeSet::new();
+    for backup in backups.iter().filter(|it| Some(it.id) == reference) {
+        let names = backup
+            .contents()
+            .into_iter()
+            .flat_map(|it| it.collections.keys());
+        for name in names.filter(|name| is_incomplete(backup, name)) {
+            let found = earlier.clone().find(|it| !is_incomplete(it, name));
+            last_whole.extend(
+                found
+                    .map(|it| it.id)
+                    .filter(|id| newest.since(id.time()) <= MAX_REACH),
+            );
+        }
+    }
+    let oldest = last_whole.iter().map(|id| id.time()).chain(before).min();
     let start = match reference {
         Some(_) => quarter(oldest.unwrap_or(newest)).minus(QUARTER),
         None => quarter(until.minus(HOUR)),
     };
     let bases = real.map(|it| it.id).filter(|id| id.time() >= start);
-    (start, bases.take(MAX_BASES).chain(reference).collect())
+    (
+        start,
+        bases
+            .take(MAX_BASES)
+            .chain(reference)
+            .chain(last_whole)
+            .collect(),
+    )
+}
+
+/// The one file of a backup whose test restore also tests the log, because that reads the log of all shards. Each has
+/// its turn for as long as test restores take by default to go round.
+pub fn file_that_tests_the_log(manifest: &BackupManifest) -> Option<&ManifestSnapshotEntry> {
+    let complete = manifest.collections.iter().filter(|it| it.has_all_shards);
+    let files: Vec<_> = complete.flat_map(|it| &it.files).collect();
+    let turn = manifest.backup.time().unix_seconds() / (6 * HOUR.as_secs());
+    let index = usize::try_from(turn).ok()?.checked_rem(files.len())?;
+    files.get(index).copied()
 }
 
 /// The id for an extra backup, if the log has needed one `since` then and none has begun. The next scheduled backup

@@ -1,0 +1,111 @@
+//! Bounds what the replay of a fold can cost a disaster recovery.
+//!
+//! A replay can kill Qdrant, so each attempt is counted before it begins. The second one runs alone, so that one
+//! collection's log does not cost the others theirs.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use planner::backup::restore::disaster_recovery::{
+    ReplicaHolders, source_backup, with_collections_abandoned,
+};
+use planner::backup::write_log::recovery::MAX_REPLAYS;
+use planner::records::RestoreProgress;
+use tokio::sync::RwLock;
+
+use super::batch::BatchOutcome;
+use super::collection::CollectionRestore;
+use super::driver::Restore;
+use super::outcome::{StepError, StepResult};
+
+/// A replay that fails after this long is not tried again.
+const LONG_REPLAY: Duration = Duration::from_secs(600);
+
+/// The replays of one batch.
+#[derive(Default)]
+pub(super) struct Replays {
+    /// First attempts share it.
+    turn: RwLock<()>,
+    has_failed: AtomicBool,
+}
+
+impl CollectionRestore<'_> {
+    /// Loads the replicas, within the bounds if that is a replay in a disaster recovery.
+    pub(super) async fn load_or_replay(
+        &self,
+        holders: &ReplicaHolders,
+        uuid: &str,
+    ) -> StepResult<()> {
+        let (entry, name) = (self.source.manifest_entry, self.source.target_name);
+        if self.job_token.is_some() || !entry.files.iter().any(|file| file.is_folded()) {
+            return self.load_replicas(holders, uuid).await;
+        }
+        let (store, replays) = (&self.context.backup_store, &self.batch.replays);
+        let collection = (self.source.manifest.backup, entry.directory_index);
+        let attempt = store.unfinished_replays(collection).await?
+            + usize::from(self.uuid_to_resume.is_none());
+        let given_up = |why, is_too_large| Err(StepError::ReplayGivenUp { why, is_too_large });
+        if attempt > MAX_REPLAYS {
+            return given_up(
+                format!("{MAX_REPLAYS} replays of the write log of {name} have not finished"),
+                false,
+            );
+        }
+        let _turn = match attempt == MAX_REPLAYS {
+            true => (Some(replays.turn.write().await), None),
+            false => (None, Some(replays.turn.read().await)),
+        };
+        if replays.has_failed.load(Ordering::Relaxed) {
+            return Err(StepError::Transient(format!(
+                "the replay of {name} waits, because another one has failed"
+            )));
+        }
+        store.set_unfinished_replays(collection, attempt).await?;
+        let began = Instant::now();
+        let Err(error) = self.load_replicas(holders, uuid).await else {
+            return Ok(store.set_unfinished_replays(collection, 0).await?);
+        };
+        replays.has_failed.store(true, Ordering::Relaxed);
+        let lacks_room = matches!(error, StepError::NoCapacity(_));
+        let (StepError::NoCapacity(why) | StepError::BackupCorrupt(_, why)) = error else {
+            return Err(error);
+        };
+        self.context.mark_not_resumable(uuid);
+        let is_long = began.elapsed() >= LONG_REPLAY;
+        match attempt == MAX_REPLAYS || is_long {
+            true => given_up(why, lacks_room || is_long),
+            false => Err(StepError::Transient(why)),
+        }
+    }
+}
+
+impl Restore<'_, RestoreProgress> {
+    /// Fails if the batch has given up replays, and records that their collections need another source.
+    pub(super) async fn record_given_up_replays(
+        &self,
+        outcome: &BatchOutcome<RestoreProgress>,
+    ) -> StepResult<()> {
+        let mut after = outcome
+            .record_to_write
+            .as_ref()
+            .unwrap_or(&self.record)
+            .clone();
+        let mut first = None;
+        for (name, failure) in &outcome.failures {
+            if let StepError::ReplayGivenUp { why, is_too_large } = failure
+                && let Some(fold) = source_backup(&self.record, name)
+            {
+                after = with_collections_abandoned(&after, [(fold, name.clone())].into());
+                after.has_given_up_folding |= is_too_large;
+                first.get_or_insert((fold, why.clone()));
+            }
+        }
+        match first {
+            Some((fold, why)) => {
+                self.record_corruption_and_fail((after, true), fold, why)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+}

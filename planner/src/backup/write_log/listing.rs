@@ -1,0 +1,149 @@
+//! The collections that one task has listed, and what they were at any earlier time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::RaftPosition;
+use crate::ids::GenerationId;
+use crate::names::{CollectionName, ShardId};
+use crate::records::backup::ShardKey;
+use crate::records::write_log::{Event, Millis, ObjectHeader, Poll};
+
+/// The size and the checksum of a description, which tell it from the collection's other ones.
+pub type DescriptionId = (u32, u32);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoggedCollection {
+    pub uuid: String,
+    pub name: CollectionName,
+    pub aliases: BTreeSet<String>,
+    pub shards: BTreeMap<ShardId, Option<ShardKey>>,
+    pub description: DescriptionId,
+}
+
+#[derive(Clone, Debug)]
+pub struct Listing {
+    pub generation: GenerationId,
+    pub qdrant_version: String,
+    /// By uuid.
+    pub collections: BTreeMap<String, LoggedCollection>,
+    pub(super) is_restoring: bool,
+    /// The task's Qdrant has stopped for good.
+    pub(super) has_stopped: bool,
+    pub(super) reported_until: Millis,
+    position: RaftPosition,
+    changes: Vec<ListingChange>,
+}
+
+/// What a listing had before a poll changed it.
+#[derive(Clone, Debug)]
+struct ListingChange {
+    began: Millis,
+    ended: Millis,
+    position: RaftPosition,
+    collections: BTreeMap<String, Option<LoggedCollection>>,
+}
+
+impl Listing {
+    pub(super) fn new(header: &ObjectHeader) -> Self {
+        Self {
+            generation: header.generation.clone(),
+            qdrant_version: header.qdrant.clone(),
+            collections: BTreeMap::new(),
+            is_restoring: false,
+            has_stopped: false,
+            reported_until: 0,
+            position: RaftPosition::default(),
+            changes: Vec::new(),
+        }
+    }
+
+    /// Applies a poll, and returns the names that it reports as deleted.
+    pub(super) fn apply(&mut self, poll: &Poll) -> Vec<CollectionName> {
+        let (mut before, mut deleted) = (BTreeMap::new(), Vec::new());
+        if poll.is_checkpoint {
+            let all = core::mem::take(&mut self.collections).into_iter();
+            before.extend(all.map(|(uuid, collection)| (uuid, Some(collection))));
+        }
+        for event in &poll.events {
+            match event {
+                Event::Listed {
+                    uuid,
+                    name,
+                    aliases,
+                    shards,
+                    block,
+                } => {
+                    let collection = LoggedCollection {
+                        uuid: uuid.clone(),
+                        name: name.clone(),
+                        aliases: aliases.clone(),
+                        shards: shards.iter().cloned().collect(),
+                        description: (block.bytes, block.sum),
+                    };
+                    let former = self.collections.insert(uuid.clone(), collection);
+                    before.entry(uuid.clone()).or_insert(former);
+                }
+                Event::Deleted { uuid } => {
+                    let former = self.collections.remove(uuid);
+                    let former = before.entry(uuid.clone()).or_insert(former);
+                    deleted.extend(former.as_ref().map(|former| former.name.clone()));
+                }
+                _ => {}
+            }
+        }
+        before.retain(|uuid, former| former.as_ref() != self.collections.get(uuid));
+        let position = core::mem::replace(&mut self.position, (self.generation.number, poll.raft));
+        if position != self.position || !before.is_empty() {
+            self.changes.push(ListingChange {
+                began: poll.began,
+                ended: poll.ended,
+                position,
+                collections: before,
+            });
+        }
+        (self.is_restoring, self.has_stopped) = (poll.is_restoring, poll.is_last);
+        self.reported_until = poll.ended;
+        deleted
+    }
+
+    /// The changes up to `time`, and those after it.
+    fn split_at(&self, time: Millis) -> (&[ListingChange], &[ListingChange]) {
+        let count = self.changes.partition_point(|change| change.ended <= time);
+        self.changes.split_at(count)
+    }
+
+    pub(super) fn position_at(&self, time: Millis) -> RaftPosition {
+        let next = self.split_at(time).1.first();
+        next.map_or(self.position, |change| change.position)
+    }
+
+    pub(super) fn collection_at(&self, uuid: &str, time: Millis) -> Option<&LoggedCollection> {
+        let mut later = self.split_at(time).1.iter();
+        let former = later.find_map(|change| change.collections.get(uuid));
+        former.map_or(self.collections.get(uuid), Option::as_ref)
+    }
+
+    /// When the poll began that gave a collection a `property` which it has at `time`.
+    pub(super) fn holds_since(
+        &self,
+        uuid: &str,
+        time: Millis,
+        property: impl Fn(&LoggedCollection) -> bool,
+    ) -> Option<Millis> {
+        let lacks_it = |change: &&ListingChange| {
+            let former = change.collections.get(uuid);
+            former.is_some_and(|former| !former.as_ref().is_some_and(&property))
+        };
+        let change = self.split_at(time).0.iter().rfind(lacks_it)?;
+        Some(change.began)
+    }
+
+    pub(super) fn has_changed_after(&self, time: Millis) -> bool {
+        let mut later = self.split_at(time).1.iter();
+        later.any(|change| !change.collections.is_empty())
+    }
+
+    pub(super) fn forget_before(&mut self, time: Millis) {
+        self.changes.retain(|change| change.ended >= time);
+    }
+}
