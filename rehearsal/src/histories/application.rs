@@ -88,7 +88,7 @@ impl<'w> Application<'w> {
     }
 
     /// Sends a request to the chosen node, or to the next one that accepts a connection.
-    pub(super) async fn deliver(
+    pub(crate) async fn deliver(
         &self,
         request: &Request,
         via: &Via,

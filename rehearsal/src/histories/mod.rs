@@ -13,4 +13,5 @@ mod promotion;
 pub(crate) mod routes;
 pub(crate) mod shrink;
 pub(crate) mod step;
+pub(crate) mod timeline;
 pub(crate) mod wire;

@@ -31,6 +31,31 @@ pub(crate) enum Step {
         node: Option<usize>,
         millis: u64,
     },
+    /// Restores a collection or alias as it was this long ago, under another name.
+    Restore {
+        name: String,
+        seconds_ago: u32,
+    },
+    /// Makes the store hang or fill up during the next steps.
+    StoreOutage {
+        is_full: bool,
+        millis: u64,
+    },
+    /// Ends all tasks, and waits until the cluster serves again.
+    End(Ending),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Ending {
+    Killed,
+    /// The new tasks are killed too, while they recover.
+    KilledTwice,
+    /// The store lacks about this many of the log's newest objects, as a replica in another region does.
+    KilledWithLag(usize),
+    Stopped,
+    /// The same tasks start again, with their disks.
+    Restarted,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 mod disturbances;
 mod player;
+mod recoveries;
 
 use std::path::{Path, PathBuf};
 
@@ -27,8 +28,25 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     name: "histories",
     about: "generated requests of every kind during optimizations, backups, transfers and crashes; every replica compared with a model",
     cases: &[
-        case!("one", |one| setup(one, 1), generated),
-        case!("three", |three| setup(three, 3), generated),
+        case!("one", |one| setup(one, 1), generated, Scope::Everything),
+        case!(
+            "three",
+            |three| setup(three, 3),
+            generated,
+            Scope::Everything
+        ),
+        case!(
+            "recoveries-one",
+            |one| with_recoveries(one, 1),
+            generated,
+            Scope::Recoveries
+        ),
+        case!(
+            "recoveries-three",
+            |three| with_recoveries(three, 3),
+            generated,
+            Scope::Recoveries
+        ),
         case!("regressions-one", |one| setup(one, 1), regressions),
         case!("regressions-three", |three| setup(three, 3), regressions),
     ],
@@ -64,6 +82,49 @@ fn setup(setup: &mut Setup, size: usize) {
     setup.allowed.alarms = vec![AlarmName::QdrantRestarts];
 }
 
+fn with_recoveries(recovering: &mut Setup, size: usize) {
+    setup(recovering, size);
+    recovering
+        .env
+        .retain(|(name, _)| *name != "ENTRYPOINT_WRITE_LOG_KEEP");
+    recovering.env.push(("ENTRYPOINT_RESTORE", "auto".into()));
+    (recovering.generations, recovering.breakable_store) = (usize::MAX, true);
+    super::lose_everything::allow_total_loss(recovering);
+    recovering.allowed.alarms.push(AlarmName::NoTaskWanted);
+    recovering.allowed.events.extend([
+        // The tasks stop during transfers and snapshot streams, and the log covers what the final backup lacks.
+        "set.last_failed",
+        "set.last_absent",
+        "handover.short",
+        "restore.done",
+        // ECS refuses the protection of a task that it is stopping.
+        "protection.refused",
+        "protection.lost",
+        // A single task that starts again with its disk begins a new generation.
+        "requorum.claimed",
+        "requorum.formed",
+        "requorum.resumed",
+        // The tasks end during backups, and the checks compare what is reported as lost.
+        "restore.skipped",
+        // Clients delete points during backups.
+        "restore.counts",
+        // The store hangs, fills up and lacks objects.
+        "store.lost",
+        "store.unchecked",
+        "log.waits",
+    ]);
+}
+
+/// A cluster that has never had a backup starts empty after a total loss.
+async fn make_first_backup(player: &mut Player<'_>) -> Result<(), Failure> {
+    let world = player.application.world;
+    let creation = Vec::from_iter(Generator::new(0, "", Scope::Requests).take(1));
+    match player.play(&creation).await? {
+        Some(stop) => Err(stop.failure),
+        None => super::corrupt_backup::made(world).await.map(drop),
+    }
+}
+
 async fn begin(world: &World) -> Result<Player<'_>, Failure> {
     form(world).await?;
     world.observer.sample_every(timing::STILL / 2);
@@ -71,13 +132,16 @@ async fn begin(world: &World) -> Result<Player<'_>, Failure> {
 }
 
 /// Plays `--times` histories.
-async fn generated(world: &World) -> Result<(), Failure> {
+async fn generated(world: &World, scope: Scope) -> Result<(), Failure> {
     let mut player = begin(world).await?;
     let leader = world.leader()?;
     routes::check_grpc(player.application.client.grpc_types(&leader).await?)?;
+    if scope == Scope::Recoveries {
+        make_first_backup(&mut player).await?;
+    }
     for number in 0..world.times.unwrap_or(1) as u64 {
         let mut requests = 0;
-        let steps = Generator::new(world.seed << 16 | number, "", Scope::Everything);
+        let steps = Generator::new(world.seed << 16 | number, "", scope);
         let steps = steps.take_while(|step| {
             requests += usize::from(matches!(step, Step::Send(..)));
             requests <= REQUESTS

@@ -4,6 +4,7 @@
 mod changes;
 mod damage;
 mod deaths;
+mod endings;
 mod ledger;
 mod until;
 
@@ -13,8 +14,11 @@ use std::time::Instant;
 use planner::alarms::AlarmName;
 
 use self::changes::{bulk, catalog, exact, recovered, uploaded};
+pub(super) use self::damage::sessions;
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
+pub(super) use self::endings::restart_all;
+use self::endings::{emptied, fatal, restarted};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::until::{released, until};
@@ -45,6 +49,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("store-hangs", breakable_store, store_hangs),
         case!("damaged", setup, damaged),
         case!("poisoned", with_poison, poisoned),
+        case!("fatal", fatal_replays, fatal),
+        case!("restarted", rolling, restarted),
+        case!("emptied", single, emptied),
         case!("catalog", setup, catalog),
         case!("recovered", one_replica, recovered),
         case!("uploaded", real, uploaded),
@@ -97,6 +104,17 @@ fn restoring(restoring: &mut Setup) {
 fn with_poison(poisoned: &mut Setup) {
     setup(poisoned);
     poisoned.allowed.events.push("restore.failed");
+}
+
+fn single(single: &mut Setup) {
+    setup(single);
+    (single.size, single.at_least) = (1, 1);
+}
+
+fn fatal_replays(fatal: &mut Setup) {
+    single(fatal);
+    fatal.breakable_store = true;
+    fatal.allowed.events.push("restore.failed");
 }
 
 fn four_tasks(four: &mut Setup) {
@@ -261,7 +279,7 @@ async fn kill(world: &World, ledger: &Ledger, after: Duration) -> Result<Instant
 }
 
 /// Lets new tasks start, and waits until they serve.
-async fn recover(world: &World) -> Result<(), Failure> {
+pub(super) async fn recover(world: &World) -> Result<(), Failure> {
     let lost = world.ecs.tasks().iter().map(|task| task.number).max();
     world.ecs.open_all_zones();
     recover_after(world, lost).await

@@ -34,6 +34,13 @@ pub(crate) struct Backup {
     pub(super) folder: PathBuf,
 }
 
+impl Backup {
+    /// Reads another record in the backup's directory.
+    pub(crate) fn record<R: Record>(&self, file: &str) -> Result<Option<R>> {
+        record(&self.folder, self.id, file)
+    }
+}
+
 /// All backups in the store, oldest first.
 ///
 /// # Errors

@@ -152,8 +152,11 @@ impl Comparison<'_> {
         let differs = shards.len() > 1 || values.windows(2).any(|pair| !self.same_pair(pair));
         values.dedup();
         let possible = self.history.possible_points(self.target, id, self.since);
-        let is_allowed =
-            |found: Option<&Point>| possible.iter().any(|it| self.same(it.as_ref(), found));
+        let is_allowed = |found: Option<&Point>| {
+            possible
+                .iter()
+                .any(|it| same(self.vectors, it.as_ref(), found))
+        };
         let wrong = values
             .iter()
             .find(|value| !is_allowed(**value))
@@ -202,21 +205,27 @@ impl Comparison<'_> {
     }
 
     fn same_pair(&self, pair: &[Option<&Point>]) -> bool {
-        matches!(pair, [left, right] if left == right || self.same(*left, *right))
+        matches!(pair, [left, right] if left == right || same(self.vectors, *left, *right))
     }
+}
 
-    /// Whether `found` is how the collection stores a point.
-    fn same(&self, sent: Option<&Point>, found: Option<&Point>) -> bool {
-        let (Some(sent), Some(found)) = (sent, found) else {
-            return sent.is_none() && found.is_none();
-        };
-        let mut pairs = sent.vectors.iter().zip(found.vectors.values());
-        sent.payload == found.payload
-            && sent.vectors.keys().eq(found.vectors.keys())
-            && pairs.all(|((name, sent), found)| {
-                (self.vectors.get(name)).is_some_and(|config| sent.is_stored_as(found, config))
-            })
-    }
+/// Whether `found` is how a collection with these vectors stores a point.
+pub(super) fn same(
+    vectors: &BTreeMap<String, VectorConfig>,
+    sent: Option<&Point>,
+    found: Option<&Point>,
+) -> bool {
+    let (Some(sent), Some(found)) = (sent, found) else {
+        return sent.is_none() && found.is_none();
+    };
+    let mut pairs = sent.vectors.iter().zip(found.vectors.values());
+    sent.payload == found.payload
+        && sent.vectors.keys().eq(found.vectors.keys())
+        && pairs.all(|((name, sent), found)| {
+            vectors
+                .get(name)
+                .is_some_and(|config| sent.is_stored_as(found, config))
+        })
 }
 
 #[cfg(test)]

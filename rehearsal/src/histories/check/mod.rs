@@ -4,6 +4,7 @@
 pub(crate) mod content;
 pub(crate) mod layout;
 mod objects;
+pub(crate) mod past;
 mod queries;
 
 use std::collections::BTreeSet;

@@ -60,6 +60,17 @@ impl Objects {
         self.0.insert(format!("alias {alias}"), json!(collection));
     }
 
+    /// The collection of each alias.
+    pub(crate) fn aliases(&self) -> BTreeMap<String, String> {
+        let alias = |(name, collection): (&String, &Value)| {
+            Some((
+                name.strip_prefix("alias ")?.to_owned(),
+                collection.as_str()?.to_owned(),
+            ))
+        };
+        self.0.iter().filter_map(alias).collect()
+    }
+
     pub(super) fn texts(&self) -> BTreeMap<String, String> {
         let text = |(name, definition): (&String, &Value)| (name.clone(), definition.to_string());
         self.0.iter().map(text).collect()

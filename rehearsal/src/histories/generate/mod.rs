@@ -14,7 +14,7 @@ use self::schema::{SHARD_KEYS, VECTORS};
 use self::writes::Writer;
 use super::model::request::{Change, Request, Writes};
 use super::model::{Model, Points};
-use super::step::{Protocol, Replica, Step, Via};
+use super::step::{Ending, Protocol, Replica, Step, Via};
 
 /// How the client of one history behaves.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +32,8 @@ struct Habits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Everything,
+    /// Also restores, outages of the store, and the end of all tasks.
+    Recoveries,
     /// Single requests, for a scenario that has its own faults and checks.
     Requests,
 }
@@ -65,6 +67,9 @@ enum Kind {
     Transfer,
     DropReplica,
     Crash,
+    Restore,
+    StoreOutage,
+    End,
 }
 
 /// Each kind with its usual weight.
@@ -101,6 +106,8 @@ const OTHER_STEPS: [(Kind, usize); 7] = [
     (Kind::DropReplica, 1),
     (Kind::Crash, 3),
 ];
+const RECOVERIES: [(Kind, usize); 3] =
+    [(Kind::Restore, 10), (Kind::StoreOutage, 1), (Kind::End, 4)];
 
 pub(crate) struct Generator {
     dice: Dice,
@@ -117,7 +124,12 @@ impl Generator {
         let mut dice = Dice::new(seed);
         let others = OTHER_STEPS
             .into_iter()
-            .filter(|_| scope == Scope::Everything);
+            .filter(|_| scope != Scope::Requests)
+            .chain(
+                RECOVERIES
+                    .into_iter()
+                    .filter(|_| scope == Scope::Recoveries),
+            );
         let kinds = WRITES.into_iter().chain(OTHER_REQUESTS).chain(others);
         let weights = kinds.map(|(kind, weight)| match kind {
             Kind::Upsert | Kind::CreateCollection | Kind::Check => (kind, 4 * weight),
@@ -154,6 +166,27 @@ impl Generator {
         Some(match kind {
             Kind::Check => Step::Check,
             Kind::Backup => Step::Backup,
+            Kind::Restore => {
+                let schema = &self.model.schema;
+                Step::Restore {
+                    name: dice
+                        .any(schema.collections.keys().chain(schema.aliases.keys()))?
+                        .clone(),
+                    seconds_ago: dice.one([0, 1, 2, 3, 5, 8, 13, 21, 34]),
+                }
+            }
+            Kind::StoreOutage => Step::StoreOutage {
+                is_full: dice.percent(50),
+                millis: 1000 + 6 * millis,
+            },
+            Kind::End => Step::End(dice.one([
+                Ending::Killed,
+                Ending::Killed,
+                Ending::KilledTwice,
+                Ending::KilledWithLag(1 + node),
+                Ending::Stopped,
+                Ending::Restarted,
+            ])),
             Kind::Stream => Step::Stream {
                 replica: replica()?,
                 millis: 200 + 4 * millis,

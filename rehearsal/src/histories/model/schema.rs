@@ -33,6 +33,11 @@ impl Schema {
         self.aliases.get(name).map_or(name, String::as_str)
     }
 
+    /// The same, if that collection exists.
+    pub(crate) fn collection_named<'n>(&'n self, name: &'n str) -> Option<&'n str> {
+        Some(self.resolve(name)).filter(|it| self.collections.contains_key(*it))
+    }
+
     /// The schema after a request, or `None` if the request is invalid.
     pub(crate) fn after(&self, request: &Request) -> Option<Self> {
         let mut next = self.clone();

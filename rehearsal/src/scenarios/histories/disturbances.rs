@@ -68,7 +68,11 @@ impl Disturbances {
         tally: &mut Tally,
     ) -> Result<(), Failure> {
         let (count, begun) = match step {
-            Step::Send(..) | Step::Check => return Ok(()),
+            Step::Send(..)
+            | Step::Check
+            | Step::Restore { .. }
+            | Step::StoreOutage { .. }
+            | Step::End(_) => return Ok(()),
             Step::Crash { node, millis } => {
                 self.crash(application, *node, Duration::from_millis(*millis))
                     .await?;

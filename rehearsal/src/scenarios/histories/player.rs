@@ -1,6 +1,10 @@
 //! Plays the steps of a history, one after another, until the cluster differs from the model.
 
+use jiff::Timestamp;
+
 use super::disturbances::{Disturbances, ballast};
+use super::recoveries::Recoveries;
+use crate::efs::Fault;
 use crate::histories::application::{Answer, Application};
 use crate::histories::check::unserved;
 use crate::histories::model::request::{Change, Request};
@@ -15,6 +19,7 @@ pub(super) struct Player<'w> {
     pub(super) application: Application<'w>,
     pub(super) tally: Tally,
     disturbances: Disturbances,
+    recoveries: Recoveries,
 }
 
 /// The failure that ended a history, and the number of steps until then.
@@ -35,6 +40,10 @@ pub(super) struct Tally {
     pub(super) streams: usize,
     pub(super) transfers: usize,
     pub(super) crashes: usize,
+    pub(super) restores: usize,
+    pub(super) recoveries: usize,
+    /// Restores and recoveries that lacked more than the last seconds, or were refused, and said so.
+    pub(super) short: usize,
 }
 
 impl std::fmt::Display for Tally {
@@ -48,11 +57,15 @@ impl std::fmt::Display for Tally {
             streams,
             transfers,
             crashes,
+            restores,
+            recoveries,
+            short,
         } = self;
         write!(
             f,
             "{requests} requests, {unanswered} without an answer, {rewritten} points written again; {checks} checks; \
-             {backups} backups, {streams} streams, {transfers} transfers, {crashes} crashes"
+             {backups} backups, {streams} streams, {transfers} transfers, {crashes} crashes; \
+             {restores} restores, {recoveries} recoveries, {short} short"
         )
     }
 }
@@ -63,13 +76,16 @@ impl<'w> Player<'w> {
             application: Application::new(world, "")?,
             tally: Tally::default(),
             disturbances: Disturbances::default(),
+            recoveries: Recoveries::default(),
         })
     }
 
     /// Empties the cluster, plays the steps and checks the result. Fails only if the cluster cannot be emptied.
     pub(super) async fn play(&mut self, steps: &[Step]) -> Result<Option<Stop>, Failure> {
         self.disturbances.end(&self.application).await?;
+        let began = Timestamp::now();
         self.application.reset().await?;
+        self.recoveries.timeline.found(Default::default(), began);
         for (played, step) in (1..).zip(steps.iter().chain([&Step::Check])) {
             let result = self.step(step).await;
             // A crash explains what follows from it, so it comes first.
@@ -82,7 +98,35 @@ impl<'w> Player<'w> {
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), Failure> {
+        let world = self.application.world;
+        // These steps, and a Qdrant that starts, wait for the store.
+        let needs_store = !matches!(step, Step::Send(..) | Step::Stream { .. } | Step::End(_));
+        if needs_store || self.recoveries.is_outage_over() {
+            self.recoveries.mend_store(world);
+        }
+        if matches!(
+            step,
+            Step::Restore { .. } | Step::StoreOutage { .. } | Step::End(_)
+        ) {
+            self.disturbances.recover(&self.application).await?;
+        }
         match step {
+            Step::Restore { name, seconds_ago } => {
+                self.recoveries
+                    .restore(&self.application, name, *seconds_ago, &mut self.tally)
+                    .await?;
+            }
+            Step::StoreOutage { is_full, millis } => {
+                let fault = if *is_full { Fault::Full } else { Fault::Hang };
+                self.recoveries
+                    .break_store(world, fault, Duration::from_millis(*millis));
+            }
+            Step::End(ending) => {
+                self.recoveries
+                    .end_all(&self.application, *ending, &mut self.tally)
+                    .await?;
+                return self.check().await;
+            }
             Step::Send(request, via) => {
                 self.tally.requests += 1;
                 return self.send(request, via).await;
@@ -102,9 +146,15 @@ impl<'w> Player<'w> {
 
     async fn send(&mut self, request: &Request, via: &Via) -> Result<(), Failure> {
         if matches!(request, Request::Change(_, Change::Promote(_))) {
+            self.recoveries.mend_store(self.application.world);
             self.disturbances.recover(&self.application).await?;
         }
-        match self.application.send(request, via).await? {
+        let began = Timestamp::now();
+        let answer = self.application.send(request, via).await?;
+        self.recoveries
+            .timeline
+            .sent(request, began, lock(&self.application.history).is_certain());
+        match answer {
             Answer::AsExpected => Ok(()),
             Answer::Unknown(_) if self.disturbances.is_crashing() => {
                 self.tally.unanswered += 1;
@@ -116,7 +166,8 @@ impl<'w> Player<'w> {
 
     /// Only a write without an answer may leave replicas different, each with a value that the model allows.
     async fn check(&mut self) -> Result<(), Failure> {
-        let application = &self.application;
+        let (application, began) = (&self.application, Timestamp::now());
+        let is_known = lock(&application.history).is_certain();
         self.disturbances.recover(application).await?;
         loop {
             self.tally.checks += 1;
@@ -130,6 +181,10 @@ impl<'w> Player<'w> {
             }
             application.settle(findings.found);
             if findings.points.is_empty() {
+                if !is_known {
+                    let model = lock(&application.history).model().clone();
+                    self.recoveries.timeline.found(model, began);
+                }
                 return Ok(());
             }
             self.tally.rewritten += findings.points.len();

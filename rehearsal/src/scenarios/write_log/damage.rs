@@ -14,7 +14,7 @@ use crate::efs::Fault;
 use crate::scenarios::prelude::*;
 
 /// The objects of each session, oldest first.
-fn sessions(world: &World) -> Result<Vec<Vec<PathBuf>>> {
+pub(in crate::scenarios) fn sessions(world: &World) -> Result<Vec<Vec<PathBuf>>> {
     let mut all: BTreeMap<_, BTreeMap<u64, _>> = BTreeMap::new();
     for quarter in fs::read_dir(world.efs.records().join("log"))? {
         for object in fs::read_dir(quarter?.path())? {

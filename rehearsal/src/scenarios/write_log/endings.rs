@@ -1,0 +1,88 @@
+//! Recoveries that the log must neither cut short nor hold up.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::changes::lose_nothing;
+use super::ledger::WINDOW;
+use super::{
+    NAME, RESTORED, WEIGHT, begin, check, expect, host, kill, lose, made, pass, recover,
+    replace_all,
+};
+use crate::direct::Direct;
+use crate::efs::Fault;
+use crate::scenarios::prelude::*;
+
+/// The tasks go on after their final backup, because they keep their disks.
+pub(super) async fn restarted(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world, 3).await?;
+    restart_all(world).await?;
+    lose(world, &ledger).await
+}
+
+/// Stops all tasks in order, and starts them again with their disks.
+pub(in crate::scenarios) async fn restart_all(world: &World) -> Result<(), Failure> {
+    let tasks = world.ecs.running();
+    tasks.iter().for_each(|task| world.ecs.put_down(task));
+    for process in tasks.iter().filter_map(|task| task.process()) {
+        process.wait().await;
+    }
+    for task in &tasks {
+        world.ecs.bring_up(task).await?;
+    }
+    settled(world).await
+}
+
+/// The only collection stays deleted, and its absence from the next backup holds up no later recovery.
+pub(super) async fn emptied(world: &World) -> Result<(), Failure> {
+    const NEXT: &str = "next";
+    let direct = Direct::new()?;
+    begin(world, 1).await?;
+    direct
+        .delete(&host(world)?, &format!("/collections/{NAME}"))
+        .await?;
+    pass(WINDOW).await;
+    replace_all(world).await?;
+    let found = direct.get(&host(world)?, "/collections").await?;
+    expect(
+        "the cluster is empty",
+        found == json!({"collections": []}),
+        found,
+    )?;
+    world.repairing.unpromised(NEXT);
+    direct.create(&host(world)?, NEXT, WEIGHT, 1, 1).await?;
+    direct.write(&host(world)?, NEXT, 1, WEIGHT).await?;
+    made(world).await?;
+    lose_nothing(world, &[NEXT]).await
+}
+
+/// The only task dies whenever it begins a replay, so nothing but the store can count the attempts.
+pub(super) async fn fatal(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world, 1).await?;
+    let killed = kill(world, &ledger, WINDOW).await?;
+    // A slow store makes a replay last long enough to be hit.
+    world.efs.set(Fault::Latency(Duration::from_millis(20)));
+    world.ecs.open_all_zones();
+    for attempt in 1..=2 {
+        let has_begun = || (begun_replays(world) == attempt).then_some(());
+        world.aim("a replay", RESTORED, has_begun).await?;
+        world
+            .kill_all(&world.ecs.running(), "in the replay")
+            .await?;
+    }
+    world.efs.set(Fault::None);
+    recover(world).await?;
+    let text = "2 replays of the write log of notes have not finished";
+    expect("the fold is given up", super::has_logged(world, text), text)?;
+    check(world, &ledger, killed).await
+}
+
+fn begun_replays(world: &World) -> usize {
+    let inside = |directory| fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = inside(world.efs.records().join("log")).flat_map(|quarter| inside(quarter.path()));
+    let counts = files.filter(|file| file.file_name().to_string_lossy().starts_with("replays-"));
+    counts
+        .filter_map(|file| Some(fs::read_to_string(file.path()).ok()?.lines().count()))
+        .sum()
+}
