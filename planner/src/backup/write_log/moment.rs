@@ -9,7 +9,7 @@ use super::listing::{Listing, LoggedCollection};
 use crate::names::ShardId;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
-use crate::records::write_log::{Millis, Origin, millis};
+use crate::records::write_log::{Millis, Origin, Ticks, millis};
 
 /// How far a fold may end before a stream that is being shipped, until a new base is needed.
 const MAX_LAG: Millis = 150_000;
@@ -43,9 +43,12 @@ impl Sources {
             let listed = listing.collection_at(&newest.uuid, until)?;
             if until < history.until {
                 let mut earlier = self.chains(history, listed, until, &mut false);
-                // A chain that ends in time stays. Its time may be that of a slow clock, which no other could correct.
+                // An earlier time must only shorten chains. All that it could add is what a slow clock has dated back.
+                let is_same = |shard: &ShardId| listed.shards.get(shard) == keys.get(shard);
+                earlier.retain(|shard, _| !is_same(shard) || chains.contains_key(shard));
                 chains.retain(|shard, chain| {
-                    chain.ends_by(until) && listed.shards.get(shard) == keys.get(shard)
+                    let is_overtaken = earlier.get(shard).is_some_and(|it| it.goes_beyond(chain));
+                    is_same(shard) && (chain.ends_by(until) || is_overtaken)
                 });
                 earlier.append(&mut chains);
                 chains = earlier;
@@ -153,6 +156,17 @@ impl Sources {
 }
 
 impl Chain<'_> {
+    /// Whether it has a later write of any clock that `other` replays.
+    fn goes_beyond(&self, other: &Self) -> bool {
+        let mut reached = Ticks::default();
+        other
+            .sections
+            .iter()
+            .for_each(|it| reached.merge(&it.ticks));
+        let mut ticks = self.sections.iter().flat_map(|it| &it.ticks.0);
+        ticks.any(|(clock, tick)| reached.0.get(clock).is_some_and(|known| tick > known))
+    }
+
     fn ends_by(&self, time: Millis) -> bool {
         self.reached <= time && self.sections.last().is_none_or(|it| it.ended <= time)
     }
