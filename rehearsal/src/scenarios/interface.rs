@@ -30,6 +30,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 .allowed
                 .events
                 .extend(["steward.paused", "set.missed", "store.lost"]);
+            // The kill can meet the first backup, which the write log asks for.
+            let interrupted = super::rolling::INTERRUPTED_BACKUP;
+            setup.allowed.events.extend(interrupted);
             setup.allowed.events.extend(super::restore_beside::EVENTS);
         },
         run: |world| Box::pin(run(world)),
