@@ -10,19 +10,26 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::operations::types::CollectionResult;
 use crate::shards::replica_set::ShardReplicaSet;
 
+/// How long a removal waits for the streams that it has ended. One of them may be waiting for a lock of the caller.
+const UNWINDING: Duration = Duration::from_secs(10);
+
 #[derive(Default)]
 struct Streams {
     count: usize,
     removed: CancellationToken,
+    /// Has a receiver for each stream that `removed` cancels.
+    running: Option<watch::Sender<()>>,
     postponed: Option<(Handle, Weak<ShardReplicaSet>)>,
 }
 
@@ -35,6 +42,7 @@ pub struct Stream<W> {
     shard: PathBuf,
     /// `None` once the shard is removed.
     removed: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    _running: watch::Receiver<()>,
 }
 
 impl<W> Stream<W> {
@@ -43,7 +51,8 @@ impl<W> Stream<W> {
         let streams = all.entry(shard.to_owned()).or_default();
         streams.count += 1;
         let removed = Some(Box::pin(streams.removed.clone().cancelled_owned()));
-        Self { writer, shard: shard.to_owned(), removed }
+        let running = streams.running.get_or_insert_with(|| watch::channel(()).0).subscribe();
+        Self { writer, shard: shard.to_owned(), removed, _running: running }
     }
 }
 
@@ -97,10 +106,16 @@ pub async fn restart_optimizers(replicas: &Arc<ShardReplicaSet>) -> CollectionRe
     replicas.on_optimizer_config_update().await
 }
 
-/// Makes the running streams of a shard fail.
-pub fn end(shard: &Path) {
-    let removed = STREAMS.lock().get_mut(shard).map(|streams| std::mem::take(&mut streams.removed));
-    if let Some(removed) = removed {
-        removed.cancel();
+/// Makes the running streams of a shard fail, and waits for that. Until then they create files in its directory, which
+/// may be another shard's next.
+pub async fn end(shard: &Path) {
+    let take = |streams: &mut Streams| (std::mem::take(&mut streams.removed), streams.running.take());
+    let taken = STREAMS.lock().get_mut(shard).map(take);
+    let Some((removed, Some(running))) = taken else {
+        return;
+    };
+    removed.cancel();
+    if tokio::time::timeout(UNWINDING, running.closed()).await.is_err() {
+        log::warn!("Removing shard {} although one of its snapshot streams has not ended", shard.display());
     }
 }

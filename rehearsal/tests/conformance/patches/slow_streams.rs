@@ -5,7 +5,9 @@ use std::ops::Range;
 use anyhow::ensure;
 use serde_json::json;
 
+use super::freezing::{Stream, loaded};
 use super::peers::promptly;
+use super::strace::Tracer;
 use crate::subject::{Lab, Node, s, until};
 
 async fn write(node: &Node, ids: Range<u64>) {
@@ -83,7 +85,26 @@ async fn a_deletion_does_not_wait_for_a_stream(lab: Lab) {
     node.create(1, 1, 10).await;
 }
 
+async fn a_stream_creates_no_files_after_its_shard_is_removed(lab: Lab) {
+    let node = loaded(&lab).await;
+    let _first = Stream::start(&node).await;
+    // This one builds a segment for the writes as soon as the first has ended.
+    let second = Stream::queue(&node).await;
+    let options = [
+        "-f",
+        "--trace=/^mkdir",
+        "--inject=/^mkdir:delay_enter=100ms",
+    ];
+    let Some(_slow_segments) = Tracer::attach(&node.pid().to_string(), &options) else {
+        return;
+    };
+    node.delete("/collections/c").await.result();
+    second.finish().await;
+    assert!(!node.has_folder());
+}
+
 super::proofs!("yielding-streams": [
+    a_stream_creates_no_files_after_its_shard_is_removed,
     new_settings_do_not_block_writes_during_a_stream,
     a_deletion_does_not_wait_for_a_stream,
 ]);
