@@ -34,7 +34,20 @@ async fn a_datetime_filter_needs_no_index(lab: Lab) {
     assert_matches(&lab, "datetime", &times, condition, 1).await;
 }
 
+async fn an_index_of_numbers_hides_no_uuid(lab: Lab) {
+    let values = [json!("00000000-0000-4000-8000-000000000004"), json!(4)];
+    let condition = json!({"key": "f", "match": {"value": values[0]}});
+    assert_matches(&lab, "integer", &values, condition, 1).await;
+}
+
+async fn an_index_of_numbers_hides_no_time(lab: Lab) {
+    let values = [json!("2026-01-02T00:00:00Z"), json!(4)];
+    let condition = json!({"key": "f", "range": {"gt": "2026-01-01T00:00:00Z"}});
+    assert_matches(&lab, "float", &values, condition, 1).await;
+}
+
 super::proofs!(
+    "durable-writes": [an_index_of_numbers_hides_no_uuid, an_index_of_numbers_hides_no_time],
     "fixes-of-1-19-1": [is_null_needs_no_index],
     "fixes-of-1-20-0": [a_datetime_filter_needs_no_index],
 );
