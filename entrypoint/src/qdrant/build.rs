@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
 /// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
-const EFFECTS_IF_MISSING: [(&str, &str); 32] = [
+const EFFECTS_IF_MISSING: [(&str, &str); 33] = [
     (
         "no-accidental-founder",
         "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
@@ -151,6 +151,10 @@ const EFFECTS_IF_MISSING: [(&str, &str); 32] = [
     (
         "fixes-of-1-20-1",
         "before Qdrant 1.20.1, a crash shortly after a backup or a canceled optimization can lose points that were updated meanwhile",
+    ),
+    (
+        "bounded-replays",
+        "a recovery can run out of memory while it replays the write log, and then restores the backup alone",
     ),
 ];
 

@@ -109,7 +109,7 @@ impl Lab {
             env: env.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
             args: vec!["--uri".into(), self.uri(n)],
             key: None,
-            disk_mib: None,
+            mounts: None,
         }
     }
 
@@ -151,7 +151,8 @@ pub struct Spec {
     env: BTreeMap<String, String>,
     args: Vec<String>,
     key: Option<String>,
-    disk_mib: Option<u64>,
+    /// The shell commands that prepare a mount namespace of its own.
+    mounts: Option<String>,
 }
 
 impl Spec {
@@ -211,23 +212,36 @@ impl Spec {
 
     /// Keep the node's files in a tmpfs of this size, which only the node sees and which ends with it. Returns `None`
     /// if this machine cannot mount one.
-    pub fn small_disk(mut self, mib: u64) -> Option<Self> {
+    pub fn small_disk(self, mib: u64) -> Option<Self> {
+        self.with_mounts(format!(
+            r#"mount -t tmpfs -o size={mib}m tmpfs "$PWD" && cd "$PWD""#
+        ))
+    }
+
+    /// Tell the node that its machine has this much memory, without limiting it.
+    pub fn reported_memory(self, mib: u64) -> Option<Self> {
+        let total = format!("s/^MemTotal:.*/MemTotal: {} kB/", mib << 10);
+        self.with_mounts(format!(
+            "sed '{total}' /proc/meminfo >meminfo && mount --bind meminfo /proc/meminfo"
+        ))
+    }
+
+    fn with_mounts(mut self, commands: String) -> Option<Self> {
         let mut probe = Command::new("unshare");
         let probe = probe.args(UNSHARE).args(["true"]).status();
         if !probe.is_ok_and(|status| status.success()) {
             eprintln!("skipped: this machine cannot create a mount namespace");
             return None;
         }
-        self.disk_mib = Some(mib);
+        self.mounts = Some(commands);
         Some(self)
     }
 
     fn command(&self) -> Command {
-        let Some(mib) = self.disk_mib else {
+        let Some(mounts) = &self.mounts else {
             return Command::new(&self.program);
         };
-        let script =
-            format!(r#"mount -t tmpfs -o size={mib}m tmpfs "$PWD" && cd "$PWD" && exec "$@""#);
+        let script = format!(r#"{mounts} && exec "$@""#);
         let mut command = Command::new("unshare");
         command
             .args(UNSHARE)

@@ -6,6 +6,7 @@
 mod abandoned_writes;
 mod access;
 mod any_segment;
+mod bounded_replays;
 mod cluster_snapshots;
 mod concurrent_clients;
 mod crash_recovery;
