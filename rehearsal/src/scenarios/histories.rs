@@ -65,6 +65,8 @@ fn setup(setup: &mut Setup, size: usize) {
         ("ENTRYPOINT_BACKUP_VERIFY", "off".into()),
         // The comparison would repair differences before a check finds them.
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "24h".into()),
+        // A backup waits for stalled streams, and an alarm compares its duration with this.
+        ("ENTRYPOINT_STOP_TIMEOUT", "120s".into()),
     ];
     setup.without_write_log();
     setup.allowed.events = vec![
@@ -84,9 +86,9 @@ fn setup(setup: &mut Setup, size: usize) {
 
 fn with_recoveries(recovering: &mut Setup, size: usize) {
     setup(recovering, size);
-    recovering
-        .env
-        .retain(|(name, _)| *name != "ENTRYPOINT_WRITE_LOG_KEEP");
+    recovering.env.retain(|(name, _)| {
+        !["ENTRYPOINT_WRITE_LOG_KEEP", "ENTRYPOINT_STOP_TIMEOUT"].contains(name)
+    });
     recovering.env.push(("ENTRYPOINT_RESTORE", "auto".into()));
     (recovering.generations, recovering.breakable_store) = (usize::MAX, true);
     super::lose_everything::allow_total_loss(recovering);
@@ -95,6 +97,7 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         // The tasks stop during transfers and snapshot streams, and the log covers what the final backup lacks.
         "set.last_failed",
         "set.last_absent",
+        "set.last_tight",
         "handover.short",
         "restore.done",
         // ECS refuses the protection of a task that it is stopping.

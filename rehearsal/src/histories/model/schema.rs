@@ -143,8 +143,7 @@ impl Collection {
                 self.shards.insert(Some(key.clone()), *shards);
             }
             Change::DeleteKey(key) => {
-                valid(self.has_custom_sharding())?;
-                self.shards.remove(&Some(key.clone()));
+                self.shards.remove(&Some(key.clone()))?;
             }
             Change::Promote(promotion) => {
                 valid(self.shards_of(&promotion.from) == Some(1))?;
