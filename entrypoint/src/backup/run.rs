@@ -13,7 +13,9 @@ use planner::backup::create::plan::{
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::backup::restore::deleted_collections::deletions_to_record;
+use planner::backup::restore::deleted_collections::{
+    deletions_to_record, inherited, lost_if_only_restoring,
+};
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
@@ -33,6 +35,7 @@ use super::describe_collection::api_shard_key;
 use super::{BackupStore, BackupStoreError, restore_records};
 use crate::events;
 use crate::log::error_chain;
+use crate::qdrant::metadata;
 use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
 use crate::store::{CreateOutcome, StoreError};
 
@@ -275,9 +278,13 @@ impl BackupRun<'_> {
             .cloned()
             .chain(restore_records::names_given_up_for_now(self.client).await)
             .collect();
-        let accepted =
+        let mut accepted =
             restore_records::collections_counted_as_deleted(self.client, &provenance.generation)
                 .await;
+        match self.inherited_collections(catalog, &present).await {
+            Ok(names) => accepted.extend(names),
+            Err(why) => tracing::debug!("Leaving deletions to the next backup: {why:#}"),
+        }
         BackupPlanInput {
             backup,
             trigger: BackupTrigger::Scheduled,
@@ -298,6 +305,32 @@ impl BackupRun<'_> {
             closed_to_clients_for: BTreeMap::new(),
             previous_uploaders: self.previous_sources(catalog, &present).await,
         }
+    }
+
+    /// The collections that a quorum recovery has taken over, if one of the former generation's is gone.
+    async fn inherited_collections(
+        &self,
+        catalog: &BackupCatalog,
+        present: &BTreeSet<CollectionName>,
+    ) -> Result<BTreeSet<CollectionName>> {
+        let gone = lost_if_only_restoring(catalog.backups(), present);
+        let former = catalog.backups().iter().rfind(|backup| {
+            backup.contents().is_some_and(|it| {
+                it.generation != self.provenance.generation
+                    && it.covers_all_collections
+                    && !it.is_folded
+                    && it.collections.keys().any(|name| gone.contains(name))
+            })
+        });
+        let Some(former) = former else {
+            return Ok(BTreeSet::new());
+        };
+        let formed = metadata::CLUSTER_IDENTITY.read(self.client).await?;
+        let Some(formed) = formed.filter(|it| !it.quorum_loss_survivors.is_empty()) else {
+            return Ok(BTreeSet::new());
+        };
+        let manifest = self.backup_store.require_manifest(former.id).await?;
+        Ok(inherited(&manifest, formed.bootstrapper))
     }
 
     /// The replica that the previous backup read for each shard of these collections. Read errors are ignored, because

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
 use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::backup::restore::deleted_collections::{
-    counted_as_deleted_if_missing, deletions_to_record, lost_if_only_restoring,
+    counted_as_deleted_if_missing, deletions_to_record, inherited, lost_if_only_restoring,
 };
 use planner::backup::restore::disaster_recovery::initial_progress;
+use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionDirectoryIndex;
@@ -303,4 +304,15 @@ fn tombstoned_backup_is_ignored() {
     assert!(gone.contents().is_none());
     assert!(ended(&[gone], 1, &[], &[]).is_empty());
     assert_eq!(BTreeSet::from(VerificationLevel::ALL).len(), 3);
+}
+
+#[test]
+fn a_quorum_recovery_knows_only_the_collections_that_its_bootstrapper_has_uploaded() {
+    let (mut backup, survivor) = (manifest(), PeerId(777));
+    assert!(inherited(&backup, survivor).is_empty());
+    backup.collections[0].files[0].source_peer = survivor;
+    assert_eq!(
+        inherited(&backup, survivor),
+        [backup.collections[0].name.clone()].into()
+    );
 }

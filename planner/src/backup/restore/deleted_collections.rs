@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
 use crate::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
-use crate::ids::GenerationId;
+use crate::ids::{GenerationId, PeerId};
 use crate::names::CollectionName;
+use crate::records::backup::BackupManifest;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 
@@ -68,6 +69,14 @@ pub fn counted_as_deleted_if_missing(
             .flat_map(|decision| decision.collections_accepted_as_lost.clone()),
     );
     accepted
+}
+
+/// The collections of an earlier generation's backup that the present one has certainly known. A quorum recovery
+/// continues the state of its `bootstrapper`, which can lack a new collection, but not one that it has uploaded.
+pub fn inherited(backup: &BackupManifest, bootstrapper: PeerId) -> BTreeSet<CollectionName> {
+    let uploaded = (backup.collections.iter())
+        .filter(|it| it.files.iter().any(|file| file.source_peer == bootstrapper));
+    uploaded.map(|it| it.name.clone()).collect()
 }
 
 /// The collections that would be lost if only `kept` were restored: every other collection in any backup, except those
