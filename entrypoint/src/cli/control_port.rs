@@ -109,10 +109,13 @@ impl ControlPort {
             return Ok(answer);
         }
         let text = read(answer).await?;
-        let text = match self {
+        let mut text = match self {
             Self::Local(_) => text.trim().to_owned(),
             Self::Remote(remote) => remote.explain_error_response(path, code.as_u16(), &text),
         };
+        if method != Method::GET && matches!(code.as_u16(), 502 | 504) {
+            text += "; the request may still take effect, so check `entrypoint status` before you repeat it";
+        }
         bail!(ErrorResponse { code, text })
     }
 

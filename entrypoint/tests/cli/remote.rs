@@ -157,7 +157,10 @@ async fn a_request_is_repeated_only_if_it_had_no_effect() {
     let unclear = (StatusCode::GATEWAY_TIMEOUT, "<html>\n</html>");
     let failed = run(&format!("backup unpin {BACKUP}"), [unclear.into_response()]).await;
     assert!(
-        failed.code == 1 && failed.stderr.ends_with("returned HTTP 504\n"),
+        failed.code == 1
+            && failed
+                .stderr
+                .contains("returned HTTP 504; the request may still take effect"),
         "{}",
         failed.stderr
     );
