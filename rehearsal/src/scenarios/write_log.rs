@@ -6,6 +6,7 @@ mod damage;
 mod deaths;
 mod endings;
 mod ledger;
+mod releases;
 mod until;
 
 use std::fmt::Debug;
@@ -21,7 +22,8 @@ pub(super) use self::endings::restart_all;
 use self::endings::{emptied, fatal, restarted};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
-use self::until::{released, until};
+use self::releases::{of_release, released};
+use self::until::until;
 use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, replace_all};
 use super::prelude::*;
@@ -58,6 +60,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
         case!("released", with_release, released),
+        case!("of-release", with_release, of_release),
         case!("verified", verifying, verified),
         case!("chaos", many_losses, chaos),
     ],

@@ -5,12 +5,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::ledger::{WINDOW, dump, expect_same};
-use super::{NAME, begin, expect, host, lose, pass};
+use super::{NAME, begin, expect, host, pass};
 use crate::direct::Direct;
-use crate::older;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
-use crate::world::backups;
 
 /// Waits for the start of the next second, and returns it.
 async fn next_second() -> Result<Timestamp, Failure> {
@@ -113,24 +111,4 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
         points == good.len() + 1,
         points,
     )
-}
-
-/// After a rollback and another total loss, the released version restores the fold and leaves the log alone.
-pub(super) async fn released(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    lose(world, &ledger).await?;
-    let (folded, before) = (dump(world, NAME).await?, backups::all(world)?.len());
-    world.ecs.shut_all_zones();
-    let tasks = world.ecs.running();
-    world.kill_all(&tasks, "total loss").await?;
-    let exited = || tasks.iter().all(|it| it.ended().is_some()).then_some(());
-    world.aim("the tasks' exit", timing::REST, exited).await?;
-    world
-        .ecs
-        .deploy(older::image(&world.qdrant, world.folder())?);
-    super::recover(world).await?;
-    let restored = dump(world, NAME).await?;
-    expect_same("the release restores the fold", &folded, &restored)?;
-    let is_kept = world.efs.records().join("log").exists() && backups::all(world)?.len() == before;
-    expect("the release leaves the log alone", is_kept, before)
 }
