@@ -40,7 +40,7 @@ const MAX_INSIDE: usize = 64 * 1024;
 /// The maximum number of concurrent record reads when their order does not matter.
 pub(super) const MAX_CONCURRENT_READS: usize = 16;
 /// A fold reads up to 27,000 small objects. At 30 ms each, this is just below the rate that S3 allows for one prefix.
-pub(super) const MAX_CONCURRENT_LOG_READS: usize = 128;
+pub(super) const MAX_CONCURRENT_LOG_READS: usize = 160;
 
 /// The maximum number of concurrent file reads. Each takes a thread and about 1 MiB of memory, and more concurrency
 /// does not speed up a node's recovery.

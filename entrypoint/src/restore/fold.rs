@@ -25,7 +25,7 @@ use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::now;
 use crate::backup::recovery_losses::pin_backup_with_loss;
-use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
+use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, IdTaken};
 use crate::events;
 use crate::qdrant::metadata;
 
@@ -184,6 +184,10 @@ impl Restore<'_, RestoreJob> {
                 Ok(Some(mut builder)) => builder.write(&request).await,
                 other => other.map(|_| None),
             };
+            // The next step finds that backup, and chooses another id.
+            if manifest.as_ref().is_err_and(|why| why.is::<IdTaken>()) {
+                return Ok(());
+            }
             let failed = |why| {
                 StepError::BackupCorrupt(job.backup, format!("cannot fold the write log: {why:#}"))
             };

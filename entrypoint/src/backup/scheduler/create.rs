@@ -135,6 +135,10 @@ impl BackupScheduler {
         {
             self.failures.record_permanent_failure(&error_chain(&error));
         }
+        // A fold has no plan, and may have taken this id while the backup was being planned.
+        if let RecordRead::Valid(_) = self.backup_store.read_manifest(backup).await {
+            return Ok(true);
+        }
         match self.run(cluster).store_plan(&record).await {
             Ok(CreateOutcome::OursStored) => {
                 self.running_backup = Some(RunningBackup {

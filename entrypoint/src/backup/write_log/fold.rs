@@ -8,10 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::write_log::chain::Chain;
-use planner::backup::write_log::fold::{Fold, Folded, Sources, discard};
+use planner::backup::write_log::fold::{Fold, Folded, Sources, discard, reaches};
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::listing::{DescriptionId, LoggedCollection};
-use planner::backup::write_log::upkeep::{QUARTER, window};
+use planner::backup::write_log::upkeep::{HINDSIGHT, newest_full_backup_by, window};
 use planner::ids::{StoreId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
@@ -47,6 +47,10 @@ pub(crate) struct FoldRequest<'a> {
     /// `None` for all collections.
     pub selection: Option<Selection<'a>>,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("another backup has taken the id {0}")]
+pub(crate) struct IdTaken(BackupId);
 
 /// The log and the backups, as read for one fold.
 pub(crate) struct FoldBuilder {
@@ -95,7 +99,7 @@ impl FoldBuilder {
         let end = until.unwrap_or(Utc::MAX);
         let (start, mut base_ids) = window(backups, reference, end);
         let mut history = History::new(until.map(millis));
-        let range = start..=end.plus(QUARTER);
+        let range = start..=end.plus(HINDSIGHT);
         log.read(
             range,
             &mut history,
@@ -121,11 +125,26 @@ impl FoldBuilder {
     }
 
     /// The manifest that [`FoldBuilder::write`] would store, with estimated sizes. Returns `None` if the log adds nothing.
+    ///
+    /// A client waits for this, so the log of earlier backups is read only if the reference does not lead to `until`.
     pub(crate) async fn preview(
-        &mut self,
+        store: &BackupStore,
+        backups: &[CatalogedBackup],
+        until: Utc,
         request: &FoldRequest<'_>,
     ) -> Result<Option<BackupManifest>> {
-        self.build(request, false).await
+        let reference = newest_full_backup_by(backups, until);
+        let earlier = backups.partition_point(|it| Some(it.id) < reference);
+        let mut manifest = None;
+        for bases in [backups.split_at(earlier).1, backups] {
+            if let Some(mut builder) = Self::read(store, bases, reference, Some(until)).await? {
+                manifest = builder.build(request, false).await?;
+            }
+            if earlier == 0 || manifest.as_ref().is_some_and(|it| reaches(it, until)) {
+                break;
+            }
+        }
+        Ok(manifest)
     }
 
     /// Writes the backup. Returns `None` if the log adds nothing, or has none of the selected collections.
@@ -143,7 +162,7 @@ impl FoldBuilder {
             None => ClusterSettings::default(),
         };
         if store.list_backup_ids().await?.contains(&backup) {
-            bail!("another backup has taken the id {backup}");
+            bail!(IdTaken(backup));
         }
         store.create_restic_snapshot(&manifest, &settings).await?;
         if store.create_record(&manifest).await? != CreateOutcome::OursStored {

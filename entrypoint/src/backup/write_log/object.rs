@@ -10,6 +10,8 @@ use planner::records::write_log::{Block, FORMAT, Millis, ObjectHeader, Poll, sec
 use planner::time::Utc;
 use repository::Repository;
 
+use crate::backup::repository::FOLDER as REPOSITORY;
+use crate::events;
 use crate::store::{Key, Prefix, Store, StoreError};
 
 pub(super) const FOLDER: &str = "log";
@@ -17,6 +19,7 @@ pub(super) const FOLDER: &str = "log";
 const LEVEL: i32 = 1;
 /// The first read of an object. It holds the header, unless that is a checkpoint of many collections.
 const FIRST_READ: u64 = 16 << 10;
+const READ_ATTEMPTS: usize = 3;
 
 pub(super) fn quarter_folder(start: Utc) -> Result<Prefix, StoreError> {
     Ok(Prefix::new(format!(
@@ -87,6 +90,29 @@ pub(super) fn entries(mut content: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// A part of an object, or `None` if it is gone, too short, or stays unreadable while the repository can be read.
+fn read_part(
+    store: &dyn Store,
+    key: &Key,
+    offset: u64,
+    length: usize,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    for _ in 0..READ_ATTEMPTS {
+        match store.piece(key, offset, length) {
+            Err(error @ (StoreError::Io { .. } | StoreError::Permission { .. })) => {
+                store.piece(&Prefix::new(REPOSITORY)?.join("config")?, 0, 1)?;
+                let why = anyhow::Error::from(error);
+                tracing::info!(
+                    event = events::LOG_WAITS,
+                    "Cannot read the write log: {why:#}"
+                );
+            }
+            result => return result,
+        }
+    }
+    Ok(None)
+}
+
 /// An object's header and the offset of its blocks. Returns `None` if it is gone, corrupt, at the wrong place or of a
 /// later format.
 pub(super) fn read_header(
@@ -95,13 +121,13 @@ pub(super) fn read_header(
     key: &Key,
     size: u64,
 ) -> Result<Option<(u64, ObjectHeader)>, StoreError> {
-    let mut start = store.piece(key, 0, size.min(FIRST_READ) as usize)?;
+    let mut start = read_part(store, key, 0, size.min(FIRST_READ) as usize)?;
     let length = start.as_ref().and_then(|it| it.first_chunk());
     let Some(body) = length.map(|it| 4 + u64::from(u32::from_le_bytes(*it))) else {
         return Ok(None);
     };
     if body > FIRST_READ && body <= size {
-        start = store.piece(key, 0, body as usize)?;
+        start = read_part(store, key, 0, body as usize)?;
     }
     let header = start.and_then(|it| unpack(repository, it.get(4..body as usize)?));
     let header = header.and_then(|it| serde_json::from_slice::<ObjectHeader>(&it).ok());
@@ -116,7 +142,12 @@ pub(super) fn read_block(
     (key, body): (&Key, u64),
     block: Block,
 ) -> Result<Option<Vec<u8>>, StoreError> {
-    let sealed = store.piece(key, body + u64::from(block.offset), block.length as usize)?;
+    let sealed = read_part(
+        store,
+        key,
+        body + u64::from(block.offset),
+        block.length as usize,
+    )?;
     let content = sealed.and_then(|it| unpack(repository, &it));
     Ok(content.filter(|it| crc32c::crc32c(it) == block.sum))
 }

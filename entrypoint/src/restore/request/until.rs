@@ -95,13 +95,9 @@ impl RestoreRequests {
             requester: None,
             selection: Some(&is_wanted),
         };
+        let fold = FoldBuilder::preview(&self.backup_store, backups, until, &order).await;
         let reference = newest_full_backup_by(backups, until);
-        let builder = FoldBuilder::read(&self.backup_store, backups, reference, Some(until)).await;
-        let fold = match builder.map_err(unreadable)? {
-            Some(mut builder) => builder.preview(&order).await.map_err(unreadable)?,
-            None => None,
-        };
-        let (manifest, is_fold) = match (fold, reference) {
+        let (manifest, is_fold) = match (fold.map_err(unreadable)?, reference) {
             (Some(fold), _) => (fold, true),
             (None, Some(reference)) => (self.read(reference).await?, false),
             (None, None) => {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::chain::Chain;
+use super::chain::{Chain, POLL_SLACK};
 use super::history::History;
 use super::listing::{Listing, LoggedCollection};
 use crate::ids::{PeerId, TaskId};
@@ -14,6 +14,7 @@ use crate::records::backup::{
     PointCount, layout,
 };
 use crate::records::write_log::{Millis, millis, second};
+use crate::time::Utc;
 
 /// The backups that a fold can use. A collection that is corrupt in one must be marked with [`discard`].
 #[derive(Clone, Debug, Default)]
@@ -57,6 +58,13 @@ pub fn discard(entry: &mut ManifestCollection, why: &str) {
     entry.files.clear();
 }
 
+/// Whether every collection of a fold has the writes up to the last poll before `until`.
+pub fn reaches(fold: &BackupManifest, until: Utc) -> bool {
+    fold.collections.iter().all(|it| {
+        it.has_all_shards && oldest(&it.files).is_none_or(|time| time + POLL_SLACK >= millis(until))
+    })
+}
+
 fn oldest(files: &[ManifestSnapshotEntry]) -> Option<Millis> {
     files.iter().map(|file| millis(file.started)).min()
 }
@@ -85,7 +93,8 @@ impl Sources {
             lost: BTreeSet::new(),
             deleted: BTreeSet::new(),
             reached: listed_at,
-            is_final: listing.has_stopped || !listing.collections.is_empty(),
+            is_final: listing.has_stopped
+                || listing.collections.values().any(|it| !it.shards.is_empty()),
             needs_base: false,
         };
         let entries = || reference.into_iter().flat_map(|it| &it.collections);
@@ -107,10 +116,13 @@ impl Sources {
             fold.collections.insert(&newest.name, folded);
         }
         let taken = fold.assign_aliases(reference.filter(|_| history.until == Millis::MAX));
-        // A collection may have been deleted in favor of one that cannot be brought back, or only half filled.
+        // A collection may have been deleted in favor of one that cannot be brought back, or only half filled. A
+        // restore to a time has someone to choose an earlier one.
         let mut aliases = listing.collections.values().flat_map(|it| &it.aliases);
-        let trusts_deletions =
-            fold.lost.is_empty() && !listing.is_restoring && aliases.all(|it| taken.contains(it));
+        let trusts_deletions = history.until != Millis::MAX
+            || (fold.lost.is_empty()
+                && !listing.is_restoring
+                && aliases.all(|it| taken.contains(it)));
         if !fold.lost.is_empty() {
             (fold.reached, fold.is_final) = (fold.reached.min(since), false);
         }

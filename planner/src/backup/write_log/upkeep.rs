@@ -12,6 +12,8 @@ use crate::records::backup::{BackupManifest, ManifestSnapshotEntry};
 use crate::time::Utc;
 
 pub const QUARTER: Duration = Duration::from_secs(900);
+/// How far after its time a fold reads on, to tell an idle task from a lost one and a transfer from an upload.
+pub const HINDSIGHT: Duration = Duration::from_secs(300);
 const HOUR: Duration = Duration::from_secs(3600);
 const MAX_BASES: usize = 6;
 /// How far before the reference a fold looks for a collection that is incomplete in it.

@@ -92,7 +92,11 @@ impl Log {
     }
 
     fn history(&self) -> History {
-        let mut history = History::new(None);
+        self.history_until(None)
+    }
+
+    fn history_until(&self, second: Option<u64>) -> History {
+        let mut history = History::new(second.map(|it| start() + it * 1000));
         for (task, polls) in &self.0 {
             let poll = |(second, events): (&u64, &Vec<Event>)| Poll {
                 previous: start() + second.saturating_sub(1) * 1000,
@@ -318,4 +322,22 @@ fn a_task_that_has_started_again_is_not_idle_in_its_former_stream() {
         },
     );
     assert_eq!(folded(&log.history()), ["articles {} [10, 10]"]);
+}
+
+#[test]
+fn only_a_recovery_brings_back_a_collection_whose_successor_may_be_lost() {
+    let mut log = Log::default();
+    log.list(0, "articles", 1, &[]);
+    log.list(0, "new", 1, &[]);
+    let uuid = "articles".to_owned();
+    log.add(1, 5, Event::Deleted { uuid });
+    assert_eq!(folded(&log.history()), ["articles {live} backup"]);
+    assert_eq!(folded(&log.history_until(Some(6))), [""; 0]);
+}
+
+#[test]
+fn a_collection_without_shard_keys_does_not_show_that_the_tasks_stopped_in_order() {
+    let mut log = Log::default();
+    log.list(0, "articles", 0, &[]);
+    assert!(!Sources::default().plan(&log.history()).unwrap().is_final);
 }

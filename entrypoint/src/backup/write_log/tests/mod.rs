@@ -1,5 +1,7 @@
 //! Ships from files like Qdrant's into a directory, with a clock that the test sets, and reads the result back.
 
+mod reading;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
