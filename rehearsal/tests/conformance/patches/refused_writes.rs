@@ -1,4 +1,4 @@
-//! Tests that a request which would damage data is refused, and changes nothing.
+//! Tests that a request which would damage data is refused, and what a refused request changes.
 
 use serde_json::{Value, json};
 
@@ -115,7 +115,30 @@ async fn a_refused_change_of_aliases_or_settings_changes_nothing(lab: Lab) {
     }
 }
 
-super::proofs!("request-limits": [
+async fn a_point_that_one_shard_key_lacks_changes_under_the_other(lab: Lab) {
+    let node = lab.founder().await;
+    let config = json!({"vectors": dense(1), "sharding_method": "custom"});
+    node.put("/collections/c", config).await.result();
+    for key in ["empty", "busy"] {
+        node.put("/collections/c/shards", json!({"shard_key": key}))
+            .await
+            .result();
+    }
+    let ids = Vec::from_iter(0..50_000);
+    let load = json!({"shard_key": "busy", "batch": {"vectors": vec![[1]; ids.len()], "ids": ids}});
+    node.put("/collections/c/points?wait=false", load)
+        .await
+        .result();
+    let change = json!({"shard_key": ["empty", "busy"], "points": [0], "payload": {"n": 1}});
+    let answer = node
+        .post("/collections/c/points/payload?wait=true", change)
+        .await;
+    assert_eq!(answer.status, 404, "{answer:?}");
+    let point = node.get("/collections/c/points/0").await.result();
+    assert_eq!(point["payload"], json!({"n": 1}));
+}
+
+super::proofs!("ordered-writes": [a_point_that_one_shard_key_lacks_changes_under_the_other], "request-limits": [
     a_write_with_a_wrong_vector_changes_nothing,
     a_refused_change_of_aliases_or_settings_changes_nothing,
 ]);
