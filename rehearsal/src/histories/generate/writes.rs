@@ -33,6 +33,7 @@ pub(super) fn keys(dice: &mut Dice, collection: &Collection, careless: bool) -> 
     let existing = || collection.shards.keys().flatten().cloned();
     let key = dice.any(existing())?;
     Some(match dice.below(10) {
+        0..=2 if careless => Keys::Each(SHARD_KEYS.map(str::to_owned).into()),
         0 => Keys::Each(existing().collect()),
         1 => Keys::WithFallback {
             target: any,

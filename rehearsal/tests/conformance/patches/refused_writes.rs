@@ -134,6 +134,11 @@ async fn a_point_that_one_shard_key_lacks_changes_under_the_other(lab: Lab) {
         .post("/collections/c/points/payload?wait=true", change)
         .await;
     assert_eq!(answer.status, 404, "{answer:?}");
+    let deletion = json!({"shard_key": ["busy", "unknown"], "points": [0]});
+    let answer = node
+        .post("/collections/c/points/delete?wait=true", deletion)
+        .await;
+    assert_eq!(answer.status, 400, "{answer:?}");
     let point = node.get("/collections/c/points/0").await.result();
     assert_eq!(point["payload"], json!({"n": 1}));
 }
