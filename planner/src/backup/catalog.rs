@@ -12,6 +12,7 @@ use crate::records::backup::{
     RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel, VerificationRecord,
 };
 use crate::release::is_older_version;
+use crate::time::Utc;
 
 /// A directory in `sets/` whose name is a valid backup ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub struct BackupContents {
     pub bytes: u64,
     /// Whether the files are in the restic repository rather than in separate archives.
     pub is_in_restic_repository: bool,
+    /// How long after the time in its id it started. A requested backup can wait for minutes.
+    pub delay_seconds: u64,
     pub duration_seconds: u64,
 }
 
@@ -147,6 +150,7 @@ impl BackupContents {
             deleted_collections: manifest.deleted_collections.clone(),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
             is_in_restic_repository,
+            delay_seconds: manifest.started.since(manifest.backup.time()).as_secs(),
             duration_seconds: manifest
                 .ended
                 .unix_seconds()
@@ -232,6 +236,13 @@ fn restored(
 }
 
 impl CatalogedBackup {
+    /// The second in which it ended, if it has contents.
+    pub fn ended(&self) -> Option<Utc> {
+        let contents = self.contents()?;
+        let since_id = Duration::from_secs(contents.delay_seconds + contents.duration_seconds);
+        Some(self.id.time().plus(since_id))
+    }
+
     /// The contents of the backup, if it belongs to this cluster and has a manifest and no tombstone.
     pub fn contents(&self) -> Option<&BackupContents> {
         match &self.state {

@@ -8,13 +8,14 @@ mod moments;
 
 use core::time::Duration;
 
+use planner::backup::catalog::BackupContents;
 use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::backup::schedule::Interval;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::recovery::{fold_order, point_in_time_id, recovery_id};
 use planner::backup::write_log::upkeep::{
-    extra_backup_id, file_that_tests_the_log, may_delete_quarter, window,
+    extra_backup_id, file_that_tests_the_log, may_delete_quarter, newest_full_backup_by, window,
 };
 use planner::names::ShardId;
 use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
@@ -228,6 +229,20 @@ fn the_window_reaches_back_to_the_last_backup_in_which_a_collection_is_whole() {
     let (start, bases) = window(&backups, reference, now);
     assert_eq!(start, at("2026-02-28T08:00:00Z"));
     assert!(bases.contains(&backups[1].id));
+}
+
+#[test]
+fn a_backup_that_has_waited_is_no_reference_for_a_time_before_its_end() {
+    let mut manifest = sample::manifest();
+    (manifest.started, manifest.ended) = (at("2026-02-28T09:18:00Z"), at("2026-02-28T09:18:10Z"));
+    let mut backups = [restic(&manifest.backup.to_string())];
+    *sample::contents(&mut backups[0]) = BackupContents::from_manifest(&manifest, &[], "");
+    assert_eq!(newest_full_backup_by(&backups, manifest.ended), None);
+    let later = at("2026-02-28T09:18:11Z");
+    assert_eq!(
+        newest_full_backup_by(&backups, later),
+        Some(manifest.backup)
+    );
 }
 
 #[test]

@@ -102,6 +102,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
                 deleted_collections: deleted.clone(),
                 is_in_restic_repository: false,
                 bytes: 0,
+                delay_seconds: 0,
                 duration_seconds: 0,
             })
         };

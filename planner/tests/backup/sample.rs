@@ -241,6 +241,7 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
             deleted_collections: BTreeMap::new(),
             is_in_restic_repository: false,
             bytes: 0,
+            delay_seconds: 0,
             duration_seconds: 0,
         }),
         pinned: false,

@@ -1,7 +1,5 @@
 //! Reloads the catalog between backups, and deletes what has expired.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::prune::repository::should_postpone_for_backup;
@@ -41,11 +39,12 @@ impl BackupScheduler {
                 qdrant_version,
             })
             .await?;
-        let ended = |backup: &CatalogedBackup| {
-            let took = Duration::from_secs(backup.contents()?.duration_seconds);
-            Some(backup.id.time().plus(took))
-        };
-        if let Some(ended) = catalog.backups().iter().filter_map(ended).max() {
+        if let Some(ended) = catalog
+            .backups()
+            .iter()
+            .filter_map(CatalogedBackup::ended)
+            .max()
+        {
             self.backup_progress
                 .record_earlier_progress(now.since(ended));
         }

@@ -95,8 +95,17 @@ impl RestoreRequests {
             requester: None,
             selection: Some(&is_wanted),
         };
-        let fold = FoldBuilder::preview(&self.backup_store, backups, until, &order).await;
-        let reference = newest_full_backup_by(backups, until);
+        let mut fold = FoldBuilder::preview(&self.backup_store, backups, until, &order).await;
+        let mut reference = newest_full_backup_by(backups, until);
+        // Retention may have deleted a base while the log was being read.
+        if fold.is_err() {
+            let fresh = self.backups(here).await?;
+            if fresh.first_read_error().is_none() && fresh.backups() != backups {
+                fold =
+                    FoldBuilder::preview(&self.backup_store, fresh.backups(), until, &order).await;
+                reference = newest_full_backup_by(fresh.backups(), until);
+            }
+        }
         let (manifest, is_fold) = match (fold.map_err(unreadable)?, reference) {
             (Some(fold), _) => (fold, true),
             (None, Some(reference)) => (self.read(reference).await?, false),

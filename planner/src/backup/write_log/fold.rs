@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::chain::{Chain, POLL_SLACK};
-use super::history::History;
+use super::history::{Deletion, History};
 use super::listing::{Listing, LoggedCollection};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
@@ -119,10 +119,11 @@ impl Sources {
         // A collection may have been deleted in favor of one that cannot be brought back, or only half filled. A
         // restore to a time has someone to choose an earlier one.
         let mut aliases = listing.collections.values().flat_map(|it| &it.aliases);
-        let trusts_deletions = history.until != Millis::MAX
-            || (fold.lost.is_empty()
-                && !listing.is_restoring
-                && aliases.all(|it| taken.contains(it)));
+        let is_whole = fold.lost.is_empty() && aliases.all(|it| taken.contains(it));
+        let is_trusted = |deletion: &Deletion| {
+            let awaits_restore = listing.is_restoring && deletion.may_be_by_restore;
+            history.until != Millis::MAX || (is_whole && !awaits_restore)
+        };
         if !fold.lost.is_empty() {
             (fold.reached, fold.is_final) = (fold.reached.min(since), false);
         }
@@ -130,8 +131,11 @@ impl Sources {
             .filter(|it| !fold.collections.contains_key(&it.name))
             .collect::<Vec<_>>()
         {
-            let is_deleted = history.deletions.get(&entry.name) >= Some(&since);
-            if taken.contains(&entry.name.0) || (is_deleted && trusts_deletions) {
+            let deletion = history
+                .deletions
+                .get(&entry.name)
+                .filter(|it| it.at >= since);
+            if taken.contains(&entry.name.0) || deletion.is_some_and(is_trusted) {
                 fold.deleted.insert(&entry.name);
                 continue;
             }

@@ -90,6 +90,13 @@ pub(super) struct Replacement {
     pub may_be_transfer: bool,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Deletion {
+    pub at: Millis,
+    /// A task has seen this name deleted while a manual restore ran.
+    pub may_be_by_restore: bool,
+}
+
 /// The objects that one task has written in a row.
 #[derive(Debug, Default)]
 struct Session {
@@ -108,8 +115,8 @@ pub struct History {
     grain: Millis,
     sessions: BTreeMap<String, Session>,
     pub(super) shards: BTreeMap<LoggedShard, ShardHistory>,
-    /// When a collection of each name was last deleted.
-    pub(super) deletions: BTreeMap<CollectionName, Millis>,
+    /// The last deletion of a collection of each name.
+    pub(super) deletions: BTreeMap<CollectionName, Deletion>,
     /// The copies of each collection's descriptions that are not known to be corrupt. A coarse history has no entries.
     descriptions: BTreeMap<(String, DescriptionId), Vec<BlockLocation>>,
     stream_count: u64,
@@ -173,8 +180,9 @@ impl History {
         if poll.ended <= self.until {
             let listing = session.listing.get_or_insert_with(|| Listing::new(header));
             for name in listing.apply(poll) {
-                let at = self.deletions.entry(name).or_default();
-                *at = poll.ended.max(*at);
+                let deletion = self.deletions.entry(name).or_default();
+                deletion.at = poll.ended.max(deletion.at);
+                deletion.may_be_by_restore |= poll.is_restoring;
             }
         } else if let Some(listing) = &mut session.listing {
             listing.reported_until = listing.reported_until.max(poll.previous.min(self.until));
@@ -365,7 +373,7 @@ impl History {
         for listing in self.sessions.values_mut().flat_map(|it| &mut it.listing) {
             listing.forget_before(time);
         }
-        self.deletions.retain(|_, at| *at >= time);
+        self.deletions.retain(|_, it| it.at >= time);
         self.shards.retain(|_, shard| {
             shard.views.retain(|it| it.ended >= time);
             shard.unseen.retain(|(_, at)| *at >= time);

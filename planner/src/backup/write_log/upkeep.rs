@@ -29,11 +29,7 @@ fn ended_by(
     backups: &[CatalogedBackup],
     until: Utc,
 ) -> impl Iterator<Item = &CatalogedBackup> + Clone {
-    backups.iter().rev().filter(move |backup| {
-        backup.contents().is_some_and(|it| {
-            (backup.id.time()).plus(Duration::from_secs(it.duration_seconds)) < until
-        })
-    })
+    (backups.iter().rev()).filter(move |backup| backup.ended().is_some_and(|time| time < until))
 }
 
 /// The newest backup of all collections that has nothing from after `until`.

@@ -20,13 +20,17 @@ fn start() -> Millis {
     millis(at("2026-02-28T09:16:40Z")) + 900
 }
 
-/// The polls of each task, by second.
 #[derive(Default)]
-struct Log(BTreeMap<u64, BTreeMap<u64, Vec<Event>>>, u64);
+struct Log {
+    /// The polls of each task, by second.
+    polls: BTreeMap<u64, BTreeMap<u64, Vec<Event>>>,
+    streams: u64,
+    restore_begins: Option<u64>,
+}
 
 impl Log {
     fn add(&mut self, task: u64, second: u64, event: Event) {
-        self.0
+        self.polls
             .entry(task)
             .or_default()
             .entry(second)
@@ -59,9 +63,9 @@ impl Log {
         origin: Option<Origin>,
         [first, last]: [u64; 2],
     ) -> Event {
-        self.1 += 1;
+        self.streams += 1;
         let (id, shard, began) = (
-            self.1,
+            self.streams,
             (collection.to_owned(), ShardId(shard)),
             start() + first * 1000,
         );
@@ -97,7 +101,7 @@ impl Log {
 
     fn history_until(&self, second: Option<u64>) -> History {
         let mut history = History::new(second.map(|it| start() + it * 1000));
-        for (task, polls) in &self.0 {
+        for (task, polls) in &self.polls {
             let poll = |(second, events): (&u64, &Vec<Event>)| Poll {
                 previous: start() + second.saturating_sub(1) * 1000,
                 began: start() + second * 1000,
@@ -105,6 +109,7 @@ impl Log {
                 // The first task lists the collections.
                 raft: (u64::from(*task == 1), 1),
                 is_checkpoint: Some(second) == polls.keys().next(),
+                is_restoring: self.restore_begins.is_some_and(|it| it <= *second),
                 events: events.clone(),
                 ..Poll::default()
             };
@@ -340,4 +345,23 @@ fn a_collection_without_shard_keys_does_not_show_that_the_tasks_stopped_in_order
     let mut log = Log::default();
     log.list(0, "articles", 0, &[]);
     assert!(!Sources::default().plan(&log.history()).unwrap().is_final);
+}
+
+#[test]
+fn a_running_restore_brings_back_only_what_it_may_have_deleted() {
+    for (begins, expected) in [
+        (4, &["articles {live} backup", "other {} [10]"][..]),
+        (6, &["other {} [10]"]),
+    ] {
+        let mut log = Log {
+            restore_begins: Some(begins),
+            ..Log::default()
+        };
+        log.list(0, "articles", 1, &[]);
+        log.list(0, "other", 1, &[]);
+        log.write(1, ("other", 0), EMPTY, [0, 10]);
+        let uuid = "articles".to_owned();
+        log.add(1, 5, Event::Deleted { uuid });
+        assert_eq!(folded(&log.history()), expected);
+    }
 }
