@@ -36,6 +36,8 @@ pub(crate) struct Application<'w> {
 #[must_use]
 pub(crate) enum Answer {
     AsExpected,
+    /// It was refused as if it had `wait=true`, because a transfer's source applies every write before it answers.
+    Waited,
     /// The request may or may not take effect. Only a check can make the state certain again.
     Unknown(Error),
 }
@@ -62,6 +64,9 @@ impl<'w> Application<'w> {
         }
         let (task, answer) = self.deliver(request, via).await?;
         let mut history = lock(&self.history);
+        let lacks_a_point = |history: &History| {
+            history.model().clone().apply(&request.waiting()) == Expected::MissingPoint
+        };
         let (invariant, answer) = match answer {
             Ok(()) => match history.apply(request) {
                 Expected::Accepted => return Ok(Answer::AsExpected),
@@ -69,6 +74,10 @@ impl<'w> Application<'w> {
                     (REFUSES, "it was acknowledged".into())
                 }
             },
+            Err(Error::Refused(..)) if self.world.size() > 1 && lacks_a_point(&history) => {
+                history.apply(&request.waiting());
+                return Ok(Answer::Waited);
+            }
             Err(error @ Error::Refused(..)) => match history.apply(request) {
                 Expected::Accepted => (ACCEPTS, error.to_string()),
                 Expected::Refused | Expected::MissingPoint => return Ok(Answer::AsExpected),

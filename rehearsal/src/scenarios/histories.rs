@@ -82,6 +82,11 @@ fn setup(setup: &mut Setup, size: usize) {
         "heal.failed",
     ];
     setup.allowed.alarms = vec![AlarmName::QdrantRestarts];
+    // The steps can interrupt two backups in a row, and kill Qdrant five times in quick succession.
+    setup.allowed.alarm_causes = vec![
+        "incomplete in two consecutive backups",
+        "crash loop: terminated by SIGKILL",
+    ];
 }
 
 fn with_recoveries(recovering: &mut Setup, size: usize) {
@@ -115,6 +120,7 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         "store.lost",
         "store.unchecked",
         "log.waits",
+        "set.kept",
     ]);
 }
 

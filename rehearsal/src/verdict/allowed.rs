@@ -15,6 +15,8 @@ pub(crate) struct Allowed {
     pub events: Vec<&'static str>,
     /// Alarms and warnings that may be raised.
     pub alarms: Vec<AlarmName>,
+    /// Any alarm may be raised if each cause in its message contains one of these strings.
+    pub alarm_causes: Vec<&'static str>,
     /// Qdrant may panic or exit by itself if the panic message or the exit status contains one of these strings.
     pub crashes: Vec<&'static str>,
     /// How many seconds a resumed task may keep reporting that it is a member of a generation that has ended.
@@ -58,6 +60,7 @@ impl Allowed {
                 // The limit of `not_a_member` is only seconds here, and each scenario has its own deadlines.
                 let mut alarms = self.alarms.iter().chain([&AlarmName::NotAMember]);
                 let is_allowed = alarms.any(|alarm| alarm.entry().name == name)
+                    || self.has_only_allowed_causes(&field(line, "message"))
                     || line.text.contains(UNNAMED_NOT_A_MEMBER);
                 (name, is_allowed)
             }
@@ -72,6 +75,11 @@ impl Allowed {
             let invariant = format!("no unlisted {} line", line.level);
             Err(Failure::new(&invariant, detail()))
         }
+    }
+
+    fn has_only_allowed_causes(&self, message: &str) -> bool {
+        let is_allowed = |cause: &str| self.alarm_causes.iter().any(|it| cause.contains(it));
+        message.split("; and ").all(is_allowed)
     }
 
     /// Whether the line reports a panic or an exit that the scenario has not announced.
@@ -207,6 +215,22 @@ mod tests {
             let alarm = |name| json!({"level": level, "event": event, "name": name});
             assert_eq!(failure(&allowed, alarm("cluster_lost")), None);
             assert_eq!(failure(&allowed, alarm("shard_lost")), Some(Violation));
+        }
+    }
+
+    #[test]
+    fn an_allowed_cause_hides_no_other_cause_of_the_same_alarm() {
+        let allowed = Allowed {
+            alarm_causes: vec!["incomplete"],
+            ..Allowed::default()
+        };
+        for (message, expected) in [
+            ("a is incomplete", None),
+            ("a is incomplete; and the clock is wrong", Some(Violation)),
+            ("", Some(Violation)),
+        ] {
+            let line = json!({"level": "ERROR", "event": "alarm", "name": "backups_need_attention", "message": message});
+            assert_eq!(failure(&allowed, line), expected, "{message}");
         }
     }
 

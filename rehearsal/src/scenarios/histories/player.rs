@@ -151,11 +151,15 @@ impl<'w> Player<'w> {
         }
         let began = Timestamp::now();
         let answer = self.application.send(request, via).await?;
+        let applied = match answer {
+            Answer::Waited => &request.waiting(),
+            _ => request,
+        };
         self.recoveries
             .timeline
-            .sent(request, began, lock(&self.application.history).is_certain());
+            .sent(applied, began, lock(&self.application.history).is_certain());
         match answer {
-            Answer::AsExpected => Ok(()),
+            Answer::AsExpected | Answer::Waited => Ok(()),
             Answer::Unknown(_) if self.disturbances.is_crashing() => {
                 self.tally.unanswered += 1;
                 self.check().await
