@@ -1,11 +1,14 @@
 //! Tests that no stage of a transfer keeps Raft from changing a collection's shards.
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::grpc::{APPLIED, Call, DEADLINE_EXCEEDED, FAILED_PRECONDITION, Message};
 use super::peers::{Peer, catch_up, cluster, promptly, stays_pending};
+use super::strace::Tracer;
 use super::tap::method;
-use crate::subject::{Lab, s};
+use crate::snapshots::{recover, served, streamed};
+use crate::subject::{Lab, s, until};
 
 /// Two nodes, which both hold shard 1 of the key `a`.
 async fn with_a_key(lab: &Lab) -> [Peer; 2] {
@@ -113,6 +116,28 @@ async fn deleting_a_key_aborts_its_transfers(lab: Lab) {
     assert_eq!(peers[0].transfers().await, 0);
 }
 
+async fn a_deletion_during_a_shards_recovery_causes_no_panic(lab: Lab) {
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    let source = json!({"location": served(streamed(&node, 0).await).await});
+    // A recovery ends with the removal of this file.
+    let flag = (node.spec.dir).join("storage/collections/c/shard_0.initializing");
+    let options = ["-f", "--trace=unlink", "--inject=unlink:delay_enter=1s"];
+    let Some(_slow_end) = Tracer::attach(&node.pid().to_string(), &options) else {
+        return;
+    };
+    let deletion = async {
+        until("the recovery has begun", s(30), async || {
+            ensure!(flag.exists(), "there is no {}", flag.display());
+            Ok(())
+        })
+        .await;
+        node.delete("/collections/c").await.result();
+    };
+    let (recovery, ()) = tokio::join!(recover(&node, 0, source), deletion);
+    assert_eq!(recovery.status, 404, "{}", node.tail());
+}
+
 super::proofs!("unlocked-transfers": [
     a_key_is_created_while_a_snapshot_is_sent,
     a_key_is_created_while_a_wal_delta_is_sent,
@@ -122,4 +147,5 @@ super::proofs!("unlocked-transfers": [
     a_target_does_not_wait_for_an_aborted_transfer,
     a_target_that_is_behind_does_not_accept_a_transfer,
     deleting_a_key_aborts_its_transfers,
+    a_deletion_during_a_shards_recovery_causes_no_panic,
 ]);
