@@ -105,6 +105,24 @@ async fn a_refused_write_is_sent_again_and_deactivates_no_replica(lab: Lab) {
     peers[0].assert_all_active().await;
 }
 
+/// The source forwards the change while it applies the Raft entry. The target may have ended the transfer by then.
+async fn a_schema_change_succeeds_although_a_transfers_target_refuses_it(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1]).await;
+    let mut cutoffs = peers[1].tap.hold(method("UpdateShardCutoffPoint"));
+    let transfer = route(1, 2, "stream_records");
+    peers[0].change("replicate_shard", transfer).await;
+    let _end_of_the_transfer = cutoffs.next().await;
+    let mut changes = peers[1].tap.hold(method("DeleteFieldIndex"));
+    let refuse_once = async move {
+        let forwarded = changes.next().await;
+        drop(changes);
+        forwarded.fail(FAILED_PRECONDITION, &[(APPLY_FIRST, 1)]);
+    };
+    let (changed, ()) = tokio::join!(peers[0].delete("/collections/c/index/n"), refuse_once);
+    changed.result();
+}
+
 async fn an_overtaken_request_is_refused(lab: Lab) {
     let peers = cluster::<1>(&lab).await;
     place(&peers, &[1]).await;
@@ -172,6 +190,7 @@ super::proofs!("write-fence": [
     a_restarted_node_keeps_its_fence,
     a_raft_snapshot_moves_the_fence_and_the_position,
     a_refused_write_is_sent_again_and_deactivates_no_replica,
+    a_schema_change_succeeds_although_a_transfers_target_refuses_it,
     an_overtaken_request_is_refused,
     a_write_is_not_acknowledged_before_raft_has_deactivated_a_failed_replica,
     a_write_is_sent_again_when_a_failure_is_forgotten,

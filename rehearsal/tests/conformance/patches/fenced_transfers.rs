@@ -63,6 +63,37 @@ async fn a_started_or_restarted_transfer_refuses_earlier_batches(lab: Lab) {
     assert_replicated(&peers).await;
 }
 
+async fn an_update_with_a_missing_id_reaches_the_points_of_a_batch_in_flight(lab: Lab) {
+    const TWO_BATCHES: u64 = 150;
+    let peers = with_points(&lab).await;
+    // A node's first write to a shard is always sent twice, because it has to learn its clock.
+    let path = "/collections/c/points?wait=true&ordering=weak";
+    let more = peers[LEADER].put(path, points(POINTS..TWO_BATCHES));
+    more.await.result();
+    let mut batches = peers[TARGET].tap.hold(method("Sync"));
+    let mut updates = peers[TARGET].tap.hold(method("SetPayload"));
+    request(&peers, "replicate_shard", "stream_records").await;
+    let first_batch = batches.next().await;
+    catch_up(&peers).await;
+    let update = json!({"points": [0, TWO_BATCHES], "payload": {"n": "new"}});
+    // The target refuses a batch that a write of the same node has overtaken, so another node sends this one.
+    let path = "/collections/c/points/payload?wait=true&ordering=weak";
+    let overtake = async move {
+        let direct = updates.next().await;
+        drop(updates);
+        direct.pass().await;
+        first_batch.pass().await;
+    };
+    let (updated, ()) = tokio::join!(promptly(peers[LEADER].post(path, update)), overtake);
+    assert_eq!(updated.status, 404, "{updated:?}");
+    batches.next().await.pass().await;
+    peers[TARGET].until_replica(0, 3, "Active", 30).await;
+    for peer in &peers[SOURCE..] {
+        let point = peer.get("/collections/c/points/0").await.result();
+        assert_eq!(point["payload"]["n"], "new", "on peer {}", peer.id);
+    }
+}
+
 async fn a_source_starts_with_the_position_of_its_transfer(lab: Lab) {
     let peers = cluster::<3>(&lab).await;
     place(&peers, &[2]).await;
@@ -250,6 +281,7 @@ async fn a_restarted_transfer_ends_the_download_of_the_earlier_one(lab: Lab) {
 
 super::proofs!("write-fence": [
     a_started_or_restarted_transfer_refuses_earlier_batches,
+    an_update_with_a_missing_id_reaches_the_points_of_a_batch_in_flight,
     a_source_starts_with_the_position_of_its_transfer,
     a_source_continues_with_the_position_of_a_promotion,
     a_restarted_source_refuses_writes_until_its_transfer_is_aborted,
