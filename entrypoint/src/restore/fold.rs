@@ -25,7 +25,7 @@ use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::now;
 use crate::backup::recovery_losses::pin_backup_with_loss;
-use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, IdTaken};
+use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, StaleCatalog};
 use crate::events;
 use crate::qdrant::metadata;
 
@@ -184,8 +184,8 @@ impl Restore<'_, RestoreJob> {
                 Ok(Some(mut builder)) => builder.write(&request).await,
                 other => other.map(|_| None),
             };
-            // The next step finds that backup, and chooses another id.
-            if manifest.as_ref().is_err_and(|why| why.is::<IdTaken>()) {
+            // The next step reads the catalog again, and chooses another id or base.
+            if manifest.as_ref().is_err_and(|why| why.is::<StaleCatalog>()) {
                 return Ok(());
             }
             let failed = |why| {

@@ -27,6 +27,7 @@ use super::read::{Log, ReadProgress};
 use super::vector_filter::VectorFilter;
 use crate::backup::BackupStore;
 use crate::backup::cluster_settings::ClusterSettings;
+use crate::backup::folder::valid_record_or_absent;
 use crate::backup::store::MAX_CONCURRENT_LOG_READS;
 use crate::events;
 use crate::store::CreateOutcome;
@@ -48,9 +49,14 @@ pub(crate) struct FoldRequest<'a> {
     pub selection: Option<Selection<'a>>,
 }
 
+/// The store has changed since the catalog was read.
 #[derive(Debug, thiserror::Error)]
-#[error("another backup has taken the id {0}")]
-pub(crate) struct IdTaken(BackupId);
+pub(crate) enum StaleCatalog {
+    #[error("another backup has taken the id {0}")]
+    IdTaken(BackupId),
+    #[error("backup {0} has just been deleted")]
+    BaseDeleted(BackupId),
+}
 
 /// The log and the backups, as read for one fold.
 pub(crate) struct FoldBuilder {
@@ -73,7 +79,8 @@ pub(super) async fn read_sources(
         };
         let mut manifest = match known.iter().position(|it| it.backup == backup.id) {
             Some(at) => known.swap_remove(at),
-            None => store.require_manifest(backup.id).await?,
+            None => valid_record_or_absent(store.read_manifest(backup.id).await)?
+                .ok_or(StaleCatalog::BaseDeleted(backup.id))?,
         };
         for entry in &mut manifest.collections {
             if (contents.collections.get(&entry.name)).is_some_and(|it| it.failed_verification) {
@@ -162,7 +169,7 @@ impl FoldBuilder {
             None => ClusterSettings::default(),
         };
         if store.list_backup_ids().await?.contains(&backup) {
-            bail!(IdTaken(backup));
+            bail!(StaleCatalog::IdTaken(backup));
         }
         store.create_restic_snapshot(&manifest, &settings).await?;
         if store.create_record(&manifest).await? != CreateOutcome::OursStored {

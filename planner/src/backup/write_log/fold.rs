@@ -97,6 +97,8 @@ impl Sources {
                 || listing.collections.values().any(|it| !it.shards.is_empty()),
             needs_base: false,
         };
+        // Tasks that keep their disks can go on after an ordered stop.
+        fold.is_final &= !history.has_unusable_polls_after(listed_at);
         let entries = || reference.into_iter().flat_map(|it| &it.collections);
         for newest in listing.collections.values() {
             let found = self.at_one_moment(history, newest, listed_at, &mut fold.needs_base);

@@ -327,6 +327,13 @@ impl History {
         let mut last_sections = self.streams().filter_map(|it| it.sections.last());
         last_sections.any(|it| it.ended > time)
             || self.listings().any(|it| it.has_changed_after(time))
+            || self.has_unusable_polls_after(time)
+    }
+
+    /// Whether a task has polled after `time`, but an earlier object of its session is missing.
+    pub(super) fn has_unusable_polls_after(&self, time: Millis) -> bool {
+        let mut sessions = self.sessions.values();
+        sessions.any(|it| it.next_object.is_none() && it.last_poll > time)
     }
 
     /// The blocks that hold a description. There are none if all are corrupt.

@@ -26,6 +26,10 @@ struct Log {
     polls: BTreeMap<u64, BTreeMap<u64, Vec<Event>>>,
     streams: u64,
     restore_begins: Option<u64>,
+    /// The second in which the first task stops in order.
+    stop: Option<u64>,
+    /// A task whose first object is missing.
+    without_checkpoint: Option<u64>,
 }
 
 impl Log {
@@ -108,7 +112,9 @@ impl Log {
                 ended: start() + second * 1000,
                 // The first task lists the collections.
                 raft: (u64::from(*task == 1), 1),
-                is_checkpoint: Some(second) == polls.keys().next(),
+                is_checkpoint: Some(second) == polls.keys().next()
+                    && self.without_checkpoint != Some(*task),
+                is_last: *task == 1 && self.stop == Some(*second),
                 is_restoring: self.restore_begins.is_some_and(|it| it <= *second),
                 events: events.clone(),
                 ..Poll::default()
@@ -281,6 +287,27 @@ fn a_final_backup_needs_a_fold_only_if_a_cluster_has_served_after_it() {
             "{id} {made_by}"
         );
     }
+}
+
+#[test]
+fn an_ordered_stop_is_not_the_end_if_any_object_is_newer() {
+    let is_the_end = |log: &Log| {
+        let (history, sources) = (log.history(), Sources::default());
+        let is_final = sources.plan(&history).unwrap().is_final;
+        [is_final, !history.has_changed_after(start() + 10_000)]
+    };
+    let mut log = Log {
+        stop: Some(10),
+        without_checkpoint: Some(1 + RESTARTED),
+        ..Log::default()
+    };
+    log.list(0, "articles", 1, &[]);
+    log.write(1, ("articles", 0), EMPTY, [0, 10]);
+    let (shard, peers) = (("articles".to_owned(), ShardId(0)), [PeerId(1)].into());
+    log.add(1, 0, Event::Active { shard, peers });
+    assert_eq!(is_the_end(&log), [true; 2]);
+    log.write(1 + RESTARTED, ("articles", 0), None, [13, 30]);
+    assert_eq!(is_the_end(&log), [false; 2]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{Task, entry, files};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::tests::{LONG, sample};
-use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
+use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, StaleCatalog};
 use crate::backup::write_log::object::read_header;
 use crate::backup::write_log::wal::WalFile;
 use crate::backup::{BackupStore, OPEN};
@@ -126,6 +126,15 @@ async fn a_preview_reads_the_log_of_an_earlier_backup_only_if_the_last_falls_sho
         faults.inject(Op::Read, Fault::Full);
         assert_eq!(log.preview(&store).await.is_err(), reads_on);
     }
+}
+
+#[tokio::test]
+async fn a_base_that_has_just_been_deleted_does_not_count_as_corrupt() {
+    let log = LongLog::new(1, MINUTE, "task").await;
+    let (task, base) = (&log.tasks[0], log.backups[1].id);
+    std::fs::remove_dir_all(task.root.path().join(format!("store/sets/{base}"))).unwrap();
+    let error = log.preview(&task.store).await.unwrap_err();
+    assert!(error.is::<StaleCatalog>(), "{error:#}");
 }
 
 #[test]
