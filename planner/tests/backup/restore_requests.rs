@@ -192,6 +192,19 @@ fn an_incomplete_collection_is_not_restored() {
 }
 
 #[test]
+fn a_new_name_must_be_one_that_qdrant_accepts() {
+    let validate = |name: &str| of(Some("books"), Some(name)).validate();
+    for name in ["books 10.15", "bücher", &"b".repeat(255)] {
+        assert_eq!(validate(name), Ok(()), "{name}");
+    }
+    for name in ["books 10:15", "a/b", "", "..", "a\0", &"ü".repeat(128)] {
+        let is_refused =
+            matches!(validate(name), Err(Refusal::Invalid(why)) if why.contains("--as"));
+        assert!(is_refused, "{name}");
+    }
+}
+
+#[test]
 fn contradictory_options_are_rejected() {
     let good = of(Some("books"), Some("b"));
     assert!(good.validate().is_ok());

@@ -7,6 +7,13 @@ use crate::records::backup::ids::BackupId;
 /// Qdrant's limit for a collection name in characters, which is also the limit for a directory name in bytes.
 const LONGEST_NAME: usize = 255;
 
+/// Whether Qdrant can create a collection with this name (lib/common/common/src/validation.rs).
+pub(super) fn is_valid(name: &CollectionName) -> bool {
+    const FORBIDDEN: [char; 11] = ['<', '>', ':', '"', '/', '\\', '|', '?', '*', '\0', '\u{1F}'];
+    let name = name.0.as_str();
+    !["", ".", ".."].contains(&name) && name.len() <= LONGEST_NAME && !name.contains(FORBIDDEN)
+}
+
 /// The name without the suffix that [`unused_name`] adds.
 fn stem(name: &CollectionName) -> &str {
     let restored = name.0.rsplit_once('-').filter(|(_, suffix)| {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::choose::{
     DesiredCollections, SkipReason, check_qdrant_can_restore, choose_backup_to_restore,
 };
-use super::names::{own_name, unused_name};
+use super::names::{self, own_name, unused_name};
 use super::protection::RestoreSupport;
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
@@ -95,14 +95,19 @@ fn conflict<T>(why: String) -> Result<T, Refusal> {
 }
 
 impl RestoreRequest {
-    /// Checks that the options are compatible.
+    /// Checks that the options are valid and compatible.
     ///
     /// # Errors
-    /// [`Refusal::Invalid`] with the first contradiction.
+    /// [`Refusal::Invalid`] with the first mistake.
     pub fn validate(&self) -> Result<(), Refusal> {
         let bad = |why: &str| Err(Refusal::Invalid(why.to_owned()));
         if self.new_name.is_some() && self.collection.is_none() {
             return bad("--as needs --collection: it renames a single collection");
+        }
+        if !self.new_name.iter().all(names::is_valid) {
+            return bad(
+                "--as needs a name that Qdrant accepts: 1 to 255 bytes, not . or .., and without any of < > : \" / \\ | ? *",
+            );
         }
         let has_source = self.backup.is_some() || self.source_store_url.is_some();
         if self.until.is_some() && (has_source || self.accept_loss) {
