@@ -64,8 +64,10 @@ impl<'w> Application<'w> {
         }
         let (task, answer) = self.deliver(request, via).await?;
         let mut history = lock(&self.history);
-        let lacks_a_point = |history: &History| {
-            history.model().clone().apply(&request.waiting()) == Expected::MissingPoint
+        let may_have_waited = |history: &History| {
+            self.world.size() > 1
+                && matches!(request, Request::Change(_, Change::Points(points)) if !points.wait)
+                && history.model().clone().apply(&request.waiting()) == Expected::MissingPoint
         };
         let (invariant, answer) = match answer {
             Ok(()) => match history.apply(request) {
@@ -74,7 +76,7 @@ impl<'w> Application<'w> {
                     (REFUSES, "it was acknowledged".into())
                 }
             },
-            Err(Error::Refused(..)) if self.world.size() > 1 && lacks_a_point(&history) => {
+            Err(error) if error.is_not_found() && may_have_waited(&history) => {
                 history.apply(&request.waiting());
                 return Ok(Answer::Waited);
             }

@@ -43,6 +43,11 @@ impl Error {
         let cause = anyhow::Error::from(error).root_cause().to_string();
         Self::Failed(what.into(), cause)
     }
+
+    /// Whether the status is 404, or `NOT_FOUND` in gRPC.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Refused(_, why) if why.starts_with("404 ") || why.starts_with("status 5 "))
+    }
 }
 
 pub(crate) struct Client {
