@@ -11,6 +11,7 @@ use planner::backup::write_log::recovery::{
     FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id,
 };
 use planner::backup::write_log::upkeep::newest_full_backup_by;
+use planner::ids::GenerationId;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, Requester};
 use planner::records::write_log::second;
@@ -49,7 +50,7 @@ impl Restore<'_, RestoreProgress> {
         };
         context.publish_needs_decision(None);
         context.publish_activity("Folding the write log into a backup");
-        let why = match self.fold(backups, order).await {
+        let why = match self.fold(backups, order, previous.as_ref()).await {
             Ok(has_folded) => return Ok(has_folded),
             Err(why) => format!("cannot fold the write log: {why:#}"),
         };
@@ -63,7 +64,12 @@ impl Restore<'_, RestoreProgress> {
         Ok(false)
     }
 
-    async fn fold(&self, backups: &[CatalogedBackup], order: FoldOrder) -> Result<bool> {
+    async fn fold(
+        &self,
+        backups: &[CatalogedBackup],
+        order: FoldOrder,
+        previous: Option<&GenerationId>,
+    ) -> Result<bool> {
         let builder = FoldBuilder::read(
             &self.context.backup_store,
             backups,
@@ -98,7 +104,13 @@ impl Restore<'_, RestoreProgress> {
             .reference()
             .filter(|_| fold.is_empty() && self.record.collections.is_empty())
         {
-            return self.start_empty(reference, &fold).await.map(|()| true);
+            // A later generation may have served, and been lost before it logged anything.
+            let logged = builder.history.listing().map(|(it, _)| &it.generation);
+            let is_complete = fold.is_final && logged == previous;
+            return self
+                .start_empty(reference, &fold, is_complete)
+                .await
+                .map(|()| true);
         }
         for name in &fold.lost {
             tracing::error!(
@@ -120,9 +132,14 @@ impl Restore<'_, RestoreProgress> {
     }
 
     /// Records that all collections were deleted, which no backup can say.
-    async fn start_empty(&self, reference: &BackupManifest, fold: &Fold<'_>) -> Result<()> {
+    async fn start_empty(
+        &self,
+        reference: &BackupManifest,
+        fold: &Fold<'_>,
+        is_complete: bool,
+    ) -> Result<()> {
         restore_quotas(self.context, reference).await?;
-        if !fold.is_final {
+        if !is_complete {
             let loss = format!(
                 "writes since {} are missing, when all collections had been deleted",
                 second(fold.reached)

@@ -19,7 +19,7 @@ pub(super) use self::damage::sessions;
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 pub(super) use self::endings::restart_all;
-use self::endings::{emptied, fatal, restarted};
+use self::endings::{emptied, emptied_twice, fatal, restarted};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::releases::{of_release, released};
@@ -54,6 +54,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("fatal", fatal_replays, fatal),
         case!("restarted", rolling, restarted),
         case!("emptied", single, emptied),
+        case!("emptied-twice", stopped_single, emptied_twice),
         case!("catalog", setup, catalog),
         case!("recovered", one_replica, recovered),
         case!("uploaded", real, uploaded),
@@ -112,6 +113,12 @@ fn with_poison(poisoned: &mut Setup) {
 fn single(single: &mut Setup) {
     setup(single);
     (single.size, single.at_least) = (1, 1);
+}
+
+fn stopped_single(stopped: &mut Setup) {
+    rolling(stopped);
+    (stopped.size, stopped.at_least) = (1, 1);
+    stopped.allowed.alarms.push(AlarmName::NoTaskWanted);
 }
 
 fn fatal_replays(fatal: &mut Setup) {

@@ -2,17 +2,20 @@
 
 use std::fs;
 
+use anyhow::Context;
+use planner::records::backup::{Pin, layout};
 use serde_json::json;
 
 use super::changes::lose_nothing;
 use super::ledger::WINDOW;
 use super::{
     NAME, RESTORED, WEIGHT, begin, check, expect, host, kill, lose, made, pass, recover,
-    replace_all,
+    replace_all, sessions,
 };
 use crate::direct::Direct;
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
+use crate::world::backups;
 
 /// The tasks go on after their final backup, because they keep their disks.
 pub(super) async fn restarted(world: &World) -> Result<(), Failure> {
@@ -55,6 +58,45 @@ pub(super) async fn emptied(world: &World) -> Result<(), Failure> {
     direct.write(&host(world)?, NEXT, 1, WEIGHT).await?;
     made(world).await?;
     lose_nothing(world, &[NEXT]).await
+}
+
+/// An empty cluster stops in order, which loses nothing. The next one is lost with all of its log, which must be reported.
+pub(super) async fn emptied_twice(world: &World) -> Result<(), Failure> {
+    begin(world, 1).await?;
+    let path = format!("/collections/{NAME}");
+    Direct::new()?.delete(&host(world)?, &path).await?;
+    let mut logged = Vec::new();
+    for is_killed in [false, true] {
+        let tasks = world.ecs.running();
+        world.ecs.shut_all_zones();
+        match is_killed {
+            true => world.kill_all(&tasks, "total loss").await?,
+            false => world.ecs.scale(0),
+        }
+        let exited = || tasks.iter().all(|it| it.ended().is_some()).then_some(());
+        world.aim("the task's exit", RESTORED, exited).await?;
+        let objects = sessions(world)?.concat();
+        for object in objects
+            .iter()
+            .filter(|it| is_killed && !logged.contains(*it))
+        {
+            fs::remove_file(object).context("remove an object")?;
+        }
+        logged = objects;
+        world.ecs.scale(1);
+        recover(world).await?;
+        let mut losses = Vec::new();
+        for backup in backups::all(world)? {
+            losses.extend(backup.record::<Pin>(layout::PIN_FILE)?.map(|it| it.why));
+        }
+        let is_reported = losses.iter().any(|it| it.starts_with("writes since"));
+        expect(
+            "only the loss is reported",
+            is_reported == is_killed,
+            losses,
+        )?;
+    }
+    Ok(())
 }
 
 /// The only task dies whenever it begins a replay, so nothing but the store can count the attempts.
