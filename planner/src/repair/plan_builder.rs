@@ -381,6 +381,11 @@ impl<'a> PlanBuilder<'a> {
         {
             return None;
         }
+        // The replacement may join only once an empty peer has got data, so the two would wait for each other.
+        let are_all_eligible = eligible_peers == self.view.peers.len();
+        if are_all_eligible && guard::ensure_join_keeps_quorum(self.view).is_err() {
+            return None;
+        }
         let wait = self.settings.replacement_task_wait;
         let left = wait.saturating_sub(self.memory.time_since_peer_loss());
         (!left.is_zero()).then_some(left)

@@ -246,6 +246,11 @@ fn no_shortage_is_reported_while_a_replacement_task_is_expected() {
     view.peers.remove(&THREE);
     hold(&mut view, 1, TWO, true);
     (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(4));
+    view.peers
+        .get_mut(&FOUR)
+        .unwrap()
+        .details
+        .is_admitted_to_serve = true;
     disk(&mut view, FOUR, 0);
     let waiting = plan(&view).wait_reasons;
     let expected = |why: &WaitReason| matches!(why, WaitReason::RepairAwaitsReplacementTask { .. });
@@ -253,6 +258,22 @@ fn no_shortage_is_reported_while_a_replacement_task_is_expected() {
         waiting.len() == 2 && waiting.iter().all(expected),
         "{waiting:?}"
     );
+}
+
+#[test]
+fn a_repair_does_not_wait_for_a_task_that_may_join_only_after_it() {
+    for is_ready in [true, false] {
+        let mut view = good();
+        view.peers.remove(&THREE);
+        hold(&mut view, 1, TWO, true);
+        (collection(&mut view).replication_factor, view.desired_tasks) = (3, Some(4));
+        let empty = view.peers.get_mut(&FOUR).unwrap();
+        (empty.zone, empty.details.is_admitted_to_serve) = (Some("a".into()), is_ready);
+        let plan = plan(&view);
+        let replicates = (plan.actions.iter())
+            .any(|it| matches!(it.action, RepairAction::Replicate { to: FOUR, .. }));
+        assert_eq!(replicates, !is_ready, "{plan:?}");
+    }
 }
 
 /// Two peers in one zone with disks of 20 GiB, and shards with one replica each, given as its peer and size.

@@ -22,7 +22,8 @@ pub(crate) use drain::{blocks_deployment, reason_to_cancel_drain};
 pub(crate) use fit::crowds_out_other_replicas;
 pub(crate) use operator::drain_on_request;
 pub(crate) use orders::{
-    awaits_admission, count_peers_with_data_or_ready, may_quarantine, requests_quarantine,
+    awaits_admission, count_peers_with_data_or_ready, ensure_join_keeps_quorum, may_quarantine,
+    requests_quarantine,
 };
 pub(crate) use peers::{ensure_shard_permanently_lost, shards_on};
 pub(crate) use replicas::{is_peer_gone, should_abort_transfer};

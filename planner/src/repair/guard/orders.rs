@@ -58,6 +58,10 @@ fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     if !waits || leaves.is_some_and(|leaving| leaving.task == *task) {
         return Err(Refusal::NotAwaitingAdmission(task.clone()));
     }
+    ensure_join_keeps_quorum(view)
+}
+
+pub(crate) fn ensure_join_keeps_quorum(view: &ClusterView) -> Result<(), Refusal> {
     let (settled, listed) = count_peers_with_data_or_ready(view);
     match listed <= 1 || 2 * settled > listed + 1 {
         true => Ok(()),

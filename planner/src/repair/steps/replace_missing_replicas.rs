@@ -29,6 +29,7 @@ pub(crate) fn replicate_single_replicas(builder: &mut PlanBuilder<'_>) -> bool {
 
 /// Replaces all other missing replicas, and resynchronizes those that do not recover.
 pub(crate) fn replace_missing_replicas(builder: &mut PlanBuilder<'_>) -> bool {
+    let replacement_wait = builder.replacement_task_wait_left();
     each_degraded(builder, |builder, degraded| {
         let present = degraded
             .health
@@ -44,7 +45,6 @@ pub(crate) fn replace_missing_replicas(builder: &mut PlanBuilder<'_>) -> bool {
             present,
             desired: degraded.desired,
         };
-        let replacement_wait = builder.replacement_task_wait_left();
         replicate(builder, degraded, &purpose, replacement_wait)
     }) || each_degraded(builder, resync)
 }
