@@ -130,7 +130,7 @@ events! {
     RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery.";
     RESTORE_REPLACED = "restore.replaced": "A collection was deleted and replaced by a restored one, as requested.";
     RESTORE_DONE = "restore.done": "A manual restore has finished.";
-    RESTORE_UNDONE = "restore.undone": "A manual restore failed or was cancelled, and the collections that it created were deleted.";
+    RESTORE_UNDONE = "restore.undone": "A manual restore failed or was cancelled, and was rolled back.";
     RESTORE_FINISHED = "restore.finished": "Disaster recovery has finished, and the cluster can serve.";
     BACKUP_LENT = "set.lent": "This task served a backup file to a Qdrant that is restoring it.";
     BACKUP_NOT_LENT = "set.not_lent": "This task failed to serve a backup file.";

@@ -11,6 +11,9 @@
 )]
 #![warn(unreachable_pub)]
 
+#[cfg(test)]
+mod sweep;
+
 pub mod run;
 
 mod cli;
@@ -35,6 +38,7 @@ pub mod platform;
 
 pub mod store;
 
+mod clock;
 mod log;
 
 pub mod config;

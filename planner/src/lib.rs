@@ -9,6 +9,7 @@
 //! | [`membership`] | one task's bootstrap, join, fencing, quorum recovery and readiness |
 //! | [`repair`] | the controller's repairs to the cluster |
 //! | [`backup`] | when backups are made, verified, deleted and restored |
+//! | [`operations`] | what may start or go on beside what |
 //! | [`shutdown`] | what a task does when it is stopped |
 //! | [`verdict`] | the state of the whole cluster, for operators |
 //! | [`records`] | the types that are stored or sent; no decisions |
@@ -32,6 +33,7 @@ pub mod names;
 pub mod observation;
 pub mod observed;
 pub mod obstacle;
+pub mod operations;
 pub mod records;
 pub mod release;
 pub mod repair;

@@ -66,6 +66,8 @@ mod resuming;
 mod resuming_restores;
 #[path = "backup/retaining.rs"]
 mod retaining;
+#[path = "backup/rolling_back.rs"]
+mod rolling_back;
 #[path = "backup/sample.rs"]
 mod sample;
 #[path = "backup/schedule.rs"]

@@ -90,6 +90,18 @@ impl Client {
         })
     }
 
+    /// Creates a client without an API key that sends everything through `wire`, such as [`Wire::in_process`].
+    #[must_use]
+    pub fn over(wire: Wire, base: BaseUrl, timeout: Duration) -> Self {
+        Self {
+            http: wire.clone(),
+            grpc: wire,
+            base,
+            api_key: None,
+            timeout,
+        }
+    }
+
     /// Returns a clone with a different call timeout. The connect timeout is unchanged.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {

@@ -61,7 +61,22 @@ impl Connections {
 
 /// An HTTP client with a connection pool. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Wire(legacy::Client<Dialer, Full<Bytes>>);
+pub struct Wire(Transport);
+
+#[derive(Debug, Clone)]
+enum Transport {
+    Sockets(Arc<legacy::Client<Dialer, Full<Bytes>>>),
+    InProcess(Arc<dyn Network>),
+}
+
+/// Answers requests without sockets, which paused time does not wait for.
+pub trait Network: std::fmt::Debug + Send + Sync {
+    /// The future is dropped at the request's deadline. `None` counts as a timeout, without waiting for that.
+    fn answer(
+        &self,
+        request: Request<Bytes>,
+    ) -> Pin<Box<dyn Future<Output = Option<Response<Bytes>>> + Send>>;
+}
 
 /// Why no complete response arrived.
 #[derive(Debug, thiserror::Error)]
@@ -134,6 +149,12 @@ impl Wire {
         Ok(Self::dialing(options, &Tls::trusting(roots)?, Plain::Fail))
     }
 
+    /// Creates a client that hands every request to `network`.
+    #[must_use]
+    pub fn in_process(network: Arc<dyn Network>) -> Self {
+        Self(Transport::InProcess(network))
+    }
+
     fn dialing(options: Connections, tls: &Tls, plain: Plain) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
@@ -162,7 +183,7 @@ impl Wire {
             .pool_max_idle_per_host(options.spare)
             .http2_only(options.http2)
             .build(dialer);
-        Self(client)
+        Self(Transport::Sockets(Arc::new(client)))
     }
 
     /// Sends `request` and returns once the headers have arrived. The deadline `within` also covers the body.
@@ -171,12 +192,22 @@ impl Wire {
     /// [`Broken`].
     pub async fn send(&self, request: Request<Bytes>, within: Duration) -> Result<Answer, Broken> {
         let end = Instant::now().checked_add(within);
-        let answer = until(end, self.0.request(request.map(Full::new))).await?;
-        match answer {
-            Ok(response) => Ok(Answer { response, end }),
-            Err(error) if error.is_connect() => Err(Broken::Connect(error)),
-            Err(error) => Err(Broken::Exchange(error)),
-        }
+        let response = match &self.0 {
+            Transport::Sockets(client) => {
+                match until(end, client.request(request.map(Full::new))).await? {
+                    Ok(response) => response.map(Body::Streamed),
+                    Err(error) if error.is_connect() => return Err(Broken::Connect(error)),
+                    Err(error) => return Err(Broken::Exchange(error)),
+                }
+            }
+            Transport::InProcess(network) => {
+                let response = until(end, network.answer(request))
+                    .await?
+                    .ok_or(Broken::Late)?;
+                response.map(|body| Body::Whole(Some(body)))
+            }
+        };
+        Ok(Answer { response, end })
     }
 }
 
@@ -190,8 +221,14 @@ async fn until<T>(end: Option<Instant>, work: impl Future<Output = T>) -> Result
 /// A response whose body has not been read yet.
 #[derive(Debug)]
 pub struct Answer {
-    response: Response<Incoming>,
+    response: Response<Body>,
     end: Option<Instant>,
+}
+
+#[derive(Debug)]
+enum Body {
+    Streamed(Incoming),
+    Whole(Option<Bytes>),
 }
 
 impl Answer {
@@ -228,8 +265,12 @@ impl Answer {
     /// # Errors
     /// [`Broken`].
     pub async fn piece(&mut self) -> Result<Option<Bytes>, Broken> {
+        let body = match self.response.body_mut() {
+            Body::Streamed(body) => body,
+            Body::Whole(body) => return Ok(body.take()),
+        };
         loop {
-            let Some(frame) = until(self.end, self.response.frame()).await? else {
+            let Some(frame) = until(self.end, body.frame()).await? else {
                 return Ok(None);
             };
             // Other frames are trailers, which are ignored.

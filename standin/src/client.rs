@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
+use axum::body::Bytes;
+use axum::http::{Request, StatusCode, request};
+use qdrant_api::wire::{Broken, Connections, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,10 +18,10 @@ use super::settings::Settings;
 pub(crate) enum CallError {
     /// The connection to the peer could not be established.
     #[error("Failed to create timeout channel: {uri}")]
-    Connect { uri: String, source: reqwest::Error },
+    Connect { uri: String },
     /// The response was missing or could not be parsed.
-    #[error("no answer from {uri}: {source}")]
-    Answer { uri: String, source: reqwest::Error },
+    #[error("no answer from {uri}: {why:#}")]
+    Answer { uri: String, why: anyhow::Error },
     /// The peer returned an error.
     #[error("status: {0}")]
     Refused(ApiError),
@@ -34,11 +38,35 @@ impl CallError {
 }
 
 /// Builds the HTTP client for calls to peers, with the given connection timeout.
-pub(crate) fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
-    reqwest::Client::builder()
-        .connect_timeout(connect)
-        .no_proxy()
-        .build()
+pub(crate) type Dial<'a> = &'a (dyn Fn(Duration) -> anyhow::Result<Wire> + Sync);
+
+/// A [`Dial`] for the real network.
+pub(crate) fn over_sockets(connect: Duration) -> anyhow::Result<Wire> {
+    let options = Connections {
+        connect,
+        idle: Duration::from_secs(90),
+        spare: usize::MAX,
+        http2: false,
+    };
+    Ok(Wire::new(options, None)?)
+}
+
+/// Sends a request and reads the whole response.
+pub(crate) async fn exchange(
+    client: &Wire,
+    (mut request, body): (request::Builder, Vec<u8>),
+    key: Option<&String>,
+    timeout: Duration,
+) -> anyhow::Result<(StatusCode, Vec<u8>)> {
+    if let Some(key) = key {
+        request = request.header("api-key", key);
+    }
+    let answer = client
+        .send(request.body(Bytes::from(body))?, timeout)
+        .await?;
+    let status = StatusCode::from_u16(answer.code())?;
+    let body = answer.whole(usize::MAX).await?;
+    Ok((status, body.context("the response is too large")?))
 }
 
 /// Calls a peer, using this node's HTTP client and API key.
@@ -54,44 +82,32 @@ pub(crate) async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
 
 /// Calls a peer before the [`Node`] exists.
 pub(crate) async fn post_with<T: Serialize + ?Sized, R: DeserializeOwned>(
-    client: &reqwest::Client,
+    client: &Wire,
     settings: &Settings,
     uri: &str,
     path: &str,
     body: &T,
     timeout: Duration,
 ) -> Result<R, CallError> {
-    let mut request = client
-        .post(format!("{uri}{path}"))
-        .json(body)
-        .timeout(timeout);
-    if let Some(key) = &settings.api_key {
-        request = request.header("api-key", key);
-    }
-    let answered = |source| CallError::Answer {
-        uri: uri.to_owned(),
-        source,
-    };
-    let response = request.send().await.map_err(|source| {
-        if source.is_connect() {
-            CallError::Connect {
-                uri: uri.to_owned(),
-                source,
-            }
-        } else {
-            answered(source)
+    let failed = |why: anyhow::Error| {
+        let uri = uri.to_owned();
+        match why.downcast_ref() {
+            Some(Broken::Connect(_)) => CallError::Connect { uri },
+            _ => CallError::Answer { uri, why },
         }
-    })?;
-    if response.status().is_success() {
-        return response.json().await.map_err(answered);
+    };
+    let request = Request::post(format!("{uri}{path}")).header("content-type", "application/json");
+    let body = serde_json::to_vec(body).map_err(|why| failed(why.into()))?;
+    let answer = exchange(client, (request, body), settings.api_key.as_ref(), timeout);
+    let (status, body) = answer.await.map_err(failed)?;
+    if status.is_success() {
+        return serde_json::from_slice(&body).map_err(|why| failed(why.into()));
     }
-    let status = response.status().as_u16();
-    let text = response.text().await.map_err(answered)?;
     let unreadable = |_| ApiError {
-        status,
-        message: text.clone(),
+        status: status.as_u16(),
+        message: String::from_utf8_lossy(&body).into_owned(),
     };
     Err(CallError::Refused(
-        serde_json::from_str(&text).unwrap_or_else(unreadable),
+        serde_json::from_slice(&body).unwrap_or_else(unreadable),
     ))
 }

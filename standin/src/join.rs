@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use axum::http::Uri;
+use qdrant_api::wire::Wire;
 use serde::{Deserialize, Serialize};
 
-use super::client::{self, CallError};
+use super::client::{self, CallError, Dial};
 use super::disk::{Disk, Persistent};
 use super::error::ApiError;
 use super::log;
@@ -39,7 +40,7 @@ pub(crate) struct JoinReply {
 /// Prepares the on-disk state for consensus. Contacts the bootstrap peer once, without retries.
 pub(crate) async fn prepare(
     settings: &Settings,
-    client: &reqwest::Client,
+    (client, dial): (&Wire, Dial<'_>),
     disk: &mut Disk,
     state: &mut Persistent,
 ) -> Result<(), Fatal> {
@@ -52,7 +53,9 @@ pub(crate) async fn prepare(
     }
     if let Some(bootstrap) = &settings.bootstrap {
         // The peer id is already on disk, so a failed join is retried with the same id.
-        let reply = ask(settings, bootstrap, id).await.map_err(Fatal::panic)?;
+        let reply = ask(settings, dial, bootstrap, id)
+            .await
+            .map_err(Fatal::panic)?;
         state.peer_address_by_id = reply.all_peers;
         state.first_voter = Some(reply.first_peer_id);
         state.state.conf_state.voters = vec![reply.first_peer_id];
@@ -68,8 +71,8 @@ pub(crate) async fn prepare(
     Ok(())
 }
 
-async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply> {
-    let client = client::new(BOOTSTRAP).map_err(|why| anyhow!("{why}"))?;
+async fn ask(settings: &Settings, dial: Dial<'_>, of: &Uri, id: u64) -> Result<JoinReply> {
+    let client = dial(BOOTSTRAP)?;
     let uri = match &settings.uri {
         Some(uri) => uri.to_string(),
         None => format!("http://{}:{}/", settings.host, settings.p2p_port),
@@ -85,11 +88,7 @@ async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply> {
 }
 
 /// If this peer restarted with a new address, announces that address to a known peer. Failure is fatal.
-async fn move_address(
-    settings: &Settings,
-    client: &reqwest::Client,
-    state: &Persistent,
-) -> Result<(), Fatal> {
+async fn move_address(settings: &Settings, client: &Wire, state: &Persistent) -> Result<(), Fatal> {
     let id = state.this_peer_id;
     let own = state.peer_address_by_id.get(&id);
     let Some(uri) = settings.uri.as_ref().map(Uri::to_string) else {

@@ -15,6 +15,7 @@ mod disk;
 mod error;
 mod fence;
 mod health;
+pub mod in_process;
 mod indexes;
 mod join;
 mod keys;
@@ -99,6 +100,9 @@ pub fn main() -> ExitCode {
 
 /// Prints one log line to stdout in Qdrant's format.
 fn log(level: &str, message: &str) {
+    if in_process::is_in_use() {
+        return;
+    }
     say(&format!(
         "{}  {level} standin: {message}",
         jiff::Timestamp::now()

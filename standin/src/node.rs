@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use qdrant_api::wire::Wire;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ pub(crate) struct Node {
     pub id: u64,
     pub settings: Settings,
     /// The HTTP client for calls to other peers.
-    pub client: reqwest::Client,
+    pub client: Wire,
     /// The points of the local replicas.
     pub shards: Shards,
     /// The index of the last Raft entry that this peer has applied.
@@ -101,7 +102,7 @@ impl Node {
         settings: Settings,
         disk: Disk,
         state: Persistent,
-        client: reqwest::Client,
+        client: Wire,
     ) -> io::Result<Arc<Self>> {
         let id = state.this_peer_id;
         let log = disk.load_log()?;

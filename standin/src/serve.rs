@@ -11,8 +11,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::client::Dial;
 use super::disk::Disk;
 use super::health::Health;
+use super::model::Collection;
 use super::node::{Node, Stopped};
 use super::raft::message::{ConfChange, Payload};
 use super::settings::Settings;
@@ -50,8 +52,15 @@ impl Fatal {
     }
 }
 
-/// Runs the stand-in peer until SIGTERM or SIGINT.
-pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
+/// A peer that has loaded its disk, and has joined if it is new.
+pub(crate) struct Opened {
+    pub node: Arc<Node>,
+    pub joined: bool,
+    /// The collections that it had before it was reinitialized.
+    pub held: BTreeMap<String, Collection>,
+}
+
+pub(crate) async fn open(settings: Settings, dial: Dial<'_>) -> Result<Opened, Fatal> {
     for directory in settings.temporary.iter().filter(|it| it.exists()) {
         let why = |why| {
             format!(
@@ -63,10 +72,10 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     }
     let (mut disk, mut state) =
         Disk::open(&settings.storage, settings.peer_id).map_err(Fatal::settings)?;
-    let client = client::new(CONNECT).map_err(Fatal::settings)?;
+    let client = dial(CONNECT).map_err(Fatal::settings)?;
     let new = state.state.hard_state.term == 0 || settings.reinit;
     let joined = new && settings.bootstrap.is_some();
-    join::prepare(&settings, &client, &mut disk, &mut state).await?;
+    join::prepare(&settings, (&client, dial), &mut disk, &mut state).await?;
     let held = match state.state.hard_state.term {
         0 => disk.load_held().map_err(Fatal::panic)?,
         _ => BTreeMap::new(),
@@ -75,13 +84,16 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     if let Some(Stopped::Failed(why)) = node.read(|inner| inner.stopped.clone()) {
         return Err(Fatal::panic(why));
     }
+    Ok(Opened { node, joined, held })
+}
 
+/// Runs the stand-in peer until SIGTERM or SIGINT.
+pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
+    let Opened { node, joined, held } = open(settings, &client::over_sockets).await?;
     let p2p = bind(&node, node.settings.p2p_port)
         .await
         .map_err(Fatal::panic)?;
-    if node.read(|inner| inner.model.peers.len() <= 1 && inner.raft.is_voter()) {
-        lead_alone(&node);
-    }
+    lead_if_alone(&node);
     let (stop, stopping) = watch::channel(false);
     let internal = tokio::spawn(
         axum::serve(p2p, p2p::router(Arc::clone(&node)))
@@ -107,7 +119,7 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     );
     // The stand-in has no public gRPC API, so accepted connections are closed immediately.
     tokio::spawn(async move { while grpc.accept().await.is_ok() {} });
-    tokio::spawn(tick(Arc::clone(&node)));
+    tokio::spawn(tick(Arc::clone(&node), || true));
     tokio::spawn(reinit::propose_held(Arc::clone(&node), held));
 
     let mut term = signal(SignalKind::terminate()).map_err(Fatal::settings)?;
@@ -143,7 +155,10 @@ async fn wait(mut stopping: watch::Receiver<bool>) {
 
 /// A sole voter elects itself immediately. The first peer then adds itself as a voter to the Raft log (upstream
 /// consensus.rs:590-597, 875-931).
-fn lead_alone(node: &Arc<Node>) {
+pub(crate) fn lead_if_alone(node: &Arc<Node>) {
+    if !node.read(|inner| inner.model.peers.len() <= 1 && inner.raft.is_voter()) {
+        return;
+    }
     node.change(|inner| inner.raft.campaign());
     node.change(|inner| {
         let uri = inner.model.peers.get(&node.id).cloned();
@@ -155,12 +170,15 @@ fn lead_alone(node: &Arc<Node>) {
     });
 }
 
-async fn tick(node: Arc<Node>) {
+pub(crate) async fn tick(node: Arc<Node>, is_running: impl Fn() -> bool) {
     data::abort_own_transfers(&node);
     let mut interval = tokio::time::interval(node.settings.tick);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         interval.tick().await;
+        if !is_running() {
+            continue;
+        }
         node.change(|inner| {
             if inner.stopped.is_none() {
                 inner.raft.tick();

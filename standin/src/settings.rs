@@ -58,6 +58,8 @@ pub(crate) struct Settings {
     pub max_collections: Option<u64>,
     /// Qdrant's recovery mode: if set, no shard is loaded, and requests for points fail with this message.
     pub recovery_mode: Option<String>,
+    /// `QDRANT_EXPECTS_RECOVERY` of the patch `closed-for-restore`.
+    pub expects_recovery: bool,
 }
 
 /// `QDRANT__STORAGE__COLLECTION__…`: defaults for new collections (upstream
@@ -199,6 +201,7 @@ pub(crate) fn parse(
         unpatched: read(env, "STANDIN_UNPATCHED", false)?,
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         recovery_mode: get("QDRANT__STORAGE__RECOVERY_MODE").map(Into::into),
+        expects_recovery: env.contains_key("QDRANT_EXPECTS_RECOVERY"),
         collection: CollectionDefaults {
             shards: optional(env, "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER")?,
             factor: optional(env, "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR")?,

@@ -24,6 +24,7 @@ mod rescue_routes;
 mod restore_routes;
 mod routes;
 mod saved_points_routes;
+mod to_leader;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

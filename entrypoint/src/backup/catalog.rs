@@ -1,7 +1,7 @@
 //! An in-memory catalog of all backups in the store. It keeps only the needed parts of large records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt as _, stream};
@@ -14,6 +14,7 @@ use planner::ids::{StoreId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupPlan, BackupTrigger};
+use tokio::time::Instant;
 
 use super::BackupStore;
 use super::store::MAX_CONCURRENT_READS;

@@ -1,9 +1,10 @@
 //! Tracks the backup or verification that the leader has assigned to this task. The assignment survives a brief loss of
 //! contact with the leader.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::worker::BackupAssignment;
 

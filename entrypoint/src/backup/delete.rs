@@ -5,13 +5,14 @@ use anyhow::{Context, Result, bail};
 use planner::backup::folder::catalog_entry;
 use planner::backup::prune::manual::may_delete_on_request;
 use planner::ids::{StoreId, TaskId};
+use planner::operations::Work;
 use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 
 use super::error::RequestRejection::Conflict;
 use super::pin::read_own_cluster_backup;
-use super::restore_records::is_any_restore_running;
 use super::{BackupStore, now, tombstone};
+use crate::runtime::operations;
 
 /// Checks that the backup may be deleted now.
 pub(crate) async fn ensure_deletable(
@@ -21,7 +22,7 @@ pub(crate) async fn ensure_deletable(
     backup: BackupId,
 ) -> Result<()> {
     let folder = read_own_cluster_backup(store, ours, backup).await?;
-    let is_restoring = is_any_restore_running(qdrant).await;
+    let is_restoring = operations::is_refused(qdrant, Work::DeleteBackup).await;
     let is_restoring = is_restoring.context("cannot tell whether a restore is running")?;
     if let Err(why) = may_delete_on_request(&catalog_entry(&folder, ours, ""), is_restoring) {
         bail!(Conflict(format!("cannot delete backup {backup}: {why}")));

@@ -152,7 +152,7 @@ impl FinalBackup {
         }
         failed.extend(run::failed_replicas(plan, &parts));
         let (manifest, created) = run
-            .store_manifest(plan, &parts, &self.observe().await?)
+            .store_manifest(plan, &parts, self.observe().await?)
             .await?;
         ensure!(
             created == CreateOutcome::OursStored,

@@ -115,8 +115,7 @@ fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &
 
 /// The system time, or `None` if it is before 1970 or too late for a backup id.
 pub(crate) fn now() -> Option<Utc> {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    Utc::from_unix(since.ok()?.as_secs())
+    Utc::from_unix(crate::clock::now().as_second().try_into().ok()?)
 }
 
 /// The backup interval and retention policy, or `None` if backups are disabled.

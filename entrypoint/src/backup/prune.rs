@@ -6,7 +6,7 @@
 //! interrupted writes are removed.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::catalog::{BackupState, CatalogedBackup};
@@ -19,6 +19,7 @@ use planner::ids::{StoreId, TaskId};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupFolderEntry;
 use planner::time::Utc;
+use tokio::time::Instant;
 
 use super::catalog::{BackupCatalog, BackupStage};
 use super::{BackupStore, tombstone};

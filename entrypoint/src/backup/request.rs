@@ -1,13 +1,11 @@
-//! Requests for a manual backup, stored as one record in Qdrant's cluster metadata. Any task accepts a request, and the
-//! leader's backup scheduler picks it up.
-//!
-//! A request that cannot succeed is rejected immediately. The cluster metadata has no compare-and-set, so the record is
-//! read back after writing: of two concurrent requesters, the one whose request was overwritten gets an error.
+//! Requests for a manual backup, stored as one record in Qdrant's cluster metadata. The leader accepts a request, and its
+//! backup scheduler picks it up. A request that cannot succeed is rejected immediately.
 
 use axum::http::StatusCode;
 use planner::backup::request::{BLOCKS_OTHER_REQUESTS_FOR, BackupRequest, age};
 use planner::ids::Token;
 use planner::names::CollectionName;
+use planner::operations::Work;
 use planner::records::FORMAT;
 use planner::records::backup::{BackupScope, Requester};
 use planner::time::Utc;
@@ -18,7 +16,8 @@ use utoipa::ToSchema;
 use super::now;
 use crate::config::{BackupInterval, Config};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
-use crate::runtime::pause;
+use crate::qdrant::probe_commit;
+use crate::runtime::operations::{self, NotAdmitted, Turn};
 
 /// The cluster metadata key that holds the pending request.
 const KEY: MetadataKey<BackupRequestRecord> = MetadataKey::for_operator_request("entrypoint.take");
@@ -77,8 +76,8 @@ pub(crate) enum RequestError {
     Invalid(&'static str),
     #[error("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")]
     BackupsDisabled,
-    #[error("the controller was paused by {owner}: {reason}; run `entrypoint resume` to resume it")]
-    ControllerPaused { owner: String, reason: String },
+    #[error(transparent)]
+    NotAdmitted(#[from] NotAdmitted),
     #[error("there are no collections to back up")]
     NothingToBackUp,
     #[error("collection {0} does not exist")]
@@ -96,7 +95,7 @@ pub(crate) enum RequestError {
     InvalidSystemTime,
     #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// Reading the controller's pause record, or reading or writing the backup request, failed.
+    /// Reading or writing the backup request failed.
     #[error("cannot access the cluster metadata")]
     MetadataAccessFailed(#[from] MetadataError),
 }
@@ -107,13 +106,14 @@ impl RequestError {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
             Self::CollectionNotFound(_) => StatusCode::NOT_FOUND,
             Self::BackupsDisabled
-            | Self::ControllerPaused { .. }
+            | Self::NotAdmitted(NotAdmitted::Refused(_))
             | Self::NothingToBackUp
             | Self::AnotherRequestPending { .. }
             | Self::StoredRequestInvalid(_) => StatusCode::CONFLICT,
-            Self::InvalidSystemTime | Self::Qdrant(_) | Self::MetadataAccessFailed(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::InvalidSystemTime
+            | Self::NotAdmitted(NotAdmitted::Unknown(_))
+            | Self::Qdrant(_)
+            | Self::MetadataAccessFailed(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
@@ -147,6 +147,7 @@ impl BackupRequests {
     pub(crate) async fn submit(
         &self,
         request: BackupRequestBody,
+        turn: &Turn,
     ) -> Result<BackupRequestRecord, RequestError> {
         let by = request.requester.trim();
         if by.is_empty() {
@@ -161,12 +162,7 @@ impl BackupRequests {
             return Err(RequestError::BackupsDisabled);
         }
         let requested_at = now().ok_or(RequestError::InvalidSystemTime)?;
-        if let Some(pause) = pause::read(&self.qdrant).await? {
-            return Err(RequestError::ControllerPaused {
-                owner: pause.requested_by,
-                reason: pause.reason,
-            });
-        }
+        operations::admit(&self.qdrant, Work::Backup, None).await?;
         let collections = self.qdrant.collections().await.map_err(Box::new)?;
         let scope = match request.collection {
             None if collections.is_empty() => return Err(RequestError::NothingToBackUp),
@@ -174,7 +170,6 @@ impl BackupRequests {
             Some(name) if collections.contains(&name.0) => BackupScope::OneCollection(name),
             Some(name) => return Err(RequestError::CollectionNotFound(name)),
         };
-        may_replace(read(&self.qdrant).await?, requested_at)?;
         let record = BackupRequestRecord {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
@@ -182,14 +177,8 @@ impl BackupRequests {
             scope,
             requested_at,
         };
-        KEY.write(&self.qdrant, &record).await?;
-        match read(&self.qdrant).await? {
-            StoredRequest::Pending(other) if other.requester.request_token != record.token => {
-                Err(pending(other))
-            }
-            // The backup scheduler may already have picked up and removed the request.
-            _ => Ok(record),
-        }
+        store(&self.qdrant, &record, turn).await?;
+        Ok(record)
     }
 
     pub(crate) async fn read_pending(&self) -> Result<Option<BackupRequestRecord>, RequestError> {
@@ -205,12 +194,25 @@ impl BackupRequests {
 pub(crate) async fn submit_when_free(
     client: &Client,
     request: BackupRequest,
+    turn: &Turn,
 ) -> Result<(), RequestError> {
-    match may_replace(read(client).await?, request.requested_at) {
-        Ok(()) => Ok(KEY.write(client, &request.into()).await?),
+    match store(client, &request.into(), turn).await {
         Err(RequestError::AnotherRequestPending { .. }) => Ok(()),
-        Err(error) => Err(error),
+        stored => stored,
     }
+}
+
+async fn store(
+    client: &Client,
+    record: &BackupRequestRecord,
+    turn: &Turn,
+) -> Result<(), RequestError> {
+    let _turn = turn.take().await;
+    // An earlier request whose write timed out may still be on its way.
+    let probed = probe_commit(client).await;
+    probed.map_err(|error| MetadataError::from(Box::new(error)))?;
+    may_replace(read(client).await?, record.requested_at)?;
+    Ok(KEY.write(client, record).await?)
 }
 
 fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {

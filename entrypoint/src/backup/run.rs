@@ -102,7 +102,10 @@ impl BackupRun<'_> {
         failed: &FailedReplicas,
         mut seen: Observation,
     ) -> Result<BackupPlan> {
-        let mut order = self.order(backup, catalog, &mut seen).await;
+        let restore = restore_records::account_for_restore(self.client, &mut seen).await?;
+        let mut order = self
+            .order(backup, catalog, &mut seen, restore.partly_restored)
+            .await;
         order.previously_failed_replicas.clone_from(failed);
         match trigger {
             Trigger::Schedule => {}
@@ -128,7 +131,8 @@ impl BackupRun<'_> {
             |why: NoPlanReason| anyhow::Error::msg(why).context(format!("backup {backup}")),
         )?;
         // Check for missing shards before the uploads start, so that no upload is wasted.
-        for collection in plan.collections.iter().filter(|_| self.must_be_complete) {
+        let required = |name| self.must_be_complete && !restore.given_up.contains(name);
+        for collection in plan.collections.iter().filter(|it| required(&it.name)) {
             if let Some(missing) = collection
                 .missing_data
                 .iter()
@@ -183,8 +187,11 @@ impl BackupRun<'_> {
         &self,
         plan: &BackupPlan,
         parts: &[UploadResultRecord],
-        observation: &Observation,
+        mut observation: Observation,
     ) -> Result<(BackupManifest, CreateOutcome), ManifestWriteError> {
+        let restore = restore_records::account_for_restore(self.client, &mut observation).await;
+        let restore =
+            restore.map_err(|error| ManifestWriteError::Transient(error_chain(&error)))?;
         let view = &observation.view;
         let end = ClusterAtBackupEnd {
             view,
@@ -196,11 +203,8 @@ impl BackupRun<'_> {
             NoManifestReason::CollectionsUnreadable(why) => ManifestWriteError::Transient(why),
             why => ManifestWriteError::Permanent(why.to_string()),
         })?;
-        for collection in manifest
-            .collections
-            .iter()
-            .filter(|_| self.must_be_complete)
-        {
+        let required = |name| self.must_be_complete && !restore.given_up.contains(name);
+        for collection in manifest.collections.iter().filter(|it| required(&it.name)) {
             if let Some(missing) = collection
                 .missing_data
                 .iter()
@@ -238,6 +242,7 @@ impl BackupRun<'_> {
         backup: BackupId,
         catalog: &BackupCatalog,
         seen: &mut Observation,
+        collections_being_restored: BTreeSet<CollectionName>,
     ) -> BackupPlanInput {
         let (view, described, provenance) = (
             &mut seen.view,
@@ -253,8 +258,6 @@ impl BackupRun<'_> {
                 error_chain(&error)
             ),
         }
-        let collections_being_restored =
-            restore_records::partly_restored_collections(self.client, described).await;
         for (name, _) in view
             .readable_collections()
             .filter(|(_, collection)| !collection.transfers.is_empty())
@@ -276,7 +279,6 @@ impl BackupRun<'_> {
         let present = all
             .filter(|name| !collections_being_restored.contains(*name))
             .cloned()
-            .chain(restore_records::names_given_up_for_now(self.client).await)
             .collect();
         let mut accepted =
             restore_records::collections_counted_as_deleted(self.client, &provenance.generation)

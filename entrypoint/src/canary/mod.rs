@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use planner::canary::{CanaryInput, CanarySkipReason, may_begin};
+use planner::operations::Work;
 use planner::repair::liveness::Liveness;
 use qdrant_api::Client;
 use tokio::sync::{Mutex, oneshot, watch};
@@ -21,7 +22,7 @@ use crate::config::JobInterval as Pause;
 use crate::qdrant::probe_commit;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::runtime::status::{Outcome, SharedState, Step, StepName};
 use crate::{events, log};
 
@@ -138,7 +139,7 @@ impl Canary {
 
     /// Deletes the collections of interrupted canary runs. Fails if any may remain, which blocks further runs.
     async fn clean(&self) -> Result<()> {
-        pause::ensure_not_paused(&self.client).await?;
+        operations::admit(&self.client, Work::Canary, None).await?;
         leftovers::delete_all_canaries(&self.client)
             .await
             .map_err(|why| {
@@ -217,7 +218,9 @@ impl Canary {
             },
         };
         may_begin(&input)?;
-        input.paused = pause::may_be_paused(&self.client).await;
+        input.paused = operations::admit(&self.client, Work::Canary, None)
+            .await
+            .is_err();
         // If Qdrant's limit on collections cannot be read, run the canary anyway and let it report any failure.
         match self.client.free_collections().await {
             Ok(free) => input.free_collection_slots = free,

@@ -163,14 +163,15 @@ fn describe_cancellation(job: &RestoreJob) -> String {
     if !job.keeps_names || replaced.is_empty() || job.undo_backup == Some(UndoBackup::Pending) {
         return line;
     }
-    let way_back = match job.undo_backup {
-        Some(UndoBackup::Made(undo)) => {
-            format!("if so, run `entrypoint restore --backup {undo} --collection NAME`")
-        }
-        _ => "no undo backup was made".to_owned(),
-    };
     let replaced = replaced.join(", ");
-    format!("{line}; the restore may already have DELETED {replaced}: {way_back}")
+    match job.undo_backup {
+        Some(UndoBackup::Made(undo)) => format!(
+            "{line}; if it has deleted {replaced}, that comes back from undo backup {undo}, and clients get 503 until then"
+        ),
+        _ => format!(
+            "{line}; the restore may already have DELETED {replaced}, which it cannot bring back"
+        ),
+    }
 }
 
 fn describe_decision(decision: &OperatorRestoreDecision, dry_run: bool) -> String {
@@ -303,12 +304,14 @@ mod tests {
             undo_backup: Some(UndoBackup::Made(undo)),
             until: None,
         };
-        let warning = "DELETED notes: if so, run `entrypoint restore --backup 20260301T000000Z";
-        assert!(describe_cancellation(&job).contains(warning));
+        let way_back = "deleted notes, that comes back from undo backup 20260301T000000Z";
+        assert!(describe_cancellation(&job).contains(way_back));
+        job.undo_backup = None;
+        assert!(describe_cancellation(&job).contains("DELETED notes"));
         job.keeps_names = false;
-        assert!(!describe_cancellation(&job).contains("DELETED"));
+        assert!(!describe_cancellation(&job).contains("notes"));
         (job.keeps_names, job.undo_backup) = (true, Some(UndoBackup::Pending));
-        assert!(!describe_cancellation(&job).contains("DELETED"));
+        assert!(!describe_cancellation(&job).contains("notes"));
     }
 
     #[test]

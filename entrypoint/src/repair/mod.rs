@@ -488,7 +488,7 @@ impl Controller {
         let cluster = cluster.map(Arc::new);
         self.findings.shared_state.send_modify(|shared_state| {
             shared_state.signals.controller = ControllerSignals {
-                planned_at: Some(Instant::now()),
+                planned_at: Some(tokio::time::Instant::now()),
                 is_idle: idle,
                 is_fully_replicated: complete,
                 cluster: cluster.clone(),

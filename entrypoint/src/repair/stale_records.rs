@@ -14,6 +14,7 @@ use planner::membership::stale_records::{
     may_stop_task,
 };
 use planner::observed::Observed;
+use planner::operations::Work;
 use planner::records::HeartbeatRecord;
 use qdrant_api::{Client, Cluster};
 
@@ -26,7 +27,7 @@ use crate::platform::discovery::{
 };
 use crate::qdrant::{metadata, probe_commit};
 use crate::runtime::leader::{LeaderJob, NextStep};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::store::records::StoreRecords;
 
 /// The maximum number of stale records handled in one sweep.
@@ -94,10 +95,8 @@ impl StaleRecordRemover {
         let expired = self.loss_timeout * RETENTION_IN_LOSS_TIMEOUTS;
         stale.retain(|(task, _, stale_for)| *stale_for >= expired || self.ecs_for(task).is_some());
         stale.truncate(MAX_PER_SWEEP);
-        if stale.is_empty()
-            || self.mode != RepairMode::Execute
-            || pause::may_be_paused(&self.client).await
-        {
+        let admission = operations::admit(&self.client, Work::ForgetTasks, Some(self.mode));
+        if stale.is_empty() || admission.await.is_err() {
             return;
         }
         let commits = unknown_on_error(probe_commit(&self.client).await.map(|()| true));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use planner::backup::restore::disaster_recovery::{self, ReplicaHolders};
 use planner::backup::restore::replicas;
@@ -14,6 +14,7 @@ use planner::records::backup::{CollectionDescription, Sharding};
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::APPLY_SECS;
 use super::batch::{Batch, CollectionToRestore};
@@ -369,6 +370,12 @@ impl CollectionRestore<'_> {
                 before = None;
             }
             self.context.wait_for_next_reconcile().await?;
+            // Placement can take minutes, which a cancellation must not wait for.
+            retry_briefly(|| {
+                self.context
+                    .ensure_same_term_and_record(self.record_at_step_start)
+            })
+            .await?;
         }
     }
 

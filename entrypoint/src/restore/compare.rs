@@ -1,12 +1,13 @@
 //! Checks that the loaded replicas of a collection are Active, have not moved, and hold the same number of points.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use planner::backup::restore::disaster_recovery::{self, PointCountCheck, ReplicaHolders};
 use planner::backup::restore::replicas;
 use planner::repair::cluster_view::ClusterView;
+use tokio::time::Instant;
 
 use super::collection::{CollectionRestore, PLACEMENT_TIMEOUT};
 use super::outcome::{StepError, StepResult, transient};

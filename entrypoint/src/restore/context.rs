@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use planner::backup::restore::disaster_recovery::CollectionUuids;
@@ -19,6 +19,7 @@ use qdrant_api::{Client, Cluster, ClusterInfo, CollectionIdentity};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::outcome::{StepError, StepResult, transient};
 use super::sources::RestoreSources;
@@ -29,6 +30,7 @@ use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
 use crate::qdrant::probe_commit;
 use crate::runtime::leader::Leadership;
+use crate::runtime::operations::Turn;
 use crate::runtime::status::SharedState;
 
 /// Qdrant serves one telemetry request at a time, and its metrics endpoint can block the queue for up to a minute
@@ -109,6 +111,10 @@ impl RestoreContext {
         Ok(StoreAndGeneration { store, generation })
     }
 
+    pub(super) fn turn(&self) -> Turn {
+        self.shared_state.borrow().signals.turn.clone()
+    }
+
     pub(super) fn mark_not_resumable(&self, uuid: &str) {
         let mut unusable = self
             .non_resumable_uuids
@@ -179,6 +185,7 @@ impl RestoreContext {
         after: &impl Serialize,
     ) -> StepResult<()> {
         let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
+        let _turn = self.turn().take().await;
         match self.ensure_same_term_and_record(before).await {
             // An earlier attempt succeeded, but its response was lost.
             Err(StepError::StateChangedConcurrently(_))

@@ -4,7 +4,7 @@
 //! Qdrant's cluster metadata, so the next leader resumes where this one stops.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
@@ -22,6 +22,7 @@ use planner::records::{
     RestoreProgress,
 };
 use planner::repair::cluster_view::ClusterView;
+use tokio::time::Instant;
 
 use super::aliases_and_quotas::restore_quotas;
 use super::batch::{BatchOutcome, CollectionToRestore};

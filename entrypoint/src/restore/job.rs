@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use planner::backup::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
 use planner::backup::restore::job::{self, JobStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
@@ -29,7 +30,7 @@ impl RestoreRecord for RestoreJob {
             JobStep::RestoreCollections(names) => restore.restore_collections(&names).await,
             JobStep::RecheckRestoredCollections => restore.check().await,
             JobStep::AssignAliases => restore.assign_aliases().await,
-            JobStep::RollBack(names, why) => restore.undo(&names, &why).await,
+            JobStep::RollBack(names, why) => restore.roll_back(&names, &why).await,
         }
     }
 
@@ -61,7 +62,7 @@ impl RestoreRecord for RestoreJob {
                 self.source_store_message_suffix()
             ),
         );
-        let given_up = after.state != RestoreJobState::Running;
+        let given_up = after.times_found_corrupt >= MAX_CORRUPT_BACKUP_ATTEMPTS;
         (after, given_up)
     }
 
@@ -76,16 +77,11 @@ impl RestoreRecord for RestoreJob {
 }
 
 impl Restore<'_, RestoreJob> {
-    pub(super) async fn abort(&self, why: String) -> StepResult<()> {
-        let undoing = job::with_job_state(&self.record, RestoreJobState::RollingBack(why));
-        self.write_record(&undoing).await
-    }
-
     /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
     async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
         let (in_use, mut after) = (self.names_in_use().await?, self.record.clone());
         for name in names {
-            if in_use.contains(name) && self.gives_up_its_name_for(name).is_none() {
+            if in_use.contains(name) && self.record.gives_up_its_name_for(name).is_none() {
                 return self
                     .abort(format!("a collection or alias named {name} now exists"))
                     .await;
@@ -149,17 +145,22 @@ impl Restore<'_, RestoreJob> {
     }
 
     /// Deletes the collection if it exists and this job created it.
-    async fn delete_own(&self, name: &CollectionName) -> StepResult<Deletion> {
-        self.ensure_not_loading(name).await?;
-        let Some(identity) = self.identity(name).await? else {
-            return Ok(Deletion::Gone);
-        };
-        if let Err(why) =
-            job::may_delete_own_collection(&self.record, name, mark(&identity).as_ref())
-        {
-            return Ok(Deletion::Foreign(format!(
-                "refusing to delete collection {name}: {why}"
-            )));
+    pub(super) async fn delete_own(&self, name: &CollectionName) -> StepResult<Deletion> {
+        // Loads are awaited only for the job's own collection, and a client may replace that meanwhile.
+        for awaits_loads in [false, true] {
+            if awaits_loads {
+                self.ensure_not_loading(name).await?;
+            }
+            let Some(identity) = self.identity(name).await? else {
+                return Ok(Deletion::Gone);
+            };
+            if let Err(why) =
+                job::may_delete_own_collection(&self.record, name, mark(&identity).as_ref())
+            {
+                return Ok(Deletion::Foreign(format!(
+                    "refusing to delete collection {name}: {why}"
+                )));
+            }
         }
         self.drop_collection(name).await?;
         tracing::info!(
@@ -212,36 +213,6 @@ impl Restore<'_, RestoreJob> {
         )?)
     }
 
-    /// Deletes the job's collections and marks the job as failed.
-    async fn undo(&self, names: &[CollectionName], why: &str) -> StepResult<()> {
-        self.withdraw_undo_backup().await?;
-        for name in names {
-            if let Deletion::Foreign(kept) = self.delete_own(name).await? {
-                tracing::warn!(event = events::RESTORE_WAITS, "{kept}");
-            }
-        }
-        let in_use = self.names_in_use().await?;
-        let replaced = names.iter().filter_map(|it| self.gives_up_its_name_for(it));
-        let deleted = replaced.filter(|old| !in_use.contains(*old));
-        let deleted: Vec<_> = deleted.map(ToString::to_string).collect();
-        let why = match deleted.is_empty() {
-            true => why.to_owned(),
-            false => format!(
-                "{why}; the restore had already DELETED {}{}",
-                deleted.join(", "),
-                self.way_back()
-            ),
-        };
-        let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.clone()));
-        self.write_record(&failed).await?;
-        tracing::warn!(
-            event = events::RESTORE_UNDONE,
-            by = self.record.requested_by,
-            "Rolled back the manual restore: {why}"
-        );
-        Ok(())
-    }
-
     /// The end of a message about deleted collections, which names their undo backup.
     pub(super) fn way_back(&self) -> String {
         match self.record.undo_backup {
@@ -254,7 +225,7 @@ impl Restore<'_, RestoreJob> {
 pub(super) enum Deletion {
     /// The collection was deleted or did not exist.
     Gone,
-    /// The collection was kept, because the job does not own it. Holds the reason.
+    /// The collection was kept, because the job may not delete it. Holds the reason.
     Foreign(String),
 }
 

@@ -2,6 +2,7 @@
 //! and assign the aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use planner::backup::restore::{job, protection};
 use planner::names::CollectionName;
@@ -15,6 +16,9 @@ use super::driver::Restore;
 use super::job::{Deletion, mark};
 use super::outcome::{StepError, StepResult, qdrant_error, transient};
 use crate::events;
+
+/// How long a restore that keeps names waits for a peer. One that has died is confirmed dead sooner.
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why the aliases are not assigned.
 enum NamingError {
@@ -53,15 +57,25 @@ impl Restore<'_, RestoreJob> {
             .collect())
     }
 
-    /// The existing collection that is deleted before `name` is restored, if there is one.
-    pub(super) fn gives_up_its_name_for(&self, name: &CollectionName) -> Option<&CollectionName> {
-        let piece = self.record.collections.get(name)?;
-        (self.record.keeps_names && piece.replaces()).then(|| piece.existing_name())
+    /// Waits until every peer responds or is dead. Returns the reason once that has taken too long.
+    async fn unresponsive_peer(&self) -> StepResult<Option<String>> {
+        let view = self
+            .context
+            .read_cluster(&self.store_and_generation)
+            .await?;
+        match protection::check_peers_respond(&view) {
+            Ok(()) => Ok(None),
+            Err(why) if self.since_last_successful_step > PEER_TIMEOUT => Ok(Some(why.into())),
+            Err(why) => Err(why.into()),
+        }
     }
 
     /// Closes the collections that give up their names. They are deleted before their replacements are loaded, so those
     /// files are verified first.
     pub(super) async fn close_replaced(&self) -> StepResult<()> {
+        if let Some(why) = self.unresponsive_peer().await? {
+            return self.abort(why).await;
+        }
         let mut manifest = match self.source_manifest().await? {
             BackupLookup::Usable(manifest) => manifest,
             BackupLookup::Unusable(why) => return self.abort(why).await,
@@ -79,7 +93,7 @@ impl Restore<'_, RestoreJob> {
 
     /// Deletes the collection that gives up its name for `name`. A previous step may already have deleted it.
     pub(super) async fn delete_for_its_name(&self, name: &CollectionName) -> StepResult<Deletion> {
-        let Some(old) = self.gives_up_its_name_for(name) else {
+        let Some(old) = self.record.gives_up_its_name_for(name) else {
             return Ok(Deletion::Gone);
         };
         let identity = self.identity(old).await?;
@@ -90,6 +104,9 @@ impl Restore<'_, RestoreJob> {
         let uuid = identity.uuid.unwrap_or_default();
         if let Err(why) = protection::may_delete_for_its_name(&self.record, name, &uuid) {
             let why = format!("refusing to delete collection {old}: {why}");
+            return Ok(Deletion::Foreign(why));
+        }
+        if let Some(why) = self.unresponsive_peer().await? {
             return Ok(Deletion::Foreign(why));
         }
         self.drop_collection(old).await?;
@@ -104,6 +121,7 @@ impl Restore<'_, RestoreJob> {
     /// Assigns the aliases and ends the job.
     pub(super) async fn assign_aliases(&self) -> StepResult<()> {
         let state = match self.name_collections().await {
+            Ok(()) if self.record.restores_undo_backup() => return self.end_undone().await,
             Ok(()) => RestoreJobState::Finished,
             Err(NamingError::Step(error)) => return Err(error),
             Err(NamingError::Permanent(why)) => {

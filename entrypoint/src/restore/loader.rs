@@ -214,12 +214,7 @@ mod tests {
     async fn loader() -> (ReplicaLoader, mpsc::Sender<StatusCode>, Arc<AtomicUsize>) {
         let (end, ends) = mpsc::channel(4);
         let (ends, calls) = (Arc::new(Mutex::new(ends)), Arc::new(AtomicUsize::new(0)));
-        let cluster = json!({"status": "ok", "result": {
-            "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
-            "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
-            "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
-            "message_send_failures": {},
-        }});
+        let cluster = json!({"status": "ok", "result": crate::api::control_port::tests::leader()});
         let counter = calls.clone();
         let recover = move || async move {
             counter.fetch_add(1, Ordering::Relaxed);

@@ -3,13 +3,14 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | [`request`] | on any task: checks an operator's request and stores it in the cluster metadata |
+//! | [`request`] | checks an operator's request and stores it in the cluster metadata |
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`disaster_recovery`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
 //! | [`stored_choice`] | adopts the backup that an operator chose before the cluster formed |
 //! | [`job`] | the steps of a manual restore |
 //! | [`job_names`] | its steps that delete replaced collections and assign aliases |
+//! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
@@ -47,6 +48,7 @@ mod progress;
 mod replay;
 pub mod request;
 mod retry;
+mod rollback;
 pub(crate) mod serve_file;
 pub(crate) mod serve_other_store;
 pub(crate) mod sources;
@@ -55,12 +57,14 @@ mod stored_choice;
 pub(crate) mod tests;
 mod undo_backup;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
+use planner::operations::Work;
 use planner::records::RESTORE_JOB_METADATA_KEY;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use self::context::{RecordAtStepStart, RestoreContext};
 use self::driver::Restore;
@@ -73,7 +77,7 @@ use crate::events;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata;
 use crate::runtime::leader::{LeaderJob, Leadership, NextStep};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::runtime::status::SharedState;
 
 /// The delay before a retry, and the polling interval while no restore is running.
@@ -177,10 +181,10 @@ impl Restorer {
                 job
             }
         };
-        if self.mode == RepairMode::DryRun {
-            bail!("the restore is on hold because ENTRYPOINT_REPAIR is dry-run");
-        }
-        pause::ensure_not_paused(&self.context.client).await?;
+        let work = job
+            .as_ref()
+            .map_or(Work::Restore, |(_, job)| Work::of_job(job));
+        operations::admit(&self.context.client, work, Some(self.mode)).await?;
         let (context, scope, stalled) = (
             &self.context,
             self.context.store_and_generation()?,

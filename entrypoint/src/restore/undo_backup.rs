@@ -1,7 +1,5 @@
 //! Backs up the collections that a manual restore replaces, through an ordinary request to the backup scheduler.
 
-use std::time::Instant;
-
 use anyhow::Context;
 use planner::backup::create::resume::MAX_BACKUP_DURATION;
 use planner::backup::folder::RecordRead;
@@ -9,6 +7,7 @@ use planner::backup::restore::undo;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{RestoreJob, UndoBackup};
+use tokio::time::Instant;
 
 use super::STALL_TIMEOUT;
 use super::driver::Restore;
@@ -99,7 +98,8 @@ impl Restore<'_, RestoreJob> {
                 let token = &wanted.requester.request_token;
                 backup = backup_for_request(store, token, self.record.requested_at).await?;
                 if backup.is_none() {
-                    let queued = request::submit_when_free(&context.client, wanted).await;
+                    let queued =
+                        request::submit_when_free(&context.client, wanted, &context.turn()).await;
                     queued.map_err(|error| transient(&error))?;
                 }
             }

@@ -11,6 +11,7 @@ use planner::repair::cluster_view::Pause;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
+use crate::clock;
 use crate::log::printable::truncated_line;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
@@ -63,7 +64,7 @@ pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, 
             "a pause must last between one second and seven days",
         ));
     }
-    let until = Timestamp::now()
+    let until = clock::now()
         .checked_add(Duration::from_secs(request.seconds))
         .map_err(|_| PauseError::Invalid("the end of the pause is out of range"))?;
     let record = Record {
@@ -83,25 +84,7 @@ pub(crate) async fn resume(client: &Client) -> Result<(), PauseError> {
 
 /// Returns the pause in effect. An invalid record counts as a pause, because an operator probably intended one.
 pub(crate) async fn read(client: &Client) -> Result<Option<Pause>, MetadataError> {
-    in_force(KEY.read(client).await, Timestamp::now())
-}
-
-/// Whether the controller is paused. Also true if the pause cannot be read from Qdrant.
-pub(crate) async fn may_be_paused(client: &Client) -> bool {
-    !matches!(read(client).await, Ok(None))
-}
-
-/// Fails if the controller is paused, or if the pause cannot be read.
-pub(crate) async fn ensure_not_paused(client: &Client) -> anyhow::Result<()> {
-    match read(client).await? {
-        Some(Pause {
-            requested_by,
-            reason,
-        }) => {
-            anyhow::bail!("the controller is paused by {requested_by}: {reason}")
-        }
-        None => Ok(()),
-    }
+    in_force(KEY.read(client).await, clock::now())
 }
 
 /// Whether the pause ends by itself. One with an invalid record does not.

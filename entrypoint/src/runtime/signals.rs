@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use planner::names::{CollectionName, ShardRef};
 use planner::repair::missing_writes::ReplicaComparisonResult;
 use planner::time::Utc;
+use tokio::time::Instant;
 
 use super::cluster::ClusterAtPlanning;
+use super::operations::Turn;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InterJobSignals {
@@ -22,6 +23,8 @@ pub(crate) struct InterJobSignals {
     /// Since when the write log has needed a new backup as its base.
     pub write_log_needs_backup_since: Option<Utc>,
     pub comparisons: ComparisonResultQueue,
+    /// Shared with the control port, and never reset.
+    pub turn: Turn,
 }
 
 /// The controller's latest repair plan.

@@ -145,6 +145,7 @@ impl StepWatchdog {
         &self,
         event: impl Future<Output = T>,
     ) -> Result<T, HungCall> {
+        let event = from_thread(event);
         tokio::pin!(event);
         loop {
             let left = self
@@ -159,6 +160,15 @@ impl StepWatchdog {
             }
         }
     }
+}
+
+/// Awaits what a job's thread is about to deliver. A simulation blocks for it, because paused time would run ahead.
+pub(super) async fn from_thread<T>(event: impl Future<Output = T>) -> T {
+    #[cfg(test)]
+    if crate::clock::simulated::now().is_some() {
+        return futures::executor::block_on(tokio::task::coop::unconstrained(event));
+    }
+    event.await
 }
 
 /// A started job. Dropping it discards the result but does not cancel the work.

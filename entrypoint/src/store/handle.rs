@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::blocking::{Call, Pool};
+use super::blocking::{Call, Pool, from_thread};
 use super::{CreateOutcome, Key, Op, Prefix, Store, StoreError};
 
 /// A cheap-to-clone, async view of a [`Store`] in which every call ends within the deadline.
@@ -202,7 +202,7 @@ impl<T> PendingWrite<T> {
 
     /// Waits up to `limit` for the write to complete, and returns its result or error.
     pub(crate) async fn wait(mut self, limit: Duration) -> Result<WriteState<T>, StoreError> {
-        match timeout(limit, &mut self.answer).await {
+        match timeout(limit, from_thread(&mut self.answer)).await {
             Ok(Ok(result)) => result.map(WriteState::Written),
             Ok(Err(_)) => Err(self.call.panic_error()),
             Err(_) => Ok(WriteState::Pending(self)),

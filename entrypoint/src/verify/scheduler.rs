@@ -18,6 +18,7 @@ use planner::backup::verify::scheduler::{
 };
 use planner::backup::verify::suspects::SuspectBackups;
 use planner::backup::verify::test_restores::TestRestoreHistory;
+use planner::operations::Work;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::time::Utc;
@@ -27,11 +28,11 @@ use tokio::sync::watch as channel;
 use super::before_restore::{AwaitedTestRestore, backup_awaiting_test_restore};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::wait_log::WaitReasonLog;
-use crate::backup::{BackupStore, cluster_view, now, restore_records};
+use crate::backup::{BackupStore, cluster_view, now};
 use crate::events;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::runtime::status::{SharedState, VerificationStatus};
 
 /// The bounds of the interval at which a verification's progress is polled.
@@ -158,10 +159,7 @@ impl VerificationScheduler {
         leader: &LeaderContext,
         awaited: Option<AwaitedTestRestore>,
     ) -> Result<()> {
-        if restore_records::is_manual_restore_running(&self.client).await? {
-            // The manual restore needs the memory and disk space that verification would use.
-            bail!("backup verification is suspended while a manual restore is running");
-        }
+        operations::admit(&self.client, Work::PlanVerification, None).await?;
         let listed = self.backup_store.list_backup_ids().await?;
         if listed.is_empty() {
             // There are no backups, so clear the verification alarms: an operator may have deleted the affected
@@ -218,7 +216,7 @@ impl VerificationScheduler {
             }
             return Ok(());
         };
-        pause::ensure_not_paused(&self.client).await?;
+        operations::admit(&self.client, Work::Verification, None).await?;
         // Since the catalog was loaded, the backup may have been deleted, or verified under a former leader.
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())

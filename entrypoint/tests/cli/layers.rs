@@ -3,7 +3,8 @@
 use std::path::Path;
 
 /// The layers, highest first. Modules in the same layer must not import each other.
-const LAYERS: [&[&str]; 12] = [
+const LAYERS: [&[&str]; 13] = [
+    &["sweep"],
     &["run"],
     &["cli"],
     &["api"],
@@ -14,7 +15,7 @@ const LAYERS: [&[&str]; 12] = [
     &["qdrant"],
     &["platform"],
     &["store"],
-    &["log"],
+    &["clock", "log"],
     &["config", "events"],
 ];
 

@@ -163,12 +163,13 @@ pub enum RestoreJobState {
     /// Aliases are being assigned. From this phase on, the restored collections are never deleted.
     #[serde(rename = "naming")]
     AssigningAliases,
-    /// The job is being rolled back. Holds the reason.
+    /// The job is being rolled back. Holds the reason. If it has deleted collections for their names, it then restores
+    /// its undo backup: `set` names that, and `pieces` has only those collections.
     #[serde(rename = "undoing")]
     RollingBack(String),
     /// The job succeeded.
     Finished,
-    /// The job failed. Holds the reason. Its collections are deleted, unless it was canceled while assigning aliases.
+    /// The job failed. Holds the reason. Its collections are deleted, unless it failed while assigning aliases.
     Failed(String),
 }
 
@@ -179,6 +180,18 @@ impl RestoreJob {
             self.state,
             RestoreJobState::Finished | RestoreJobState::Failed(_)
         )
+    }
+
+    /// Whether the rollback has gone on to restore the undo backup.
+    pub fn restores_undo_backup(&self) -> bool {
+        self.undo_backup == Some(UndoBackup::Made(self.backup))
+            && matches!(self.state, RestoreJobState::RollingBack(_))
+    }
+
+    /// The existing collection that is deleted before `name` is restored, if there is one.
+    pub fn gives_up_its_name_for(&self, name: &CollectionName) -> Option<&CollectionName> {
+        let piece = self.collections.get(name)?;
+        (self.keeps_names && piece.replaces()).then(|| piece.existing_name())
     }
 
     /// The text that follows the backup's id in messages: ` in URL` for another cluster's store, otherwise empty.

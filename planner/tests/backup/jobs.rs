@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use planner::backup::restore::job::{
     CollectionDeletionRefusal, JobStep, collections_to_restore_again, may_delete_own_collection,
     may_replace_collection, next_job_step, with_backup_corrupt, with_collection_state,
-    with_job_cancelled, with_job_state,
+    with_job_state,
 };
+use planner::backup::restore::rollback::{CancelRefusal, with_job_cancelled};
 use planner::ids::Token;
 use planner::names::ShardId;
 use planner::records::{
@@ -279,21 +280,26 @@ fn the_second_corruption_rolls_the_job_back() {
 #[test]
 fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
     let begun = with_collection_state(&job(), &name("articles-2"), JobCollectionState::Restoring);
-    let off = with_job_cancelled(&begun, "ops").unwrap();
+    let off = with_job_cancelled(&begun, "ops", false).unwrap();
     assert!(matches!(next_job_step(&off), JobStep::RollBack(names, why)
         if names == [name("articles-2")] && why.contains("ops")));
-    let naming = with_job_cancelled(
-        &with_job_state(&all_made(), RestoreJobState::AssigningAliases),
-        "ops",
-    )
-    .unwrap();
+    let naming = with_job_state(&all_made(), RestoreJobState::AssigningAliases);
+    assert_eq!(
+        with_job_cancelled(&naming, "ops", false),
+        Err(CancelRefusal::SwitchesNames)
+    );
+    // An operator can still end one that is stuck.
+    let naming = with_job_cancelled(&naming, "ops", true).unwrap();
     assert_eq!(next_job_step(&naming), JobStep::Ended);
     assert!(may_delete_own_collection(&naming, &name("notes-2"), ours().as_ref()).is_err());
     for over in [
         RestoreJobState::Finished,
         RestoreJobState::Failed("why".to_owned()),
     ] {
-        assert!(with_job_cancelled(&with_job_state(&job(), over), "ops").is_err());
+        assert_eq!(
+            with_job_cancelled(&with_job_state(&job(), over), "ops", true),
+            Err(CancelRefusal::HasEnded)
+        );
     }
 }
 

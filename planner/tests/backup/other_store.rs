@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::job::{with_job_cancelled, with_job_state};
+use planner::backup::restore::job::with_job_state;
 use planner::backup::restore::other_store::{
     ensure_supported_by_all_tasks, own_backup_in_use, restorable_manifest, source_store_in_use,
     store_to_serve_files_from, validate_source_store,
@@ -12,6 +12,7 @@ use planner::backup::restore::other_store::{
 use planner::backup::restore::request::{
     ExistingCollections, Refusal, RestoreRequest, plan_job_collections,
 };
+use planner::backup::restore::rollback::with_job_cancelled;
 use planner::ids::Token;
 use planner::records::backup::{ManifestCollection, Tombstone};
 use planner::records::{FORMAT, NameTakeover, RestoreJob, RestoreJobState, SourceStore};
@@ -68,7 +69,7 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
     let named = Some(json!({"url": URL, "cluster": source().store_id}));
     let naming = with_job_state(&job(), RestoreJobState::AssigningAliases);
-    let undoing = with_job_cancelled(&job(), "operator").unwrap();
+    let undoing = with_job_cancelled(&job(), "operator", false).unwrap();
     for unfinished in [&job(), &naming, &undoing] {
         assert_eq!(from(unfinished), named);
     }
@@ -76,7 +77,7 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
         own_job(),
         with_job_state(&naming, RestoreJobState::Finished),
         with_job_state(&undoing, RestoreJobState::Failed("why".to_owned())),
-        with_job_cancelled(&naming, "operator").unwrap(),
+        with_job_cancelled(&naming, "operator", true).unwrap(),
     ] {
         assert_eq!(from(&readable), None);
     }
@@ -150,7 +151,7 @@ fn files_are_served_only_for_the_running_job_and_its_backup() {
     for not_reading in [
         own_job(),
         with_job_state(&job, RestoreJobState::AssigningAliases),
-        with_job_cancelled(&job, "operator").unwrap(),
+        with_job_cancelled(&job, "operator", false).unwrap(),
         with_job_state(&job, RestoreJobState::Finished),
     ] {
         assert_eq!(source_store_in_use(&not_reading), None);

@@ -34,7 +34,7 @@ fn backup_of(collection: &str, aliases: &[&str]) -> BackupManifest {
 }
 
 /// A cluster with one collection, whose uuid is `old`, and these aliases of it.
-fn cluster_with(collection: &str, aliases: &[&str]) -> ExistingCollections {
+pub(crate) fn cluster_with(collection: &str, aliases: &[&str]) -> ExistingCollections {
     ExistingCollections {
         uuids: [(name(collection), Some("old".to_owned()))].into(),
         aliases: aliases
@@ -84,7 +84,7 @@ fn plan(
     with_protections(job, request, existing.support, are_backups_enabled)
 }
 
-fn replacing(keep_name: bool) -> RestoreJob {
+pub(crate) fn replacing(keep_name: bool) -> RestoreJob {
     let existing = cluster_with("notes", &["live"]);
     plan(
         &replace(keep_name),

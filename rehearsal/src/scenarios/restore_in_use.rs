@@ -66,7 +66,10 @@ fn setup(setup: &mut Setup) {
 
 fn cancelling(cancelling: &mut Setup) {
     setup(cancelling);
-    cancelling.allowed.events.push("restore.undone");
+    cancelling
+        .allowed
+        .events
+        .extend(["restore.undone", "steward.paused"]);
 }
 
 fn waiting(waiting: &mut Setup) {
@@ -251,17 +254,36 @@ async fn expiry(world: &World) -> Result<(), Failure> {
     expect("the other backups are kept", are_kept, left)
 }
 
-/// The operator cancels after the collection has given up its name, and is told the way back.
+/// The operator pauses and cancels after the collection has given up its name. The undo backup brings it back.
 async fn cancelled(world: &World) -> Result<(), Failure> {
     begin(world).await?;
-    let job = ask(world, &request(true, true)).await?;
-    let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
-    restores::call_off(&controller, "rehearsal").await?;
-    let state = ended(world, &job).await?.state;
-    let way_back = format!("DELETED {NAME}; backup {}", undo_backup(world)?);
-    let is_told = matches!(&state, RestoreJobState::Failed(why) if why.contains(&way_back));
-    expect("the failure names the undo backup", is_told, state)?;
-    former_ids(world).await.map(drop)
+    let application = Application::new(NAME)?;
+    let restore = async {
+        let job = ask(world, &request(true, true)).await?;
+        let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
+        restores::call_off(&controller, "rehearsal").await?;
+        command(
+            &controller,
+            &["pause", "--reason", "a mistake", "--for", "1h"],
+        )
+        .await?;
+        let state = ended(world, &job).await?.state;
+        command(&controller, &["resume"]).await?;
+        let way_back = format!("{NAME} is back, from undo backup {}", undo_backup(world)?);
+        let is_told = matches!(&state, RestoreJobState::Failed(why) if why.contains(&way_back));
+        expect("the failure names the undo backup", is_told, state)
+    };
+    application.during(world, restore).await?;
+    never_missed(&application)?;
+    has_its_own_name(world).await?;
+    let host = world.leader()?.address.to_string();
+    let ids = Direct::new()?.ids(&host, ALIAS).await?;
+    let missing: Vec<_> = IN_BACKUP
+        .chain(AFTER_BACKUP)
+        .filter(|id| !ids.contains(id))
+        .collect();
+    expect("the former points are back", missing.is_empty(), missing)?;
+    lost_nothing(&application, &ids)
 }
 
 /// The application uses the alias, which disaster recovery creates last.

@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use message::{Body, ConfChange, Entry, Message};
 use progress::Progress;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 const ELECTION_TICKS: std::ops::Range<u64> = 20..40;
@@ -59,6 +61,8 @@ pub(crate) struct Raft {
     pending_conf: u64,
     elapsed: u64,
     timeout: u64,
+    /// Seeded with the id, so that elections among peers with fixed ids repeat.
+    timeouts: StdRng,
     heartbeat_elapsed: u64,
     out: Vec<(u64, Message)>,
     unsaved: Option<u64>,
@@ -92,6 +96,7 @@ impl Raft {
             pending_conf: 0,
             elapsed: 0,
             timeout: 0,
+            timeouts: StdRng::seed_from_u64(id),
             heartbeat_elapsed: 0,
             out: Vec::new(),
             unsaved: None,
@@ -272,7 +277,7 @@ impl Raft {
 
     fn reset_timer(&mut self) {
         self.elapsed = 0;
-        self.timeout = rand::random_range(ELECTION_TICKS);
+        self.timeout = self.timeouts.random_range(ELECTION_TICKS);
     }
 
     fn last(&self) -> (u64, u64) {

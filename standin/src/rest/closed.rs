@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::{Api, timed};
 use crate::error::ApiError;
 use crate::model::Model;
+use crate::settings::Settings;
 
 const RECOVERY_KEY: &str = "entrypoint.restore";
 const JOB_KEY: &str = "entrypoint.restore_job";
@@ -38,10 +39,6 @@ fn has_job_token(model: &Model, config: &Value) -> bool {
     token.is_some() && token == model.metadata.get(JOB_KEY).and_then(|job| job.get("token"))
 }
 
-fn expects_recovery() -> bool {
-    std::env::var_os("QDRANT_EXPECTS_RECOVERY").is_some()
-}
-
 fn being_restored(what: &str) -> ApiError {
     ApiError {
         status: 503,
@@ -52,7 +49,7 @@ fn being_restored(what: &str) -> ApiError {
 }
 
 /// The refusal for this use of `name`, and whether the request waits before it gets that.
-fn refusal(model: &Model, name: &str, used: Use) -> Option<(ApiError, bool)> {
+fn refusal(model: &Model, settings: &Settings, name: &str, used: Use) -> Option<(ApiError, bool)> {
     let name = model.real(name);
     let closed = |waits| (being_restored(&format!("collection `{name}`")), waits);
     let Some(collection) = model.collections.get(name) else {
@@ -60,7 +57,7 @@ fn refusal(model: &Model, name: &str, used: Use) -> Option<(ApiError, bool)> {
     };
     let finished = model.metadata.get(RECOVERY_KEY);
     let finished = finished.and_then(|record| record.get("finished")?.as_bool());
-    let is_recovering = finished.map_or_else(expects_recovery, |finished| !finished);
+    let is_recovering = finished.map_or(settings.expects_recovery, |finished| !finished);
     match used {
         Use::WritePoints if is_recovering => Some((being_restored("the cluster"), false)),
         _ if !is_closed(model, name) => None,
@@ -99,7 +96,10 @@ pub(super) async fn guard(
     };
     let deadline = Instant::now() + WAIT;
     loop {
-        match api.node.read(|inner| refusal(&inner.model, name, used)) {
+        match api
+            .node
+            .read(|inner| refusal(&inner.model, &api.node.settings, name, used))
+        {
             None => return next.run(request).await,
             Some((_, true)) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
             Some((error, _)) => return timed::<()>(async { Err(error) }).await,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
+use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::stream;
 use serde::Deserialize;
@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use sha2::Digest;
 
 use super::{Api, body, timed};
+use crate::client;
 use crate::data::remote::{ReadRequest, Select};
 use crate::data::snapshot;
 use crate::error::ApiError;
@@ -163,23 +164,19 @@ async fn fetch(api: &Api, request: &Recover) -> Result<Bytes, ApiError> {
             "Invalid snapshot location {location}: the stand-in fetches by http alone"
         )));
     }
-    let mut get = api.node.client.get(location).timeout(DOWNLOAD);
-    if let Some(key) = api_key {
-        get = get.header("api-key", key);
-    }
-    let failed = |why: reqwest::Error| {
+    let get = (Request::get(location), Vec::new());
+    let answer = client::exchange(&api.node.client, get, api_key.as_ref(), DOWNLOAD).await;
+    let (status, body) = answer.map_err(|why| {
         ApiError::bad_input(format!(
-            "Failed to download snapshot from {location}: {why}"
+            "Failed to download snapshot from {location}: {why:#}"
         ))
-    };
-    let answer = get.send().await.map_err(failed)?;
-    let status = answer.status();
+    })?;
     if !status.is_success() {
         return Err(ApiError::bad_input(format!(
             "Failed to download snapshot from {location}: status - {status}"
         )));
     }
-    answer.bytes().await.map_err(failed)
+    Ok(body.into())
 }
 
 /// Reads a file by name from the shard's snapshot directory (upstream shard_holder/mod.rs,

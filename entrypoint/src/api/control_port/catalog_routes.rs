@@ -20,7 +20,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::collection_routes::live_names;
 use super::overview_routes::ForwardQuery;
 use super::restore_routes::{Membership, fetch_from_leader, is_leader};
-use super::{Caller, OperatorNameQuery, Shared};
+use super::{Caller, OperatorNameQuery, Shared, to_leader};
 use crate::backup::error::RequestRejection;
 use crate::backup::export::Export;
 use crate::backup::inventory::{BackupDetails, CatalogResponse, RequestProgress};
@@ -300,8 +300,16 @@ pub(super) async fn request_backup(
     caller: Caller,
     Json(requested): Json<BackupRequestBody>,
 ) -> Response {
-    let membership = Membership::of(&shared);
-    match shared.backups.backup_requests.submit(requested).await {
+    if let Some(answer) = to_leader::answer(&shared, &caller).await {
+        return answer;
+    }
+    let (membership, turn) = (Membership::of(&shared), to_leader::turn(&shared));
+    match shared
+        .backups
+        .backup_requests
+        .submit(requested, &turn)
+        .await
+    {
         Ok(record) => {
             let (by, token, what) = (
                 &record.requester,

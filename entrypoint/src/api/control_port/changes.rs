@@ -6,8 +6,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use jiff::Timestamp;
 use planner::ids::{StoreId, TaskId};
 use serde::Deserialize;
@@ -45,7 +46,8 @@ impl OperatorNameQuery {
 #[derive(Clone)]
 pub(super) struct Caller {
     credential: Credential,
-    from: IpAddr,
+    pub(super) request: Request<Bytes>,
+    pub(super) from: IpAddr,
     /// Recorded because a client with a direct connection can send any `X-Forwarded-For`.
     via: Option<IpAddr>,
     /// Another task forwarded the request, and records it.
@@ -62,14 +64,15 @@ impl Caller {
         shared: &Shared,
         credential: Credential,
         peer: SocketAddr,
-        headers: &HeaderMap,
+        request: Request<Bytes>,
         is_forwarded: bool,
     ) -> Self {
         let peer = peer.ip().to_canonical();
-        let client = origin::forwarded_for(headers);
+        let client = origin::forwarded_for(request.headers());
         let status = &shared.shared_state.borrow().status;
         Self {
             credential,
+            request,
             from: client.unwrap_or(peer),
             via: client.map(|_| peer),
             is_forwarded,

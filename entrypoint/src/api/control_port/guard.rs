@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use axum::body::Body;
 use axum::extract::{ConnectInfo, MatchedPath, Query, Request, State};
 use axum::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
@@ -60,9 +61,10 @@ pub(super) async fn enforce_route_policy(
     if policy != RoutePolicy::Manage {
         return Ok(next.run(request).await);
     }
-    let mut request = limits::read_limited_body(request).await?;
+    let whole = limits::read_limited_body(request).await?;
+    let mut request = whole.clone().map(Body::from);
     check_query_parameters(&request)?;
-    let caller = Caller::new(&shared, credential, peer, request.headers(), is_forwarded);
+    let caller = Caller::new(&shared, credential, peer, whole, is_forwarded);
     let client_gone = caller.gone.clone();
     request.extensions_mut().insert(caller);
     let _tells_the_handler = client_gone.drop_guard();

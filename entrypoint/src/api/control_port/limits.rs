@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::header::{CONTENT_LENGTH, EXPECT};
 use futures::TryStreamExt as _;
@@ -67,7 +67,7 @@ impl RateLimiter {
 }
 
 /// Reads the whole body, within the limits on its size and time.
-pub(super) async fn read_limited_body(request: Request) -> Result<Request, Refusal> {
+pub(super) async fn read_limited_body(request: Request) -> Result<Request<Bytes>, Refusal> {
     let (parts, body) = request.into_parts();
     let (limit, mut pieces) = (MAX_BODY_KIB * 1024, body.into_data_stream());
     let announced = parts.headers.get(CONTENT_LENGTH);
@@ -96,12 +96,14 @@ pub(super) async fn read_limited_body(request: Request) -> Result<Request, Refus
         _ if is_announced_too_large || received > limit => Err(Refusal::BodyTooLarge),
         Err(_) => Err(Refusal::BodyTimedOut),
         Ok(Err(error)) => Err(Refusal::BodyUnreadable(error.to_string())),
-        Ok(Ok(())) => Ok(Request::from_parts(parts, Body::from(kept))),
+        Ok(Ok(())) => Ok(Request::from_parts(parts, kept.into())),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! The monitoring routes: status page, metrics, status, plan, overview, events, peers and canary. Any task serves them,
 //! and forwards a request to the leader if only the leader has the data.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -271,6 +272,14 @@ fn from_leader(answer: Result<(StatusCode, Value)>) -> Result<Value> {
     }
 }
 
+pub(super) fn control_port_url(shared: &Shared, at: SocketAddr, path: &str) -> String {
+    let tls = shared.backups.monitoring.tls.as_ref();
+    match tls.and_then(Tls::control_port_client_config) {
+        Some(_) => format!("https://{at}{path}"),
+        None => format!("http://{at}{path}"),
+    }
+}
+
 /// Sends the request to the leader's control port. Returns `None` if this task is the leader or the leader is unknown.
 /// A response that is not JSON is returned as a string.
 pub(super) async fn forward_to_leader(
@@ -281,14 +290,9 @@ pub(super) async fn forward_to_leader(
 ) -> Option<Result<(StatusCode, Value)>> {
     let port = shared.backups.monitoring.control_port;
     let at = overview::remote_leader_address(&shared.shared_state.borrow().status, port)?;
-    let tls = shared.backups.monitoring.tls.as_ref();
-    let scheme = match tls.and_then(Tls::control_port_client_config) {
-        Some(_) => "https",
-        None => "http",
-    };
     let mut request = Request::builder()
         .method(method)
-        .uri(format!("{scheme}://{at}{path}"));
+        .uri(control_port_url(shared, at, path));
     if let Some(key) = shared.keys.first() {
         request = request.header("api-key", key.expose());
     }

@@ -1,5 +1,4 @@
-//! The routes that start, cancel and show restores. Any member writes a request to the cluster metadata itself. Only
-//! the leader knows the progress.
+//! The routes that start, cancel and show restores. Only the leader records a request, and knows the progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +17,7 @@ use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
-use super::{Caller, Shared};
+use super::{Caller, Shared, to_leader};
 use crate::events;
 use crate::log::error_chain;
 use crate::restore::request::{
@@ -113,9 +112,19 @@ pub(super) async fn start(
     Json(body): Json<StartRestore>,
 ) -> Response {
     let (owner, dry_run) = (body.owner.clone(), body.dry_run || query.dry_run);
+    let is_unformed = {
+        let alarms = &shared.shared_state.borrow().status.active_alarms;
+        alarms.iter().any(|it| it.name == AlarmName::RestoreWaits)
+    };
+    if !dry_run
+        && !is_unformed
+        && let Some(answer) = to_leader::answer(&shared, &caller).await
+    {
+        return answer;
+    }
     let until = body
         .until
-        .map(|text| parse_time(&text, jiff::Timestamp::now()));
+        .map(|text| parse_time(&text, crate::clock::now()));
     let until = match until.transpose() {
         Ok(until) => until,
         Err(why) => {
@@ -138,6 +147,7 @@ pub(super) async fn start(
         allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
     };
+    let turn = to_leader::turn(&shared);
     let here = {
         let status = &shared.shared_state.borrow().status;
         let peers = status
@@ -154,14 +164,11 @@ pub(super) async fn start(
             member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
             support: status.restore_support,
             client_gone: caller.gone.clone(),
+            turn,
         }
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
     let expected_lost = body.expected_lost.as_ref();
-    let is_unformed = {
-        let alarms = &shared.shared_state.borrow().status.active_alarms;
-        alarms.iter().any(|it| it.name == AlarmName::RestoreWaits)
-    };
     let taken = match is_unformed {
         true => requests
             .choose_before_recovery(request, &here, expected_lost)
@@ -232,11 +239,11 @@ fn describe_job(job: &RestoreJob) -> String {
     )
 }
 
-/// Cancels the running manual restore, and deletes the collections that it has created.
+/// Cancels the running manual restore, which deletes what it has created and brings back what it has deleted.
 #[utoipa::path(delete, path = "/v1/restores", operation_id = "cancel_restore", request_body = CancelRestore, responses(
     (status = 202, description = "The job, which is being rolled back", body = Object),
     (status = 404, description = "No manual restore is running"),
-    (status = 409, description = "A concurrent update overwrote the cancellation"),
+    (status = 409, description = "The restore is past the point at which it can be undone"),
     (status = 503, description = "The cluster metadata is unavailable"),
 ))]
 pub(super) async fn cancel(
@@ -244,8 +251,17 @@ pub(super) async fn cancel(
     caller: Caller,
     Json(by): Json<CancelRestore>,
 ) -> Response {
-    let membership = Membership::of(&shared);
-    match shared.backups.restore_requests.cancel(&by.requester).await {
+    if let Some(answer) = to_leader::answer(&shared, &caller).await {
+        return answer;
+    }
+    let (membership, turn) = (Membership::of(&shared), to_leader::turn(&shared));
+    let is_stuck = shared.shared_state.borrow().status.restore.alarm.is_some();
+    match shared
+        .backups
+        .restore_requests
+        .cancel(&by.requester, is_stuck, &turn)
+        .await
+    {
         Ok(job) => {
             tracing::info!(
                 event = events::RESTORE_ASKED,

@@ -154,6 +154,26 @@ pub(super) async fn serve_adjusted(
     (base, sender)
 }
 
+/// The control port's routes, without a key. Requests to the leader go through `wire`.
+pub(crate) fn router(
+    shared_state: watch::Receiver<SharedState>,
+    qdrant: Client,
+    wire: Wire,
+    backups: SubsystemHandles,
+) -> Router {
+    routes::router(Arc::new(Handles {
+        shared_state,
+        keys: Vec::new(),
+        liveness_timeout: TIMEOUT,
+        qdrant,
+        waiting_tasks: WaitingTasks::default(),
+        backups,
+        wire,
+        rates: RateLimiters::default(),
+        node_orders: tokio::sync::Mutex::default(),
+    }))
+}
+
 pub(super) async fn get(url: String, header: Option<(&str, &str)>) -> (u16, String) {
     let mut request = Request::get(url);
     if let Some((name, value)) = header {
@@ -376,6 +396,16 @@ pub(crate) fn config(env: &[(&str, &str)]) -> Config {
 
 pub(crate) type Keys = Arc<Mutex<BTreeMap<String, Value>>>;
 
+/// The answer to `GET /cluster` of a single peer.
+pub(crate) fn leader() -> Value {
+    json!({
+        "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
+        "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
+        "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
+        "message_send_failures": {},
+    })
+}
+
 /// A mock Qdrant with cluster metadata and one collection, `notes`.
 pub(crate) async fn qdrant() -> (Client, Keys) {
     let keys = Keys::default();
@@ -397,6 +427,10 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
     let aliases = move || async move { result(json!({"aliases": []})) };
     let router = Router::new()
         .route("/collections", get_route(notes))
+        .route(
+            "/cluster",
+            get_route(move || async move { result(leader()) }),
+        )
         .route("/telemetry", get_route(telemetry))
         .route("/aliases", get_route(aliases))
         .route(
@@ -442,7 +476,7 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
         assert_eq!(found, code, "{bad}: {text}");
         assert!(text.contains(expected), "{bad}: {text}");
     }
-    assert!(keys.lock().unwrap().is_empty());
+    assert!(!keys.lock().unwrap().contains_key("entrypoint.take"));
     let one = r#"{"owner":"on call","collection":"notes"}"#;
     let (code, text) = post(url(), "key", one).await;
     assert_eq!(code, 202, "{text}");
@@ -473,7 +507,10 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
         assert_eq!(code, expected, "{text}");
         assert!(text.contains(says), "{text}");
-        assert_eq!(keys.lock().unwrap().is_empty(), code == 409);
+        assert_eq!(
+            keys.lock().unwrap().contains_key("entrypoint.take"),
+            code == 202
+        );
     }
     let (client, keys) = qdrant().await;
     let until = jiff::Timestamp::now() + Duration::from_secs(60);

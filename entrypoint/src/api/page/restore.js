@@ -237,13 +237,13 @@ function cancelRestoreAction() {
         ' is deleted.',
       ]);
       const live = job.keeps_names
-        ? 'The collection that it replaces may already be deleted. The result then names the backup that has it.'
+        ? 'If the collection that it replaces is already deleted, that comes back from the undo backup.'
         : 'The live collections stay as they are.';
       return {
         does: [
           `The restore from backup ${job.set}, requested by ${job.by}, stops.`,
           naming
-            ? 'It is in its last step: the restored collections stay, and one that it replaces may already be deleted.'
+            ? 'It is in its last step, and stops only if that is stuck. One that it replaces may already be deleted.'
             : live,
         ],
         loses: naming ? [] : created,

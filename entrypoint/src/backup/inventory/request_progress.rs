@@ -19,8 +19,7 @@ use crate::backup::run::incomplete_collection_messages;
 /// How long a new backup plan may stay invisible due to NFS caching, after its backup request has been removed.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
 const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
-                               or `set.given_up` in the leader's log for the reason. If neither is there, a \
-                               simultaneous request has replaced it";
+                               or `set.given_up` in the leader's log for the reason";
 
 /// The maximum number of missing requests that a task remembers.
 const MAX_MISSING: usize = 64;

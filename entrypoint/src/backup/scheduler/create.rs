@@ -1,6 +1,6 @@
 //! Advances a scheduled or manual backup one step at a time, or aborts it with a tombstone.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::shards_awaiting_upload;
@@ -21,6 +21,7 @@ use planner::records::backup::{
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
+use tokio::time::Instant;
 
 use super::{BackupScheduler, ClusterContext};
 use crate::backup::catalog::BackupCatalog;
@@ -148,10 +149,10 @@ impl BackupScheduler {
                     upload_results: Vec::new(),
                     is_announced: true,
                 });
-                if let Some(request) = &request {
-                    // If this fails, the next iteration or the next controller removes the request.
-                    let _ = self.remove_request(request).await;
-                } else if let Some((failed, _)) = self.to_repeat.take()
+                // The next iteration removes a request. A task that has lost the lead meanwhile has none, and leaves
+                // the request to the new leader, which may have listed the store before this plan was in it.
+                if request.is_none()
+                    && let Some((failed, _)) = self.to_repeat.take()
                     && self
                         .settings
                         .retention
@@ -289,6 +290,7 @@ impl BackupScheduler {
         {
             bail!("is waiting for the configuration of collection {what}");
         }
+        let peers = view.peers.len();
         let seen = Observation {
             view,
             collection_descriptions,
@@ -296,7 +298,7 @@ impl BackupScheduler {
         };
         let finished = self
             .run(cluster)
-            .store_manifest(plan, &running_backup.upload_results, &seen)
+            .store_manifest(plan, &running_backup.upload_results, seen)
             .await;
         let manifest = match finished {
             Ok((manifest, _)) => manifest,
@@ -306,7 +308,7 @@ impl BackupScheduler {
             Err(why) => return Err(why.into()),
         };
         self.failed = run::failed_replicas(plan, &running_backup.upload_results);
-        self.update_alarms_after_backup(&manifest, seen.view.peers.len());
+        self.update_alarms_after_backup(&manifest, peers);
         Ok(true)
     }
 

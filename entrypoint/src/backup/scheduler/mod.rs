@@ -11,7 +11,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::resume::MAX_BACKUP_DURATION;
@@ -23,10 +23,12 @@ use planner::backup::scheduler::{
 };
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::observed::Observed;
+use planner::operations::Work;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use self::create::RunningBackup;
 use self::failures::Failures;
@@ -42,7 +44,7 @@ use crate::events;
 use crate::log::error_chain;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{LeaderJob, Leadership, NextStep, ProgressDeadline};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::runtime::signals::BackupSignals;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedState};
 
@@ -194,11 +196,11 @@ impl BackupScheduler {
         self.add_password();
         // Before any backup is deleted, always check whether an operator has paused the controller.
         let prunes = self.pruner.has_deletion_backlog() || !state.catalog.is_fresh(Instant::now());
-        let (mut paused, mut stored_request) = (None, StoredRequest::Absent);
+        let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
         if !state.idle.is_unchanged(&self.shared_state) || prunes {
-            paused = pause::read(&self.client).await?;
+            paused = operations::is_refused(&self.client, Work::Backup).await?;
             stored_request = request::read(&self.client).await?;
-            if paused.is_none() && matches!(stored_request, StoredRequest::Absent) {
+            if !paused && matches!(stored_request, StoredRequest::Absent) {
                 state.idle.record_no_operator_request();
             }
         }
@@ -230,7 +232,7 @@ impl BackupScheduler {
         }
         if prunes {
             let requested = !matches!(stored_request, StoredRequest::Absent);
-            self.reload_and_prune(state, &cluster, now, paused.is_some(), requested)
+            self.reload_and_prune(state, &cluster, now, paused, requested)
                 .await?;
         }
         let catalog = &state.catalog;
@@ -239,7 +241,7 @@ impl BackupScheduler {
             self.running_backup = Some(RunningBackup::adopt(plan, catalog, &cluster));
             return Ok(());
         }
-        let off = paused.map(|_| HoldReason::PausedOrDisabled);
+        let off = paused.then_some(HoldReason::PausedOrDisabled);
         self.begin_due_backup(state, &cluster, stored_request, off, now)
             .await
     }

@@ -39,7 +39,7 @@ impl BackupScheduler {
     }
 
     /// Removes a request from the cluster metadata. If that fails, the token in the plan prevents a second backup.
-    pub(super) async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
+    async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
         Ok(request::remove(&self.client, |it| *it == request.requester.request_token).await?)
     }
 

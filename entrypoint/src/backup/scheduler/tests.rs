@@ -2,13 +2,14 @@
 
 use std::net::TcpListener;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use planner::backup::prune::retention::RetentionSettings;
 use planner::records::backup::BackupScope;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::create::RunningBackup;
 use super::{BackupScheduler, ClusterContext, FINAL_BACKUP_TOO_SLOW, Settings};
@@ -160,7 +161,7 @@ async fn a_finished_backup_is_progress_and_clears_the_reason() {
     scheduler.log_wait("the store is full".to_owned());
     scheduler.update_alarms_after_backup(&sample::manifest(), 1);
     let due = scheduler.due().remove(0);
-    let due = due.to_due_work("backup", Instant::now());
+    let due = due.to_due_work("backup", Instant::now().into_std());
     assert!(
         due.idle_for.is_some() && due.last_obstacle.is_empty(),
         "{due:?}"

@@ -1,9 +1,10 @@
 //! Tests how long the backup catalog stays fresh.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use planner::observed::Observed;
 use planner::records::backup::BackupPlan;
+use tokio::time::Instant;
 
 use super::sample::{self, backup};
 use super::{LONG, bench};

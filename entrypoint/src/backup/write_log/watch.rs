@@ -10,6 +10,7 @@ use planner::backup::schedule::Interval;
 use planner::backup::write_log::fold::Sources;
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::upkeep::{QUARTER, may_delete_quarter, window};
+use planner::operations::Work;
 use planner::records::write_log::{millis, second};
 use planner::time::Utc;
 use qdrant_api::Client;
@@ -24,7 +25,7 @@ use crate::backup::wait_log::WaitReasonLog;
 use crate::backup::{BackupStore, cluster_view, now};
 use crate::events;
 use crate::runtime::leader::{LeaderJob, Leadership, NextStep};
-use crate::runtime::pause;
+use crate::runtime::operations;
 use crate::runtime::status::SharedState;
 use crate::store::{Op, remove_unfinished_blobs};
 
@@ -173,7 +174,7 @@ impl LogWatch {
         );
         let mut expired = self.store.quarters().await?;
         expired.retain(|it| may_delete_quarter(*it, self.catalog.backups(), rule, now));
-        if expired.is_empty() || pause::read(&self.client).await?.is_some() {
+        if expired.is_empty() || operations::is_refused(&self.client, Work::Backup).await? {
             return Ok(());
         }
         // Pins and failed verifications may be newer than the catalog.

@@ -188,6 +188,17 @@ impl Prober {
         })
     }
 
+    #[cfg(test)]
+    pub(crate) fn over(wire: Wire, ports: Ports, timeout: Duration) -> Self {
+        Self {
+            wire,
+            scheme: "http",
+            ports,
+            key: None,
+            timeout,
+        }
+    }
+
     /// Whether the configured API key must be omitted from requests to an address with this trust level.
     pub(crate) fn withholds_api_key(&self, trust: AddressTrust) -> bool {
         self.key.is_some() && trust == AddressTrust::StoreRecordOnly

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use planner::backup::restore::request::Refusal;
 
 use crate::qdrant::metadata::MetadataError;
+use crate::runtime::operations::NotAdmitted;
 
 /// Why a restore request was rejected.
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +56,15 @@ impl From<Refusal> for RequestError {
             Refusal::NotFound(why) => Self::NotFound(why),
             Refusal::Conflict(why) => Self::Conflict(why),
             Refusal::StateUnreadable(why) => Self::StateUnreadable(why),
+        }
+    }
+}
+
+impl From<NotAdmitted> for RequestError {
+    fn from(refusal: NotAdmitted) -> Self {
+        match refusal {
+            NotAdmitted::Refused(why) => Self::Conflict(why),
+            NotAdmitted::Unknown(error) => error.into(),
         }
     }
 }

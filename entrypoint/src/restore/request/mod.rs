@@ -1,8 +1,7 @@
 //! Handles an operator's restore request and stores it in Qdrant's cluster metadata: either a manual restore job, or a
 //! decision during disaster recovery.
 //!
-//! An invalid request is rejected immediately and nothing is written. The cluster metadata has no compare-and-set, so
-//! the handler reads its job back and reports a conflict if it finds another one.
+//! An invalid request is rejected immediately and nothing is written. Any task answers a dry run.
 
 mod bodies;
 mod error;
@@ -15,18 +14,19 @@ use std::collections::BTreeSet;
 
 use planner::backup::folder::RecordRead;
 use planner::backup::restore::capacity::check_capacity;
-use planner::backup::restore::job;
 use planner::backup::restore::protection::{RestoreSupport, with_protections};
 pub use planner::backup::restore::request::RestoreRequest;
 use planner::backup::restore::request::{
     ExistingCollections, check_requested_backup, newest_usable_backup, plan_job_collections,
     resolve_collection,
 };
+use planner::backup::restore::rollback::{CancelRefusal, with_job_cancelled};
 use planner::backup::schedule::Interval;
 use planner::capacity::Usage;
 use planner::ids::{StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
+use planner::operations::Work;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
@@ -47,7 +47,7 @@ use crate::config::{Config, RepairMode};
 use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
-use crate::runtime::pause;
+use crate::runtime::operations::{self, Turn};
 
 const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from the store yet";
 
@@ -68,6 +68,7 @@ pub struct LocalView {
     pub disks: Vec<Option<Usage>>,
     /// Cancelled once the client, or its load balancer, no longer waits for the answer.
     pub client_gone: CancellationToken,
+    pub turn: Turn,
 }
 
 /// Handles restore requests for the control port.
@@ -76,7 +77,7 @@ pub struct RestoreRequests {
     qdrant: Client,
     backup_store: BackupStore,
     sources: RestoreSources,
-    dry_run: bool,
+    mode: RepairMode,
     url_recovery: bool,
     backup_interval: Option<Interval>,
 }
@@ -88,7 +89,7 @@ impl RestoreRequests {
             qdrant,
             backup_store: sources.own_store().clone(),
             sources,
-            dry_run: config.repair_mode == RepairMode::DryRun,
+            mode: config.repair_mode,
             url_recovery: config.qdrant.url_recovery,
             backup_interval: config.backup_interval(),
         }
@@ -116,13 +117,7 @@ impl RestoreRequests {
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<(AcceptedRequest, Option<BackupManifest>), RequestError> {
-        let requested_by = self.admit(request)?;
-        if let Some(pause) = pause::read(&self.qdrant).await? {
-            let (owner, reason) = (pause.requested_by, pause.reason);
-            return conflict(format!(
-                "paused by {owner}: {reason}; run `entrypoint resume` first"
-            ));
-        }
+        let requested_by = self.admit(request, Work::Restore).await?;
         let requested_at = now().ok_or_else(|| {
             RequestError::StateUnreadable("system time is out of range".to_owned())
         })?;
@@ -152,12 +147,7 @@ impl RestoreRequests {
                 "Qdrant is not allowed to download snapshots (QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY is false): remove that variable from the task definition for the duration of the restore",
             );
         }
-        if let Some(job) = self.job().await?.filter(|job| !job.has_ended()) {
-            return conflict(format!(
-                "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --cancel`",
-                job.backup, job.requested_by, job.requested_at
-            ));
-        }
+        self.admit(request, Work::BeginRestore).await?;
         let existing = self.existing(here.support).await?;
         let (manifest, source_store, until) = match (&request.source_store_url, request.until) {
             (Some(url), _) => {
@@ -191,38 +181,30 @@ impl RestoreRequests {
         loss::ensure_losses_expected(job.replaced_collections(), expected_lost)?;
         check_capacity(&job, &manifest, &here.disks)?;
         if !request.dry_run {
-            // Reading the store takes time, so check again for a concurrent request.
+            // Reading the store takes time, so check again.
+            let _turn = here.turn.take().await;
             self.catch_up().await?;
-            if let Some(other) = self.job().await?.filter(|job| !job.has_ended()) {
-                return conflict(format!(
-                    "{} requested another restore first, at {}",
-                    other.requested_by, other.requested_at
-                ));
-            }
+            self.admit(request, Work::BeginRestore).await?;
             if here.client_gone.is_cancelled() {
                 return conflict("the client has disconnected, so the restore was not started");
             }
             metadata::MANUAL_RESTORE_JOB
                 .write(&self.qdrant, &job)
                 .await?;
-            let now = self.job().await?;
-            if let Some(other) = now.filter(|now| now.token != job.token) {
-                return conflict(format!(
-                    "{} requested another restore first, at {}",
-                    other.requested_by, other.requested_at
-                ));
-            }
         }
         Ok((AcceptedRequest::ManualRestore(job), Some(manifest)))
     }
 
-    /// Checks what every request must satisfy, and returns its owner.
-    fn admit(&self, request: &RestoreRequest) -> Result<String, RequestError> {
+    /// Checks that the request is valid and that nothing refuses `work`, and returns its owner.
+    async fn admit(&self, request: &RestoreRequest, work: Work) -> Result<String, RequestError> {
         let requested_by = owner(&request.requested_by)?;
         request.validate()?;
-        if self.dry_run && !request.dry_run {
-            return conflict("restores are disabled because ENTRYPOINT_REPAIR is dry-run");
-        }
+        let mode = if request.dry_run {
+            RepairMode::Execute
+        } else {
+            self.mode
+        };
+        operations::admit(&self.qdrant, work, Some(mode)).await?;
         Ok(requested_by)
     }
 
@@ -248,23 +230,28 @@ impl RestoreRequests {
     /// Cancels the running manual restore.
     ///
     /// # Errors
-    /// No manual restore is running, or the result of the write is unknown.
-    pub async fn cancel(&self, by: &str) -> Result<RestoreJob, RequestError> {
+    /// No manual restore is running, it cannot be undone any more, or the result of the write is unknown.
+    pub(crate) async fn cancel(
+        &self,
+        by: &str,
+        is_stuck: bool,
+        turn: &Turn,
+    ) -> Result<RestoreJob, RequestError> {
         let by = owner(by)?;
-        let none = || RequestError::NotFound("no manual restore is running".to_owned());
+        let _turn = turn.take().await;
         self.catch_up().await?;
-        let job = self.job().await?.ok_or_else(none)?;
-        let after = job::with_job_cancelled(&job, &by).map_err(|_| none())?;
-        metadata::MANUAL_RESTORE_JOB
-            .write(&self.qdrant, &after)
-            .await?;
-        let now = self.job().await?.filter(|now| now.token == after.token);
-        match now {
-            // The cancellation is either recorded or already carried out.
-            Some(now) if now.has_ended() || now.state == after.state => Ok(now),
-            _ => {
-                conflict("a concurrent update of the restore overwrote the cancellation: try again")
+        let job = self.job().await?.ok_or(CancelRefusal::HasEnded);
+        match job.and_then(|job| with_job_cancelled(&job, &by, is_stuck)) {
+            Ok(job) => {
+                metadata::MANUAL_RESTORE_JOB
+                    .write(&self.qdrant, &job)
+                    .await?;
+                Ok(job)
             }
+            Err(why @ CancelRefusal::HasEnded) => Err(RequestError::NotFound(why.to_string())),
+            Err(why) => conflict(format!(
+                "cannot cancel the restore: {why}; wait until it has ended, or until it raises restore_fails"
+            )),
         }
     }
 

@@ -8,6 +8,7 @@ use planner::backup::restore::decision::{self, OperatorRestoreDecision, RestoreC
 use planner::backup::restore::request::{check_qdrant_version, newest_usable_backup};
 use planner::backup::restore::{deleted_collections, disaster_recovery};
 use planner::names::CollectionName;
+use planner::operations::Work;
 use planner::records::{self, FORMAT, RestoreProgress};
 use planner::release::is_older_version;
 use planner::time::Utc;
@@ -29,7 +30,7 @@ impl RestoreRequests {
         here: &LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<AcceptedRequest, RequestError> {
-        let by = self.admit(&request)?;
+        let by = self.admit(&request, Work::ChooseBackup).await?;
         let has_more = request.collection.is_some() || request.until.is_some();
         if has_more || request.replace_existing || request.accept_loss {
             return conflict(

@@ -219,6 +219,7 @@ impl Recovery {
             member_too_old_for_other_store: None,
             support: Default::default(),
             disks: Vec::new(),
+            turn: Default::default(),
         };
         Ok(self.requests.submit(request, here, None).await?.accepted)
     }

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::api::control_port::tests::{Keys, config, qdrant};
 use crate::backup::archive::tests::small;
-use crate::backup::restore_records::{backup_in_use, is_manual_restore_running};
+use crate::backup::restore_records::backup_in_use;
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
@@ -25,6 +25,7 @@ use crate::restore::request::{
 };
 use crate::restore::sources::RestoreSources;
 use crate::restore::{serve_file, serve_other_store};
+use crate::runtime::operations;
 use crate::store::DirectoryStore;
 
 const COLLECTION: &str = "collection-0000";
@@ -95,6 +96,7 @@ impl Staging {
             member_too_old_for_other_store: None,
             support: Default::default(),
             disks: Vec::new(),
+            turn: Default::default(),
         };
         let taken = self.restoring.submit(request, here, None).await;
         taken.map(|taken| match taken.accepted {
@@ -151,7 +153,11 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     assert!(staging.get(&path).await == (200, Some(shard.clone())));
     assert_eq!(staging.own.backup_store.bytes_served(), shard.len() as u64);
     assert_eq!(backup_in_use(&staging.qdrant).await.unwrap(), None);
-    assert!(is_manual_restore_running(&staging.qdrant).await.unwrap());
+    assert!(
+        operations::is_refused(&staging.qdrant, planner::operations::Work::Verification)
+            .await
+            .unwrap()
+    );
     for other in [
         path.replace(&job.token.0, "another-job"),
         path.replace(SET, "20260228T093000Z"),

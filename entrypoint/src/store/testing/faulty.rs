@@ -97,7 +97,11 @@ pub(crate) struct FaultyStore {
     state: Arc<State>,
 }
 
+/// Chooses the fault of a call from its operation and path.
+pub(crate) type Chooser = Box<dyn Fn(Op, &str) -> Option<Fault> + Send + Sync>;
+
 struct State {
+    chooser: Chooser,
     faults: Mutex<VecDeque<(Op, Fault)>>,
     pieces: Mutex<VecDeque<Fault>>,
     read_only: AtomicBool,
@@ -108,7 +112,13 @@ struct State {
 
 impl FaultyStore {
     pub(crate) fn new(real: Arc<dyn Store>) -> Arc<Self> {
+        Self::choosing(real, Box::new(|_, _| None))
+    }
+
+    /// `chooser` is asked about every call that has no queued fault.
+    pub(crate) fn choosing(real: Arc<dyn Store>, chooser: Chooser) -> Arc<Self> {
         let state = State {
+            chooser,
             faults: Mutex::default(),
             pieces: Mutex::default(),
             hidden: Mutex::default(),
@@ -164,7 +174,11 @@ impl FaultyStore {
         path: &str,
         call: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.run_with(|| self.fault_for(op), op, path, call)
+        let fault = || {
+            self.fault_for(op)
+                .or_else(|| (self.state.chooser)(op, path))
+        };
+        self.run_with(fault, op, path, call)
     }
 
     fn run_with<T>(

@@ -82,7 +82,15 @@ pub fn choose_backup_to_restore(
     desired: &DesiredCollections,
     given_up: &BTreeSet<BackupId>,
 ) -> ChosenBackup {
-    let mut newest_first: Vec<_> = backups.iter().collect();
+    choose_among(backups, backups.iter().collect(), desired, given_up)
+}
+
+fn choose_among(
+    backups: &[CatalogedBackup],
+    mut newest_first: Vec<&CatalogedBackup>,
+    desired: &DesiredCollections,
+    given_up: &BTreeSet<BackupId>,
+) -> ChosenBackup {
     newest_first.sort_unstable_by_key(|backup| core::cmp::Reverse(backup.id));
     let mut choice = ChosenBackup::default();
     for backup in newest_first {
@@ -164,13 +172,6 @@ fn older_sources(
     if !restorable_missing(backups, newest, contents).is_empty() {
         return None;
     }
-    let mut candidates = backups.to_vec();
-    candidates.retain(|it| {
-        it.id <= newest
-            && it
-                .contents()
-                .is_none_or(|listed| listed.covers_all_collections)
-    });
     let mut older = BTreeMap::new();
     let restorable: Vec<_> = contents
         .collections
@@ -179,8 +180,16 @@ fn older_sources(
         .collect();
     let mut has_any = false;
     for name in restorable {
+        // A backup of this collection alone counts too, because an undo backup is one.
+        let is_candidate = |it: &&CatalogedBackup| {
+            let is_about_it = |listed: &BackupContents| {
+                listed.covers_all_collections || listed.collections.contains_key(name)
+            };
+            it.id <= newest && it.contents().is_none_or(is_about_it)
+        };
+        let candidates = backups.iter().filter(is_candidate).collect();
         let desired = DesiredCollections::Named([name.clone()].into());
-        let own = choose_backup_to_restore(&candidates, &desired, given_up);
+        let own = choose_among(backups, candidates, &desired, given_up);
         // Stop at a backup without the collection: in older backups, the name may refer to a different collection.
         let passed = |why: &SkipReason| {
             why.allows_automatic_fallback() || matches!(why, SkipReason::IncompleteCollections(_))

@@ -11,6 +11,7 @@ use crate::backup::restore::disaster_recovery::{
 };
 use crate::backup::restore::protection::has_names_to_close;
 use crate::backup::restore::replicas::COLLECTIONS_PER_BATCH;
+use crate::backup::restore::rollback::with_job_aborted;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
@@ -37,7 +38,7 @@ pub enum JobStep {
     RecheckRestoredCollections,
     /// Remove the job's token from the restored collections' metadata, and assign the aliases.
     AssignAliases,
-    /// Delete these collections, then fail the job with this reason.
+    /// Delete these collections. Then restore the undo backup if that is needed, or fail the job with this reason.
     RollBack(Vec<CollectionName>, String),
 }
 
@@ -47,44 +48,34 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     if let (RestoreJobState::Running, Some(until)) = (&job.state, job.until) {
         return JobStep::Fold(until);
     }
+    let batch = |desired| {
+        let pieces = (job.collections.iter()).filter(|(_, piece)| piece.state == desired);
+        let names = pieces.map(|(name, _)| name.clone());
+        let names: Vec<_> = names.take(COLLECTIONS_PER_BATCH).collect();
+        (!names.is_empty()).then_some(names)
+    };
+    let restoring = batch(JobCollectionState::Restoring);
     match &job.state {
         RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Ended,
         RestoreJobState::AssigningAliases => JobStep::AssignAliases,
+        RestoreJobState::RollingBack(_) if job.restores_undo_backup() => {
+            restoring.map_or(JobStep::AssignAliases, JobStep::RestoreCollections)
+        }
         RestoreJobState::RollingBack(why) => {
-            let begun = job
-                .collections
-                .iter()
-                .filter(|(_, p)| p.state != JobCollectionState::NotStarted);
-            JobStep::RollBack(begun.map(|(name, _)| name.clone()).collect(), why.clone())
+            JobStep::RollBack(job.unfinished_collections().cloned().collect(), why.clone())
         }
         RestoreJobState::Running if has_names_to_close(job) => JobStep::CloseReplacedCollections,
         RestoreJobState::Running if job.keeps_names && needs_backup => {
             JobStep::BackUpReplacedCollections
         }
-        RestoreJobState::Running => {
-            // Finish partially restored collections before starting new ones, so that only a few exist at a time.
-            let batch = |desired| {
-                let pieces = job
-                    .collections
-                    .iter()
-                    .filter(|(_, piece)| piece.state == desired);
-                let names: Vec<_> = pieces
-                    .map(|(name, _)| name.clone())
-                    .take(COLLECTIONS_PER_BATCH)
-                    .collect();
-                (!names.is_empty()).then_some(names)
-            };
-            match (
-                batch(JobCollectionState::Restoring),
-                batch(JobCollectionState::NotStarted),
-            ) {
-                (Some(names), _) => JobStep::RestoreCollections(names),
-                (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
-                // As late as possible, because the replaced collections still take writes.
-                (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
-                (None, None) => JobStep::RecheckRestoredCollections,
-            }
-        }
+        // Finish partially restored collections before starting new ones, so that only a few exist at a time.
+        RestoreJobState::Running => match (restoring, batch(JobCollectionState::NotStarted)) {
+            (Some(names), _) => JobStep::RestoreCollections(names),
+            (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
+            // As late as possible, because the replaced collections still take writes.
+            (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
+            (None, None) => JobStep::RecheckRestoredCollections,
+        },
     }
 }
 
@@ -127,31 +118,10 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
 pub fn with_backup_corrupt(job: &RestoreJob, why: &str) -> RestoreJob {
     let mut job = job.clone();
     job.times_found_corrupt = job.times_found_corrupt.saturating_add(1);
-    if job.times_found_corrupt >= MAX_CORRUPT_BACKUP_ATTEMPTS
-        && job.state == RestoreJobState::Running
-    {
-        job.state = RestoreJobState::RollingBack(why.to_owned());
+    match job.times_found_corrupt >= MAX_CORRUPT_BACKUP_ATTEMPTS {
+        true => with_job_aborted(&job, why),
+        false => job,
     }
-    job
-}
-
-/// Returns the restore job after an operator cancels it. If aliases are being assigned, its collections are kept.
-///
-/// # Errors
-/// The job has already ended.
-pub fn with_job_cancelled(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
-    let state = match job.state {
-        RestoreJobState::Running | RestoreJobState::RollingBack(_) => {
-            RestoreJobState::RollingBack(format!("cancelled by {by}"))
-        }
-        RestoreJobState::AssigningAliases => RestoreJobState::Failed(format!(
-            "cancelled by {by} while aliases were being assigned; the restored collections are kept"
-        )),
-        RestoreJobState::Finished | RestoreJobState::Failed(_) => {
-            return Err("the restore has already ended");
-        }
-    };
-    Ok(with_job_state(job, state))
 }
 
 /// Why a restore job must not delete or replace a collection.
@@ -165,7 +135,7 @@ pub enum CollectionDeletionRefusal {
     NotStartedByJob,
     #[display("it is already restored")]
     CollectionRestored,
-    /// The collection's metadata does not hold this job's token ([`crate::records::MARK`]).
+    /// The collection's metadata does not hold this job's token.
     #[display(
         "the collection's metadata does not contain this restore's marker, so the restore did not create it"
     )]
@@ -186,8 +156,7 @@ pub enum CollectionDeletionRefusal {
     OpenToClients,
 }
 
-/// Checks that the job may delete one of its own collections. `mark` is the collection's [`crate::records::MARK`],
-/// freshly read.
+/// Checks that the job may delete one of its own collections. `mark` is the token in its metadata, freshly read.
 ///
 /// # Errors
 /// [`CollectionDeletionRefusal`].

@@ -12,5 +12,6 @@ pub mod other_store;
 pub mod protection;
 pub mod replicas;
 pub mod request;
+pub mod rollback;
 pub mod shard_keys;
 pub mod undo;

@@ -9,9 +9,12 @@ use std::collections::BTreeMap;
 use super::job::CollectionDeletionRefusal;
 use super::request::{Refusal, RestoreRequest};
 use crate::names::CollectionName;
+use crate::obstacle::Obstacle;
 use crate::records::{
     JobCollectionState, NameTakeover, NodeDetails, RestoreJob, RestoreJobState, UndoBackup,
 };
+use crate::repair::cluster_view::ClusterView;
+use crate::repair::liveness::Liveness;
 
 /// What a task can do for a manual restore. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +94,24 @@ pub fn with_replaced_names_closed(
         job.closed.extend([name.clone(), old]);
     }
     job
+}
+
+/// Checks that a collection which gives up its name could be created again. Qdrant would place replicas on a peer that
+/// does not respond, and the controller replaces only those of a dead one soon.
+///
+/// # Errors
+/// The peer that is neither alive nor dead.
+pub fn check_peers_respond(view: &ClusterView) -> Result<(), Obstacle> {
+    let mut peers = view.peers.iter();
+    match peers.find(|(_, it)| it.liveness != Liveness::Alive && !it.liveness.is_dead()) {
+        Some((id, peer)) => Err(format!(
+            "--keep-name needs every node to respond, and {} is {}",
+            (peer.task.as_ref()).map_or(format!("peer {id}"), |task| format!("task {task}")),
+            peer.liveness
+        )
+        .into()),
+        None => Ok(()),
+    }
 }
 
 /// Checks that the job may delete the collection whose name the restored collection `name` gets, before that is

@@ -141,17 +141,18 @@ impl<'c> InUse<'c> {
         world.step(format!("The restore of {NAME} has ended: {:?}", job.state));
         let wrong =
             |what: String| Failure::new(OUTCOME, format!("{kind:?}, {:?}: {what}", job.state));
-        let is_gone = match &job.state {
-            RestoreJobState::Finished => false,
-            RestoreJobState::Failed(why) if kind == Kind::Cancelled => why.contains("DELETED"),
-            RestoreJobState::Failed(why) if why.contains("cannot back up") => false,
+        match &job.state {
+            RestoreJobState::Finished => {}
+            RestoreJobState::Failed(_) if kind == Kind::Cancelled => {}
+            RestoreJobState::Failed(why)
+                if why.contains("cannot back up") || why.contains("needs every node") => {}
             _ => return Err(wrong("it has failed".to_owned())),
-        };
+        }
         let ids = self.ids().await?;
         let missing = &*application.acknowledged.borrow() - &ids;
         // An undo backup has the writes that the restore takes back.
         let undone = self.undo_points(&job)?;
-        let allowed = match job.state == RestoreJobState::Finished || is_gone {
+        let allowed = match job.state == RestoreJobState::Finished {
             true => undone.unwrap_or(0).saturating_sub(IN_BACKUP.end),
             false => 0,
         };
@@ -161,7 +162,7 @@ impl<'c> InUse<'c> {
             )));
         }
         let misses = application.misses.get();
-        if !is_gone && (misses > 0 || !ids.range(IN_BACKUP).copied().eq(IN_BACKUP)) {
+        if misses > 0 || !ids.range(IN_BACKUP).copied().eq(IN_BACKUP) {
             return Err(wrong(format!("{misses} × 404, and the ids are {ids:?}")));
         }
         self.delete().await?;

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::*;
 use crate::api::control_port::catalog_routes::tests::{BACKUP, Task};
-use crate::api::control_port::tests::Keys;
+use crate::api::control_port::tests::{Keys, leader};
 use crate::runtime::status::{Peer, Raft};
 
 const START: &str = "POST /v1/restores";
@@ -48,6 +48,7 @@ async fn qdrant() -> (Client, Keys) {
             "/collections/notes/points/count",
             fixed(json!({"count": 120})),
         )
+        .route("/cluster", fixed(leader()))
         .route("/telemetry", fixed(telemetry))
         .route("/aliases", fixed(json!({"aliases": []})))
         .route("/cluster/metadata/keys/{key}", get(read).put(write))

@@ -1,0 +1,304 @@
+//! Runs one operation with one fault.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use axum::http::Method;
+use futures::FutureExt as _;
+use planner::records::backup::ids::BackupId;
+use serde_json::{Value, json};
+
+use super::check::{self, Told};
+use super::cluster::{Cluster, until};
+use super::data::{NOTES, OTHER};
+use super::network::CONTROL;
+use super::reconcile;
+use super::script::{Call, Effect, Script, Stage};
+use crate::clock;
+
+/// How long a Qdrant hangs, and how long a pause lasts that no one ends.
+pub(super) const OUTAGE: Duration = Duration::from_secs(40);
+pub(super) const COPY: &str = "copy";
+pub(super) const SECOND_COPY: &str = "second";
+pub(super) const HANG: &str = "a Qdrant hangs";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Backup,
+    FinalBackup,
+    DisasterRecovery,
+    RestoreAs,
+    RestoreDeleted,
+    Switch,
+    Replace,
+    KeepName,
+    /// Of both collections.
+    KeepAllNames,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Fail,
+    LoseAnswer,
+    ChangeLeader,
+    HangLeader,
+    HangFollower,
+    Cancel,
+    Pause,
+    PauseAndCancel,
+    SecondRestore,
+    SecondBackup,
+    StopAll,
+    LoseAll,
+    /// A backup of all collections, and a total loss as soon as that has ended.
+    BackUpAndLoseAll,
+}
+
+impl Fault {
+    fn effect(self) -> Effect {
+        match self {
+            Self::Fail => Effect::Fail,
+            Self::LoseAnswer => Effect::LoseAnswer,
+            _ => Effect::Hold,
+        }
+    }
+}
+
+pub(super) struct Case<'a> {
+    pub operation: Operation,
+    pub fault: Option<(Fault, &'a Call)>,
+    /// A copy of the prepared disks and store.
+    pub root: &'a Path,
+    pub source: BackupId,
+    pub script: Arc<Script>,
+    pub told: Mutex<Told>,
+}
+
+/// Whether the tasks outlive a case's first generation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tasks {
+    Running,
+    Gone,
+}
+
+impl Case<'_> {
+    /// Returns the calls of the operation.
+    pub(super) fn run(&self) -> Result<Vec<Call>> {
+        let generation = if self.operation == Operation::DisasterRecovery {
+            2
+        } else {
+            1
+        };
+        let (tasks, calls) = clock::simulated::run("2026-03-01T11:00:00Z".parse()?, async {
+            let cluster = Cluster::start(self.root, generation, Arc::clone(&self.script)).await;
+            let tasks = self.play(&cluster).await?;
+            let calls = self.script.end();
+            if tasks == Tasks::Running {
+                check::serving_cluster(&cluster, self).await?;
+            }
+            anyhow::Ok((tasks, calls))
+        })?;
+        if tasks == Tasks::Gone {
+            clock::simulated::run("2026-03-01T12:00:00Z".parse()?, async {
+                let cluster =
+                    Cluster::start(self.root, generation + 1, Arc::clone(&self.script)).await;
+                cluster.settle().await?;
+                check::recovered_cluster(&cluster, self).await
+            })?;
+        }
+        Ok(calls)
+    }
+
+    async fn play(&self, cluster: &Cluster) -> Result<Tasks> {
+        if self.operation == Operation::RestoreDeleted {
+            cluster
+                .qdrant(
+                    1,
+                    Method::DELETE,
+                    &format!("/collections/{NOTES}"),
+                    Value::Null,
+                )
+                .await?;
+        }
+        self.script.begin(
+            self.fault
+                .map(|(fault, call)| (call.clone(), fault.effect())),
+        );
+        let mut operation = self.operate(cluster).boxed_local();
+        let Some((fault, _)) = self.fault else {
+            return operation.await;
+        };
+        let mut stage = self.script.stage.subscribe();
+        tokio::select! {
+            biased;
+            _ = stage.wait_for(|stage| *stage == Stage::Reached) => {}
+            ended = &mut operation => {
+                ensure!(*self.script.stage.borrow() == Stage::Reached, "the call was not made again: {:?}", ended.err());
+                operation = self.after_end(cluster).boxed_local();
+            }
+        }
+        match fault {
+            Fault::LoseAll => return Ok(Tasks::Gone),
+            Fault::StopAll => return Ok(self.stop(cluster).await),
+            Fault::BackUpAndLoseAll => {
+                self.back_up(cluster, 3).await;
+                self.script.stage.send_replace(Stage::Released);
+                until("the backup", reconcile::INTERVAL / 2, || {
+                    !cluster.is_backing_up()
+                })
+                .await?;
+                return Ok(Tasks::Gone);
+            }
+            _ => {}
+        }
+        let (tasks, ()) = tokio::join!(biased; operation, self.disturb(cluster, fault));
+        if tasks? == Tasks::Gone {
+            return Ok(Tasks::Gone);
+        }
+        cluster.settle().await.map(|()| Tasks::Running)
+    }
+
+    /// Stands for an operation that has ended with the chosen call.
+    async fn after_end(&self, cluster: &Cluster) -> Result<Tasks> {
+        match self.operation {
+            Operation::FinalBackup => Ok(Tasks::Gone),
+            _ => cluster.settle().await.map(|()| Tasks::Running),
+        }
+    }
+
+    /// Requests the operation through a follower, and waits for its end.
+    async fn operate(&self, cluster: &Cluster) -> Result<Tasks> {
+        let restore = match self.operation {
+            Operation::FinalBackup => return Ok(self.stop(cluster).await),
+            Operation::DisasterRecovery => None,
+            Operation::Backup => {
+                self.back_up(cluster, 2).await;
+                None
+            }
+            Operation::RestoreAs => Some(json!({"collection": NOTES, "as": COPY})),
+            Operation::RestoreDeleted => Some(json!({"collection": NOTES})),
+            Operation::Switch => Some(json!({"collection": NOTES, "as": COPY, "switch": true})),
+            Operation::Replace => Some(json!({"collection": NOTES, "replace": true})),
+            Operation::KeepName => {
+                Some(json!({"collection": NOTES, "replace": true, "keep_name": true}))
+            }
+            Operation::KeepAllNames => Some(json!({"replace": true, "keep_name": true})),
+        };
+        if let Some(request) = restore {
+            self.restore(cluster, 2, request).await;
+        }
+        cluster.settle().await.map(|()| Tasks::Running)
+    }
+
+    async fn stop(&self, cluster: &Cluster) -> Tasks {
+        let is_made = cluster.stop().await;
+        self.told.lock().unwrap().has_final_backup = is_made;
+        Tasks::Gone
+    }
+
+    /// Lets the event happen. Operators reach the other follower.
+    async fn disturb(&self, cluster: &Cluster, fault: Fault) {
+        let release = || self.script.stage.send_replace(Stage::Released);
+        match fault {
+            Fault::Fail
+            | Fault::LoseAnswer
+            | Fault::StopAll
+            | Fault::LoseAll
+            | Fault::BackUpAndLoseAll => {}
+            Fault::ChangeLeader => {
+                cluster.tasks[2].qdrant.campaign();
+                // The held call goes on in the new term.
+                return;
+            }
+            Fault::HangLeader | Fault::HangFollower => {
+                self.script.note(HANG.to_owned());
+                cluster
+                    .network
+                    .hung
+                    .send_replace(Some(if fault == Fault::HangLeader { 1 } else { 3 }));
+                release();
+                tokio::time::sleep(OUTAGE).await;
+                cluster.network.hung.send_replace(None);
+            }
+            Fault::Cancel => drop(self.cancel(cluster).await),
+            Fault::Pause => self.pause(cluster, OUTAGE).await,
+            Fault::PauseAndCancel => {
+                self.pause(cluster, Duration::from_secs(86_400)).await;
+                if !self.cancel(cluster).await {
+                    self.ask(cluster, 3, Method::DELETE, "/v1/pause", Value::Null)
+                        .await;
+                }
+            }
+            Fault::SecondRestore => {
+                self.restore(cluster, 3, json!({"collection": OTHER, "as": SECOND_COPY}))
+                    .await
+            }
+            Fault::SecondBackup => self.back_up(cluster, 3).await,
+        }
+        release();
+    }
+
+    /// Returns the answer if the request is accepted.
+    async fn ask(
+        &self,
+        cluster: &Cluster,
+        task: u8,
+        method: Method,
+        path: &str,
+        body: Value,
+    ) -> Option<Value> {
+        let (code, answer) = cluster
+            .request((task, CONTROL), method.clone(), path, body)
+            .await;
+        let reason = answer.as_str().unwrap_or_default();
+        self.script.note(format!(
+            "an operator's {method} {path} gets {code} {reason}"
+        ));
+        (code < 300).then_some(answer)
+    }
+
+    async fn restore(&self, cluster: &Cluster, task: u8, mut request: Value) {
+        (request["owner"], request["set"]) = ("ann".into(), json!(self.source));
+        let answer = self
+            .ask(cluster, task, Method::POST, "/v1/restores", request)
+            .await;
+        let job = answer.map(|mut it| serde_json::from_value(it["job"].take()).unwrap());
+        self.told.lock().unwrap().restores.extend(job);
+    }
+
+    async fn back_up(&self, cluster: &Cluster, task: u8) {
+        let answer = self
+            .ask(
+                cluster,
+                task,
+                Method::POST,
+                "/v1/backups",
+                json!({"owner": "ann"}),
+            )
+            .await;
+        let request = answer.map(|it| serde_json::from_value(it).unwrap());
+        self.told.lock().unwrap().backups.extend(request);
+    }
+
+    async fn cancel(&self, cluster: &Cluster) -> bool {
+        let answer = self
+            .ask(
+                cluster,
+                3,
+                Method::DELETE,
+                "/v1/restores",
+                json!({"owner": "bob"}),
+            )
+            .await;
+        self.told.lock().unwrap().is_cancelled = answer.is_some();
+        answer.is_some()
+    }
+
+    async fn pause(&self, cluster: &Cluster, time: Duration) {
+        let pause = json!({"owner": "bob", "reason": "a sweep", "seconds": time.as_secs()});
+        let answer = self.ask(cluster, 3, Method::POST, "/v1/pause", pause).await;
+        assert!(answer.is_some(), "the pause is refused");
+    }
+}

@@ -1,0 +1,180 @@
+//! What must hold after an operation, whatever its fault was.
+
+use anyhow::{Context, Result, ensure};
+use planner::backup::folder::RecordRead;
+use planner::records::backup::BackupManifest;
+use planner::records::{RestoreJob, RestoreJobState};
+use tokio::time::{sleep, timeout};
+
+use super::case::{COPY, Case, HANG, OUTAGE, Operation, SECOND_COPY};
+use super::cluster::{Cluster, LONGEST_WAIT};
+use super::data::Version::{self, BackedUp, Live, Restored};
+use super::data::{ALIAS, NOTES, OTHER};
+use super::reconcile;
+use crate::backup::check_files::check;
+use crate::backup::inventory::backup_for_request;
+use crate::backup::request::BackupRequestRecord;
+
+/// What operators were told.
+#[derive(Clone, Default)]
+pub(super) struct Told {
+    /// The accepted requests.
+    pub restores: Vec<RestoreJob>,
+    pub backups: Vec<BackupRequestRecord>,
+    pub is_cancelled: bool,
+    pub has_final_backup: bool,
+}
+
+/// What each name serves before the operation, and once it has finished.
+fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Version>); 4] {
+    let (live, restored) = (Some(Live), Some(Restored));
+    let [notes, alias, other, copy] = match operation {
+        Operation::Backup | Operation::FinalBackup => [live, live, live, None],
+        Operation::DisasterRecovery => [Some(BackedUp), Some(BackedUp), Some(BackedUp), None],
+        Operation::RestoreAs => [live, live, live, restored],
+        Operation::Switch => [live, restored, live, restored],
+        Operation::RestoreDeleted | Operation::Replace | Operation::KeepName => {
+            [restored, restored, live, None]
+        }
+        Operation::KeepAllNames => [restored, restored, restored, None],
+    };
+    let before = live.filter(|_| operation != Operation::RestoreDeleted);
+    [
+        (NOTES, before, notes),
+        (ALIAS, before, alias),
+        (OTHER, live, other),
+        (COPY, None, copy),
+    ]
+}
+
+/// The checks for a cluster whose tasks have kept running.
+pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
+    let (told, written) = (
+        case.told.lock().unwrap().clone(),
+        cluster.network.jobs.lock().unwrap().clone(),
+    );
+    for accepted in &told.restores {
+        let last = written.iter().rfind(|it| it.token == accepted.token);
+        ensure!(
+            last.is_some_and(RestoreJob::has_ended),
+            "an accepted restore has not ended"
+        );
+    }
+    for accepted in &told.backups {
+        let store = &cluster.tasks[0].store;
+        let backup = backup_for_request(store, &accepted.token, accepted.requested_at).await?;
+        let backup = backup.context("an accepted backup has not begun")?;
+        // A plan that a former leader stored late is adopted only after the backup of the new leader.
+        let ends = async {
+            while !matches!(store.read_manifest(backup).await, RecordRead::Valid(_))
+                && store.deletion_reason(backup).await?.is_none()
+            {
+                sleep(reconcile::INTERVAL).await;
+            }
+            anyhow::Ok(())
+        };
+        let ended = timeout(LONGEST_WAIT, ends).await;
+        ended.ok().context("an accepted backup has not ended")??;
+    }
+    // A request whose answer was lost may have been carried out, so the record counts and not the answer.
+    let has_finished = |is_second: bool| {
+        let is_meant =
+            |job: &&RestoreJob| job.collections.contains_key(&SECOND_COPY.into()) == is_second;
+        written
+            .iter()
+            .rfind(is_meant)
+            .is_some_and(|it| it.state == RestoreJobState::Finished)
+    };
+    ensure!(
+        !(told.is_cancelled && has_finished(false)),
+        "a cancelled restore has finished"
+    );
+    let is_done = has_finished(false)
+        || matches!(
+            case.operation,
+            Operation::Backup | Operation::DisasterRecovery
+        );
+    let second = (SECOND_COPY, None, has_finished(true).then_some(Restored));
+    for (name, before, after) in names(case.operation).into_iter().chain([second]) {
+        let expected = if is_done || name == SECOND_COPY {
+            after
+        } else {
+            before
+        };
+        let served = cluster.version_of(name).await?;
+        ensure!(
+            served == expected,
+            "{name} serves {served:?} instead of {expected:?}"
+        );
+        if served == Some(Restored) && before.is_some() && name != ALIAS {
+            ensure!(
+                has_backup_of(cluster, name, Live).await?,
+                "what {name} served is in no backup"
+            );
+        }
+    }
+    ensure_no_name_given_up_in_hang(case)
+}
+
+/// The checks for the generation after all tasks were stopped or lost.
+pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
+    let has_final_backup = case.told.lock().unwrap().has_final_backup;
+    for (name, before, after) in names(case.operation) {
+        let served = cluster.version_of(name).await?;
+        let is_backed_up = name != COPY && !has_final_backup;
+        ensure!(
+            served == before || served == after || (is_backed_up && served == Some(BackedUp)),
+            "after the recovery, {name} serves {served:?}"
+        );
+        let was_deleted = case
+            .script
+            .time_of(&format!("DELETE /collections/{name}"))
+            .is_some();
+        if was_deleted && before.is_some() {
+            ensure!(
+                has_backup_of(cluster, name, Live).await?,
+                "what {name} served is in no backup"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// A collection cannot be created while a peer hangs, so its name would stay closed for as long.
+fn ensure_no_name_given_up_in_hang(case: &Case<'_>) -> Result<()> {
+    let keeps_names = matches!(
+        case.operation,
+        Operation::KeepName | Operation::KeepAllNames
+    );
+    let deleted = case.script.time_of(&format!("DELETE /collections/{NOTES}"));
+    if let (true, Some(hung), Some(deleted)) = (keeps_names, case.script.time_of(HANG), deleted) {
+        let known = hung + 2 * reconcile::INTERVAL..hung + OUTAGE;
+        ensure!(
+            !known.contains(&deleted),
+            "{NOTES} was deleted while a peer was known to hang"
+        );
+    }
+    Ok(())
+}
+
+/// Whether a backup with intact files has this version of the collection.
+async fn has_backup_of(cluster: &Cluster, name: &str, version: Version) -> Result<bool> {
+    let store = &cluster.tasks[0].store;
+    let has_it = |manifest: &BackupManifest| {
+        let entry = manifest
+            .collections
+            .iter()
+            .find(|it| it.name.0 == name && it.has_all_shards);
+        entry.is_some_and(|it| it.files[0].points_after_snapshot.points == version as u64)
+    };
+    for backup in store.list_backup_ids().await?.into_iter().rev() {
+        if let RecordRead::Valid(manifest) = store.read_manifest(backup).await
+            && has_it(&manifest)
+            && store.deletion_reason(backup).await?.is_none()
+        {
+            let checked = check(store, &manifest).await;
+            return Ok(checked.corrupt.is_empty() && checked.unreadable.is_empty());
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,212 @@
+//! Runs each operation once for each of its calls and each fault, and checks the cluster afterwards.
+//!
+//! The executors and the control port are the real ones. They run in one process and on paused time, against three
+//! stand-ins for Qdrant and a store in a directory. docs/testing.md describes the cases.
+
+mod case;
+mod check;
+mod cluster;
+mod data;
+mod network;
+mod reconcile;
+mod script;
+mod task;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use planner::records::backup::ids::BackupId;
+use tempfile::TempDir;
+
+use self::case::{Case, Fault, Operation};
+use self::script::Call;
+
+/// How many kinds of failure are shown with their trace.
+const SHOWN: usize = 3;
+/// Unless `SWEEP` selects the cases, one in this many is run, besides those at a decisive call.
+const STRIDE: usize = 23;
+
+/// The directory store syncs every write, which only memory makes cheap.
+fn directory() -> TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
+/// Returns the operation's calls, or the failure and the trace.
+fn run(
+    (prepared, source): (&Path, BackupId),
+    operation: Operation,
+    fault: Option<(Fault, &Call)>,
+) -> Result<Vec<Call>, (String, String)> {
+    let root = directory();
+    data::copy(prepared, root.path());
+    let case = Case {
+        operation,
+        fault,
+        root: root.path(),
+        source,
+        script: Arc::default(),
+        told: Default::default(),
+    };
+    case.run()
+        .map_err(|why| (format!("{why:#}"), case.script.trace()))
+}
+
+fn events(operation: Operation) -> &'static [Fault] {
+    use Fault::*;
+    match operation {
+        Operation::FinalBackup => &[ChangeLeader, LoseAll],
+        Operation::DisasterRecovery => &[
+            ChangeLeader,
+            HangLeader,
+            HangFollower,
+            Pause,
+            SecondBackup,
+            LoseAll,
+        ],
+        Operation::Backup => &[
+            ChangeLeader,
+            HangLeader,
+            HangFollower,
+            Pause,
+            SecondRestore,
+            SecondBackup,
+            StopAll,
+            LoseAll,
+        ],
+        _ => &[
+            ChangeLeader,
+            HangLeader,
+            HangFollower,
+            Cancel,
+            Pause,
+            PauseAndCancel,
+            SecondRestore,
+            SecondBackup,
+            StopAll,
+            LoseAll,
+            BackUpAndLoseAll,
+        ],
+    }
+}
+
+/// Every call fails, and every change loses its answer. An event comes just before and just after every change.
+fn cases(operation: Operation, calls: &[Call]) -> Vec<(Fault, &Call)> {
+    let mut cases = Vec::new();
+    let mut follows_a_change = true;
+    for call in calls {
+        cases.push((Fault::Fail, call));
+        cases.extend(call.is_change.then_some((Fault::LoseAnswer, call)));
+        if call.is_change || follows_a_change {
+            cases.extend(events(operation).iter().map(|event| (*event, call)));
+        }
+        follows_a_change = call.is_change;
+    }
+    cases
+}
+
+/// Whether the call records the operation's request, or changes what a live name means.
+fn is_decisive(operation: Operation, call: &Call) -> bool {
+    let is_request = call.changes_before == 1;
+    let changes_a_name = [
+        " DELETE /collections/notes",
+        " PUT /collections/notes",
+        "/aliases",
+    ]
+    .iter()
+    .any(|it| call.text.ends_with(it));
+    call.is_change
+        && match operation {
+            Operation::Backup => is_request,
+            Operation::KeepName => is_request || changes_a_name,
+            Operation::Replace => changes_a_name,
+            _ => false,
+        }
+}
+
+fn sweep(operation: Operation) {
+    let root = directory();
+    let prepared = (root.path(), data::prepare(root.path()));
+    let calls = run(prepared, operation, None)
+        .unwrap_or_else(|(why, trace)| panic!("without a fault: {why}\n{trace}"));
+    let filter = std::env::var("SWEEP").ok();
+    let (all, mut count, mut failures) =
+        (cases(operation, &calls), 0, BTreeMap::<_, Vec<_>>::new());
+    for (nth, (fault, call)) in all.iter().copied().enumerate() {
+        let name = format!("{fault:?} at {call}");
+        let is_selected = match &filter {
+            Some(text) => name.contains(text),
+            None => nth % STRIDE == 0 || is_decisive(operation, call),
+        };
+        if is_selected {
+            count += 1;
+            if let Err((why, trace)) = run(prepared, operation, Some((fault, call))) {
+                failures
+                    .entry((format!("{fault:?}"), why))
+                    .or_default()
+                    .push((name, trace));
+            }
+        }
+    }
+    println!(
+        "{operation:?}: {} calls, {count} of {} cases",
+        calls.len(),
+        all.len()
+    );
+    for (nth, ((_, why), cases)) in failures.iter().enumerate() {
+        let (name, trace) = &cases[0];
+        println!("{} cases: {why}; first SWEEP='{name}'", cases.len());
+        if nth < SHOWN {
+            print!("{trace}");
+        }
+    }
+    assert!(failures.is_empty(), "see above");
+    assert!(count > 0, "SWEEP selects no case of this operation");
+}
+
+#[test]
+fn a_backup() {
+    sweep(Operation::Backup);
+}
+
+#[test]
+fn a_final_backup() {
+    sweep(Operation::FinalBackup);
+}
+
+#[test]
+fn a_disaster_recovery() {
+    sweep(Operation::DisasterRecovery);
+}
+
+#[test]
+fn a_restore_under_another_name() {
+    sweep(Operation::RestoreAs);
+}
+
+#[test]
+fn a_restore_of_a_deleted_collection() {
+    sweep(Operation::RestoreDeleted);
+}
+
+#[test]
+fn a_restore_that_switches_an_alias() {
+    sweep(Operation::Switch);
+}
+
+#[test]
+fn a_restore_that_replaces() {
+    sweep(Operation::Replace);
+}
+
+#[test]
+fn a_restore_that_keeps_the_name() {
+    sweep(Operation::KeepName);
+}
+
+#[test]
+fn a_restore_that_keeps_all_names() {
+    sweep(Operation::KeepAllNames);
+}

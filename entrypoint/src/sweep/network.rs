@@ -1,0 +1,170 @@
+//! The network between the tasks of a simulated cluster, their Qdrants and their clients.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::ConnectInfo;
+use axum::http::{Method, Request, Response, StatusCode};
+use bytes::Bytes;
+use futures::future::{BoxFuture, pending};
+use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
+use qdrant_api::wire::{self, Wire};
+use tokio::sync::watch;
+
+use super::script::{Effect, Script, Stage};
+
+pub(super) const REST: u16 = 6333;
+pub(super) const P2P: u16 = 6335;
+pub(super) const CONTROL: u16 = 6336;
+/// How long a call waits for an event, which may itself be waiting for that call.
+const HOLD: Duration = Duration::from_secs(1);
+
+/// The task's number is also its peer id.
+pub(super) fn address(task: u8) -> IpAddr {
+    Ipv4Addr::new(127, 0, 0, task).into()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sender {
+    Entrypoint(u8),
+    Qdrant(u8),
+    /// An operator or an application.
+    Client,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Network {
+    pub script: Arc<Script>,
+    /// The task whose Qdrant is frozen. It answers its requests when it thaws.
+    pub hung: watch::Sender<Option<u8>>,
+    /// Every record of a manual restore that was written.
+    pub jobs: Mutex<Vec<RestoreJob>>,
+    servers: Mutex<BTreeMap<(u8, u16), Router>>,
+}
+
+impl Network {
+    pub(super) fn new(script: Arc<Script>) -> Arc<Self> {
+        Arc::new(Self {
+            script,
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn wire(self: &Arc<Self>, from: Sender) -> Wire {
+        Wire::in_process(Arc::new(Link(Arc::clone(self), from)))
+    }
+
+    pub(super) fn serve(&self, task: u8, port: u16, server: Router) {
+        self.servers.lock().unwrap().insert((task, port), server);
+    }
+
+    /// The servers hold wires, and with them the network.
+    pub(super) fn close(&self) {
+        let servers = std::mem::take(&mut *self.servers.lock().unwrap());
+        drop(servers);
+    }
+
+    pub(super) fn is_hung(&self, task: u8) -> bool {
+        *self.hung.borrow() == Some(task)
+    }
+
+    async fn wait_while_hung(&self, task: u8) {
+        if self.is_hung(task) {
+            let mut hung = self.hung.subscribe();
+            hung.wait_for(|it| *it != Some(task)).await.unwrap();
+        }
+    }
+
+    async fn send(
+        self: Arc<Self>,
+        from: Sender,
+        request: Request<Bytes>,
+    ) -> Option<Response<Bytes>> {
+        let to: SocketAddr = request.uri().authority().unwrap().as_str().parse().unwrap();
+        let IpAddr::V4(host) = to.ip() else {
+            panic!("{to} is not a task");
+        };
+        let to = (host.octets()[3], to.port());
+        let caller = match from {
+            Sender::Entrypoint(task) => Some(task),
+            Sender::Qdrant(task) if self.is_hung(task) => return pending().await,
+            Sender::Qdrant(task) => (to.1 == CONTROL).then_some(task),
+            Sender::Client => None,
+        };
+        let effect = caller.and_then(|caller| {
+            let (method, path) = (request.method(), request.uri().path());
+            let text = format!("{caller} to {}:{} {method} {path}", to.0, to.1);
+            self.script.on_call(text, is_change(&request))
+        });
+        match effect {
+            Some(Effect::Fail) => return Some(unavailable()),
+            Some(Effect::Hold) => {
+                let mut stage = self.script.stage.subscribe();
+                let released = stage.wait_for(|stage| *stage == Stage::Released);
+                drop(tokio::time::timeout(HOLD, released).await);
+            }
+            Some(Effect::LoseAnswer) | None => {}
+        }
+        // A server goes on when its client has given up.
+        let response = tokio::spawn(self.deliver(to, request)).await.unwrap();
+        (effect != Some(Effect::LoseAnswer)).then_some(response)
+    }
+
+    async fn deliver(
+        self: Arc<Self>,
+        to: (u8, u16),
+        mut request: Request<Bytes>,
+    ) -> Response<Bytes> {
+        if to.1 != CONTROL {
+            self.wait_while_hung(to.0).await;
+        }
+        let Some(server) = self.servers.lock().unwrap().get(&to).cloned() else {
+            return unavailable();
+        };
+        let is_job = request.uri().path().ends_with(RESTORE_JOB_METADATA_KEY);
+        let job = (is_job && request.method() == Method::PUT).then(|| request.body().clone());
+        let client = SocketAddr::new(address(9), 1);
+        request.extensions_mut().insert(ConnectInfo(client));
+        let response = standin::in_process::call(server, request).await;
+        if let Some(job) = job.filter(|_| response.status().is_success()) {
+            let job: RestoreJob = serde_json::from_slice(&job).unwrap();
+            self.script.note(format!("the job is {:?}", job.state));
+            self.jobs.lock().unwrap().push(job);
+        }
+        response
+    }
+}
+
+/// A test write changes nothing that an operation depends on, and neither does asking a task for its loads.
+fn is_change(request: &Request<Bytes>) -> bool {
+    let path = request.uri().path();
+    match *request.method() {
+        Method::GET => false,
+        Method::POST => ["/aliases", "/restores", "/backups"]
+            .iter()
+            .any(|it| path.ends_with(it)),
+        _ => !path.ends_with("entrypoint.probe"),
+    }
+}
+
+fn unavailable() -> Response<Bytes> {
+    let response = Response::builder().status(StatusCode::SERVICE_UNAVAILABLE);
+    response.body(Bytes::from_static(b"injected")).unwrap()
+}
+
+struct Link(Arc<Network>, Sender);
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.1.fmt(f)
+    }
+}
+
+impl wire::Network for Link {
+    fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Bytes>>> {
+        Box::pin(Arc::clone(&self.0).send(self.1, request))
+    }
+}

@@ -1,0 +1,117 @@
+//! Tells each task's jobs what its reconcile loop would. Members neither come nor go, so the controller has no plan.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use planner::backup::restore::protection::RestoreSupport;
+use planner::ids::PeerId;
+use planner::records::NodeDetails;
+use planner::repair::cluster_view::Peer;
+use planner::repair::liveness::Liveness;
+
+use super::cluster::{Cluster, STORE_ID};
+use super::task::{Task, peer_uri, task_id};
+use crate::backup::worker::BackupAssignment;
+use crate::runtime::cluster::local_peer;
+use crate::runtime::leader::LeaderContext;
+use crate::runtime::status::{self, Raft};
+
+pub(super) const INTERVAL: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    pub(super) fn reconcile(&self) {
+        for task in &self.tasks {
+            self.publish_status(task);
+            self.assign_backup(task);
+            task.leadership.send_replace(self.leader_context(task));
+        }
+    }
+
+    fn peer(&self, number: u8) -> Peer {
+        let details = NodeDetails {
+            supports_restic_repository: true,
+            ..NodeDetails::default()
+        };
+        let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);
+        if self.network.is_hung(number) {
+            peer.liveness = Liveness::Hung { lasted: INTERVAL };
+        }
+        peer
+    }
+
+    fn other_peers(&self, task: &Task) -> BTreeMap<PeerId, Peer> {
+        let others = self.tasks.iter().filter(|it| it.number != task.number);
+        others
+            .map(|it| (PeerId(it.number.into()), self.peer(it.number)))
+            .collect()
+    }
+
+    fn publish_status(&self, task: &Task) {
+        let consensus = (!self.network.is_hung(task.number)).then(|| task.qdrant.consensus());
+        let listed = |it: &Task| status::Peer {
+            id: PeerId(it.number.into()),
+            uri: peer_uri(it.number),
+        };
+        task.state.send_modify(|state| {
+            let status = &mut state.status;
+            status.store_id = Some(STORE_ID.into());
+            status.generation = Some(self.generation.clone());
+            status.restore_support = RestoreSupport::ClosedNames;
+            status.peers = self.tasks.iter().map(listed).collect();
+            status.raft_role =
+                consensus.map(|it| if it.is_leader { "Leader" } else { "Follower" }.to_owned());
+            status.observations.peers = consensus.map(|_| Arc::new(self.other_peers(task)));
+            let before = status.observations.raft.take();
+            status.observations.raft = consensus.map(|now| Raft {
+                term: now.term,
+                commit_index: now.applied,
+                // This is real time, so it is moved back by the simulated interval.
+                commit_index_changed_at: before
+                    .filter(|it| it.commit_index == now.applied)
+                    .and_then(|it| it.commit_index_changed_at.checked_sub(INTERVAL))
+                    .unwrap_or_else(std::time::Instant::now),
+                unapplied_entries: 0,
+                leader: now.leader.map(PeerId),
+                peers_with_send_failures: 0,
+            });
+            state.signals.controller.is_idle = true;
+            state.signals.controller.planned_at = Some(tokio::time::Instant::now());
+        });
+    }
+
+    fn assign_backup(&self, task: &Task) {
+        let leader = task
+            .qdrant
+            .consensus()
+            .leader
+            .filter(|_| !self.network.is_hung(task.number));
+        let leader = self
+            .tasks
+            .iter()
+            .find(|it| Some(it.number.into()) == leader);
+        let backup = leader.and_then(|it| it.state.borrow().status.backups.running);
+        let assignment = backup.map(|backup| BackupAssignment {
+            backup,
+            generation: self.generation.clone(),
+            peer: PeerId(task.number.into()),
+        });
+        task.assignment.lock().unwrap().update(assignment);
+    }
+
+    fn leader_context(&self, task: &Task) -> Option<LeaderContext> {
+        self.leads(task).then(|| LeaderContext {
+            local_peer: self.peer(task.number),
+            other_peers: self.other_peers(task),
+            waiting_tasks: BTreeMap::new(),
+            desired_revision: None,
+            primary_deployment_id: None,
+            desired_tasks: self.tasks.len(),
+            is_desired_state_from_ecs: false,
+            is_at_ecs_task_limit: false,
+            may_be_restoring: self.is_recovering(task),
+            observed_at: std::time::Instant::now(),
+            fresh_for: Duration::MAX,
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! Records the calls of one case, and picks the one that meets its fault.
+
+use std::fmt;
+use std::sync::{Mutex, MutexGuard};
+
+use jiff::Timestamp;
+use tokio::sync::watch;
+
+use crate::clock;
+
+/// A call to Qdrant, to another task or to the store. Repeats between the same two changes count as one call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Call {
+    /// How many calls have changed something before this one.
+    pub changes_before: usize,
+    pub text: String,
+    pub is_change: bool,
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} after {} changes", self.text, self.changes_before)
+    }
+}
+
+/// What happens to the chosen call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Fail,
+    LoseAnswer,
+    /// It waits, so that an event falls between its sender's checks and itself.
+    Hold,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    #[default]
+    Waiting,
+    Reached,
+    /// The event is in effect, so the call may go on.
+    Released,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Script {
+    pub stage: watch::Sender<Stage>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    is_recording: bool,
+    target: Option<(Call, Effect)>,
+    changes: usize,
+    calls: Vec<Call>,
+    /// The changes and events. The store's threads have no simulated time.
+    trace: Vec<(Option<Timestamp>, String)>,
+}
+
+impl Script {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn begin(&self, target: Option<(Call, Effect)>) {
+        let mut state = self.state();
+        (state.is_recording, state.target) = (true, target);
+    }
+
+    /// Returns the calls since [`Script::begin`].
+    pub(super) fn end(&self) -> Vec<Call> {
+        let mut state = self.state();
+        (state.is_recording, state.target) = (false, None);
+        std::mem::take(&mut state.calls)
+    }
+
+    pub(super) fn on_call(&self, text: String, is_change: bool) -> Option<Effect> {
+        if is_change {
+            self.note(text.clone());
+        }
+        let mut state = self.state();
+        if !state.is_recording {
+            return None;
+        }
+        let call = Call {
+            changes_before: state.changes,
+            text,
+            is_change,
+        };
+        state.changes += usize::from(is_change);
+        let target = state.target.take_if(|(target, _)| *target == call);
+        let recent = state.calls.iter().rev();
+        let mut recent = recent.take_while(|it| it.changes_before == call.changes_before);
+        if !recent.any(|it| *it == call) {
+            state.calls.push(call);
+        }
+        drop(state);
+        let (call, effect) = target?;
+        self.note(format!("{effect:?}: {call}"));
+        self.stage.send_replace(Stage::Reached);
+        Some(effect)
+    }
+
+    pub(super) fn note(&self, text: String) {
+        self.state().trace.push((clock::simulated::now(), text));
+    }
+
+    /// When the first line of the trace that ends with `text` was noted.
+    pub(super) fn time_of(&self, text: &str) -> Option<Timestamp> {
+        let state = self.state();
+        state.trace.iter().find(|it| it.1.ends_with(text))?.0
+    }
+
+    pub(super) fn trace(&self) -> String {
+        let line = |(time, text): &(Option<Timestamp>, String)| {
+            let time = time.map(|time| time.strftime("%T%.3f").to_string());
+            format!("  {:12} {text}\n", time.unwrap_or_default())
+        };
+        self.state().trace.iter().map(line).collect()
+    }
+}

@@ -1,0 +1,223 @@
+//! One simulated task: the stand-in for Qdrant, the control port, and the jobs that back up and restore.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
+
+use planner::ids::{PeerId, TaskId};
+use qdrant_api::{BaseUrl, Client};
+use standin::in_process::Peer;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::network::{CONTROL, Network, P2P, REST, Sender, address};
+use super::script::{Effect, Script};
+use crate::api::change_log::ChangeLog;
+use crate::api::control_port::{self, MonitoringState, SubsystemHandles};
+use crate::backup::current_assignment::CurrentAssignment;
+use crate::backup::inventory::Inventory;
+use crate::backup::request::BackupRequests;
+use crate::backup::scheduler::{self, BackupScheduler};
+use crate::backup::worker::BackupWorker;
+use crate::backup::{BackupStore, retention_settings};
+use crate::config::Config;
+use crate::platform::discovery::{Ports, Prober};
+use crate::restore::Restorer;
+use crate::restore::loader::ReplicaLoader;
+use crate::restore::request::RestoreRequests;
+use crate::restore::serve_file::FileServer;
+use crate::restore::sources::RestoreSources;
+use crate::runtime::leader::{JobDriver, LeaderContext};
+use crate::runtime::status::SharedState;
+use crate::store::testing::{Fault, FaultyStore};
+use crate::store::{DirectoryStore, Op, Store};
+
+pub(super) static CONFIG: LazyLock<Config> = LazyLock::new(|| {
+    control_port::tests::config(&[
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
+        ("ENTRYPOINT_WRITE_LOG_KEEP", "off"),
+    ])
+});
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Task {
+    pub number: u8,
+    pub qdrant: Peer,
+    pub client: Client,
+    pub store: BackupStore,
+    pub storage: PathBuf,
+    pub state: watch::Sender<SharedState>,
+    pub leadership: watch::Sender<Option<LeaderContext>>,
+    pub assignment: Mutex<CurrentAssignment>,
+    /// The restore job and the backup scheduler.
+    pub leader_jobs: Mutex<Vec<AbortOnDropHandle<()>>>,
+}
+
+pub(super) fn peer_uri(task: u8) -> String {
+    format!("http://{}:{P2P}/", address(task))
+}
+
+pub(super) fn task_id(task: u8) -> TaskId {
+    TaskId(format!("task{task}"))
+}
+
+/// Starts a Qdrant with what `storage` holds. An empty one joins task 1.
+pub(super) async fn start_qdrant(
+    network: &Arc<Network>,
+    number: u8,
+    storage: &Path,
+    expects_recovery: bool,
+) -> Peer {
+    let mut env = vec![
+        ("QDRANT_URI", peer_uri(number)),
+        ("QDRANT_BOOTSTRAP", peer_uri(1)),
+        ("QDRANT__CLUSTER__ENABLED", true.to_string()),
+        ("QDRANT__CLUSTER__PEER_ID", number.to_string()),
+        // Qdrant's 100 ms would make heartbeats most of the work.
+        (
+            "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
+            300.to_string(),
+        ),
+        (
+            "QDRANT__STORAGE__STORAGE_PATH",
+            storage.display().to_string(),
+        ),
+        (
+            "QDRANT__STORAGE__SNAPSHOTS_PATH",
+            storage.join("snapshots").display().to_string(),
+        ),
+    ];
+    env.extend(expects_recovery.then(|| ("QDRANT_EXPECTS_RECOVERY", true.to_string())));
+    let env: BTreeMap<_, _> = env
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect();
+    let hung = network.hung.subscribe();
+    let is_running = move || *hung.borrow() != Some(number);
+    let peer = Peer::start(&env, network.wire(Sender::Qdrant(number)), is_running);
+    let peer = peer.await.unwrap();
+    network.serve(number, REST, peer.rest.clone());
+    network.serve(number, P2P, peer.p2p.clone());
+    peer
+}
+
+/// The store in `root`, whose calls go through `script`.
+fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> {
+    let choose = move |op, path: &str| {
+        // The repository's files have random names, and its threads write them in any order.
+        let folders = path
+            .rsplit_once('/')
+            .filter(|_| path.starts_with("restic/"));
+        let shown = folders.map_or(path, |(folder, _)| folder.get(..11).unwrap_or(folder));
+        let is_change =
+            folders.is_none() && matches!(op, Op::Create | Op::PublishBlob | Op::Remove);
+        match script.on_call(format!("{task} to the store {op:?} {shown}"), is_change)? {
+            Effect::Fail => Some(Fault::ErrorBefore),
+            Effect::LoseAnswer => Some(Fault::ErrorAfter),
+            Effect::Hold => None,
+        }
+    };
+    FaultyStore::choosing(Arc::new(DirectoryStore::new(root)), Box::new(choose))
+}
+
+impl Task {
+    pub(super) fn start(
+        network: &Arc<Network>,
+        number: u8,
+        qdrant: Peer,
+        storage: PathBuf,
+        store_root: &Path,
+    ) -> Self {
+        let (config, wire) = (&*CONFIG, network.wire(Sender::Entrypoint(number)));
+        let base = BaseUrl::try_from(SocketAddr::new(address(number), REST)).unwrap();
+        let client = Client::over(wire.clone(), base, TIMEOUT);
+        let ports = Ports {
+            control: CONTROL,
+            http: REST,
+            p2p: P2P,
+        };
+        let prober = Prober::over(wire.clone(), ports, TIMEOUT);
+        let place = scripted_store(store_root, number, Arc::clone(&network.script));
+        let store = BackupStore::from_config(config, place);
+        let sources = RestoreSources::new(config, store.clone());
+
+        let mut state = control_port::tests::shared_status();
+        (state.status.task, state.status.address) = (task_id(number), address(number));
+        state.status.peer_id = Some(PeerId(number.into()));
+        let (state, reader) = watch::channel(state);
+        let requests = RestoreRequests::new(config, client.clone(), sources.clone());
+        let handles = SubsystemHandles {
+            file_server: FileServer::new(store.clone()),
+            replica_loader: ReplicaLoader::new(client.clone(), CONTROL, None, Default::default()),
+            backup_requests: BackupRequests::new(config, client.clone()),
+            inventory: Inventory::new(config, store.clone()),
+            restore_requests: requests,
+            restore_sources: sources.clone(),
+            monitoring: MonitoringState {
+                prober: prober.clone(),
+                control_port: CONTROL,
+                change_log: ChangeLog::new(Arc::new(DirectoryStore::new(store_root)), TIMEOUT),
+                ..control_port::tests::watching(&client)
+            },
+        };
+        network.serve(
+            number,
+            CONTROL,
+            control_port::tests::router(reader, client.clone(), wire, handles),
+        );
+
+        let (leadership, leader) = watch::channel(None);
+        let driver = JobDriver::new(leader.clone());
+        let parts = (client.clone(), state.clone(), leader.clone());
+        let restorer = driver.spawn("restore", move || {
+            let (client, state, leader) = parts.clone();
+            Restorer::new(
+                config,
+                client,
+                prober.clone(),
+                sources.clone(),
+                state,
+                leader,
+            )
+        });
+        let settings = scheduler::Settings {
+            retention: retention_settings(config).unwrap(),
+            task: task_id(number),
+            use_restic_repository: true,
+            storage_dir: storage.clone(),
+            final_backup_time_limit: config.stop_timeout,
+        };
+        let parts = (
+            settings,
+            client.clone(),
+            store.clone(),
+            state.clone(),
+            leader,
+        );
+        let scheduler = driver.spawn("backup", move || {
+            let (settings, client, store, state, leader) = parts.clone();
+            BackupScheduler::new(settings, client, store, state, leader)
+        });
+        let (assignment, assigned) = CurrentAssignment::new();
+        let worker = BackupWorker::new(
+            store.clone(),
+            client.clone(),
+            task_id(number),
+            storage.clone(),
+        );
+        tokio::spawn(worker.run(assigned));
+        Self {
+            number,
+            qdrant,
+            client,
+            store,
+            storage,
+            state,
+            leadership,
+            assignment: Mutex::new(assignment),
+            leader_jobs: Mutex::new(vec![restorer, scheduler]),
+        }
+    }
+}

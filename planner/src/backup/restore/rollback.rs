@@ -1,0 +1,105 @@
+//! Decides how a manual restore ends early: whether it can be cancelled, and what brings the former data back.
+//!
+//! A rollback deletes what the job has created. If the job has deleted collections for their names, it then restores
+//! them from its undo backup while the names stay closed. The record needs no new field for that, so a leader of an
+//! earlier release can still end the job: it fails it, and names the undo backup.
+
+use derive_more::Display;
+
+use super::job::with_job_state;
+use crate::names::CollectionName;
+use crate::records::backup::ids::BackupId;
+use crate::records::{JobCollectionState, RestoreJob, RestoreJobState};
+
+/// Why a restore is not cancelled.
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
+pub enum CancelRefusal {
+    #[display("no manual restore is running")]
+    HasEnded,
+    #[display("it is already switching the names to the restored collections")]
+    SwitchesNames,
+    #[display("it is already being undone, from its undo backup")]
+    RestoresUndoBackup,
+    #[display("it has begun to delete what it replaces, and has no undo backup")]
+    HasNoWayBack,
+}
+
+/// Returns the job after an operator has cancelled it. Past its point of no return that would leave a name without
+/// data, so it is allowed only as the way out of a job that `is_stuck`.
+///
+/// # Errors
+/// [`CancelRefusal`].
+pub fn with_job_cancelled(
+    job: &RestoreJob,
+    by: &str,
+    is_stuck: bool,
+) -> Result<RestoreJob, CancelRefusal> {
+    let why = format!("cancelled by {by}");
+    let may_have_deleted =
+        (job.unfinished_collections()).any(|name| job.gives_up_its_name_for(name).is_some());
+    match job.state {
+        RestoreJobState::Finished | RestoreJobState::Failed(_) => Err(CancelRefusal::HasEnded),
+        RestoreJobState::AssigningAliases if is_stuck => {
+            let why = format!(
+                "{why} while aliases were being assigned; the restored collections are kept"
+            );
+            Ok(with_job_state(job, RestoreJobState::Failed(why)))
+        }
+        RestoreJobState::AssigningAliases => Err(CancelRefusal::SwitchesNames),
+        RestoreJobState::RollingBack(_) if job.restores_undo_backup() && !is_stuck => {
+            Err(CancelRefusal::RestoresUndoBackup)
+        }
+        RestoreJobState::Running if may_have_deleted && job.undo_backup.is_none() && !is_stuck => {
+            Err(CancelRefusal::HasNoWayBack)
+        }
+        RestoreJobState::Running | RestoreJobState::RollingBack(_) => {
+            Ok(with_job_aborted(job, &why))
+        }
+    }
+}
+
+/// Returns the job after it has turned out that its backup cannot be restored.
+pub fn with_job_aborted(job: &RestoreJob, why: &str) -> RestoreJob {
+    match &job.state {
+        RestoreJobState::Running => {
+            with_job_state(job, RestoreJobState::RollingBack(why.to_owned()))
+        }
+        RestoreJobState::RollingBack(first) if job.restores_undo_backup() => {
+            let why = format!(
+                "{first}; its undo backup {} was not restored: {why}",
+                job.backup
+            );
+            RestoreJob {
+                undo_backup: None,
+                ..with_job_state(job, RestoreJobState::RollingBack(why))
+            }
+        }
+        _ => job.clone(),
+    }
+}
+
+/// Returns the job that restores `names` from the undo backup, after the rollback has deleted the job's own collections.
+/// All other names open.
+pub fn with_undo_backup_to_restore(
+    job: &RestoreJob,
+    undo: BackupId,
+    names: &[&CollectionName],
+    why: String,
+) -> RestoreJob {
+    let mut job = RestoreJob {
+        backup: undo,
+        source_store: None,
+        times_found_corrupt: 0,
+        ..with_job_state(job, RestoreJobState::RollingBack(why))
+    };
+    job.collections.retain(|name, _| names.contains(&name));
+    job.closed.clear();
+    for (name, piece) in &mut job.collections {
+        piece.name_in_backup = piece.existing_name().clone();
+        piece.state = JobCollectionState::Restoring;
+        job.closed
+            .extend([name.clone(), piece.name_in_backup.clone()]);
+        job.closed.extend(piece.aliases.iter().cloned());
+    }
+    job
+}
