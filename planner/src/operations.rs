@@ -1,6 +1,6 @@
 //! What may start or go on under a pause, in a dry run, and beside a restore.
 //!
-//! Repair and membership are not here: they plan anew from the whole cluster view, which has the pause. During a
+//! Repair and membership are not here: they plan again from the whole cluster view, which has the pause. During a
 //! disaster recovery, the leader also suspends its backups, verifications and canary.
 
 use crate::records::{RestoreJob, RestoreJobState};

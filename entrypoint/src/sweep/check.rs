@@ -64,7 +64,7 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
         let store = &cluster.tasks[0].store;
         let backup = backup_for_request(store, &accepted.token, accepted.requested_at).await?;
         let backup = backup.context("an accepted backup has not begun")?;
-        // A plan that a former leader stored late is adopted only after the backup of the new leader.
+        // After a change of leader, the cluster looks idle until the new leader has adopted the plan.
         let ends = async {
             while !matches!(store.read_manifest(backup).await, RecordRead::Valid(_))
                 && store.deletion_reason(backup).await?.is_none()
