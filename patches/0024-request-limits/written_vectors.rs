@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use segment::common::operation_error::{OperationError, OperationResult};
 use segment::data_types::vectors::DEFAULT_VECTOR_NAME;
+use segment::types::SegmentConfig;
 use shard::operations::CollectionUpdateOperations;
 use shard::operations::point_ops::{
     BatchVectorStructPersisted, PointInsertOperationsInternal, PointOperations, VectorPersisted, VectorStructPersisted,
@@ -28,6 +29,34 @@ pub enum Shape {
 impl Shape {
     pub fn of_rows(rows: &[Vec<f32>]) -> impl Iterator<Item = Self> {
         rows.iter().map(Vec::len).chain(rows.is_empty().then_some(0)).map(Self::Row)
+    }
+}
+
+/// What a collection or a segment has under the name of a vector.
+pub(crate) enum Kind {
+    Sparse,
+    Dense { size: usize, is_multi: bool },
+}
+
+pub(crate) trait Schema {
+    fn kind(&self, name: &str) -> Option<Kind>;
+}
+
+impl Schema for CollectionParams {
+    fn kind(&self, name: &str) -> Option<Kind> {
+        match self.vectors.get_params(name) {
+            Some(dense) => Some(Kind::Dense { size: dense.size.get() as usize, is_multi: dense.multivector_config.is_some() }),
+            None => self.sparse_vectors.as_ref()?.contains_key(name).then_some(Kind::Sparse),
+        }
+    }
+}
+
+impl Schema for SegmentConfig {
+    fn kind(&self, name: &str) -> Option<Kind> {
+        match self.vector_data.get(name) {
+            Some(dense) => Some(Kind::Dense { size: dense.size, is_multi: dense.multivector_config.is_some() }),
+            None => self.sparse_vector_data.contains_key(name).then_some(Kind::Sparse),
+        }
     }
 }
 
@@ -98,36 +127,28 @@ fn check_point(params: &CollectionParams, vectors: &VectorStructPersisted) -> Op
     }
 }
 
-fn check_named(params: &CollectionParams, name: &str, vector: &VectorPersisted) -> OperationResult<()> {
+pub(crate) fn check_named(schema: &impl Schema, name: &str, vector: &VectorPersisted) -> OperationResult<()> {
     match vector {
-        VectorPersisted::Dense(vector) => check_shape(params, name, Shape::Dense(vector.len())),
-        VectorPersisted::MultiDense(rows) => check_rows(params, name, rows),
-        VectorPersisted::Sparse(_) => check_shape(params, name, Shape::Sparse),
+        VectorPersisted::Dense(vector) => check_shape(schema, name, Shape::Dense(vector.len())),
+        VectorPersisted::MultiDense(rows) => check_rows(schema, name, rows),
+        VectorPersisted::Sparse(_) => check_shape(schema, name, Shape::Sparse),
     }
 }
 
-fn check_rows(params: &CollectionParams, name: &str, rows: &[Vec<f32>]) -> OperationResult<()> {
-    Shape::of_rows(rows).try_for_each(|shape| check_shape(params, name, shape))
+fn check_rows(schema: &impl Schema, name: &str, rows: &[Vec<f32>]) -> OperationResult<()> {
+    Shape::of_rows(rows).try_for_each(|shape| check_shape(schema, name, shape))
 }
 
 /// A multivector also takes a dense vector, as its only row.
-fn check_shape(params: &CollectionParams, name: &str, shape: Shape) -> OperationResult<()> {
-    let Some(dense) = params.vectors.get_params(name) else {
-        let is_sparse = params.sparse_vectors.as_ref().is_some_and(|sparse| sparse.contains_key(name));
-        return match shape {
-            _ if !is_sparse => Err(OperationError::vector_name_not_exists(name)),
-            Shape::Any | Shape::Sparse => Ok(()),
-            Shape::Dense(_) => Err(OperationError::WrongSparse),
-            Shape::Row(_) => Err(OperationError::WrongMulti),
-        };
-    };
-    let expected_dim = dense.size.get() as usize;
-    match shape {
-        Shape::Sparse => Err(OperationError::WrongSparse),
-        Shape::Dense(received_dim) | Shape::Row(received_dim) if received_dim != expected_dim => {
-            Err(OperationError::WrongVectorDimension { expected_dim, received_dim })
+fn check_shape(schema: &impl Schema, name: &str, shape: Shape) -> OperationResult<()> {
+    let kind = schema.kind(name).ok_or_else(|| OperationError::vector_name_not_exists(name))?;
+    match (kind, shape) {
+        (_, Shape::Any) | (Kind::Sparse, Shape::Sparse) => Ok(()),
+        (Kind::Sparse, Shape::Dense(_)) | (Kind::Dense { .. }, Shape::Sparse) => Err(OperationError::WrongSparse),
+        (Kind::Dense { size, .. }, Shape::Dense(received_dim) | Shape::Row(received_dim)) if received_dim != size => {
+            Err(OperationError::WrongVectorDimension { expected_dim: size, received_dim })
         }
-        Shape::Row(_) if dense.multivector_config.is_none() => Err(OperationError::WrongMulti),
-        Shape::Any | Shape::Dense(_) | Shape::Row(_) => Ok(()),
+        (Kind::Sparse | Kind::Dense { is_multi: false, .. }, Shape::Row(_)) => Err(OperationError::WrongMulti),
+        (Kind::Dense { .. }, Shape::Dense(_) | Shape::Row(_)) => Ok(()),
     }
 }

@@ -108,6 +108,20 @@ const OTHER_STEPS: [(Kind, usize); 7] = [
 ];
 const RECOVERIES: [(Kind, usize); 3] =
     [(Kind::Restore, 10), (Kind::StoreOutage, 1), (Kind::End, 4)];
+/// The requests to a collection while one of its replicas is behind. Changes of the schema reach that replica through
+/// Raft and writes through a transfer, so it sees them in another order.
+const BESIDE_A_TRANSFER: [(Kind, usize); 9] = [
+    (Kind::Upsert, 8),
+    (Kind::UpdateVectors, 2),
+    (Kind::DeleteVectors, 1),
+    (Kind::Batch, 2),
+    (Kind::CreateVector, 3),
+    (Kind::DeleteVector, 4),
+    (Kind::CreateIndex, 1),
+    (Kind::DeleteIndex, 1),
+    (Kind::Settings, 1),
+];
+const REQUESTS_BESIDE_A_TRANSFER: usize = 10;
 
 pub(crate) struct Generator {
     dice: Dice,
@@ -117,6 +131,8 @@ pub(crate) struct Generator {
     weights: Vec<(Kind, usize)>,
     habits: Habits,
     promotions: u64,
+    /// The collection that the next requests go to, and their number.
+    aim: Option<(String, usize)>,
 }
 
 impl Generator {
@@ -147,6 +163,7 @@ impl Generator {
                 writes_nulls: dice.percent(60),
             },
             promotions: 0,
+            aim: None,
             dice,
         }
     }
@@ -237,7 +254,10 @@ impl Generator {
                 careless,
             ))),
             _ => {
-                let collection = dice.any(schema.collections.keys())?.clone();
+                let collection = match &self.aim {
+                    Some((collection, _)) => collection.clone(),
+                    None => dice.any(schema.collections.keys())?.clone(),
+                };
                 let aliases = schema
                     .aliases
                     .iter()
@@ -330,9 +350,21 @@ impl Iterator for Generator {
     fn next(&mut self) -> Option<Step> {
         // An upsert is possible in every state, so this ends.
         loop {
-            let kind = self.dice.weighted(&self.weights)?;
-            if let Some(step) = self.step(kind) {
-                return Some(step);
+            let kind = match self.aim {
+                Some(_) => self.dice.weighted(&BESIDE_A_TRANSFER)?,
+                None => self.dice.weighted(&self.weights)?,
+            };
+            let step = self.step(kind);
+            self.aim = match (&step, self.aim.take()) {
+                (Some(Step::Transfer { replica, .. } | Step::DropReplica(replica)), _) => {
+                    let aim = (replica.collection.clone(), REQUESTS_BESIDE_A_TRANSFER);
+                    self.dice.percent(70).then_some(aim)
+                }
+                (_, Some((collection, left))) if left > 1 => Some((collection, left - 1)),
+                _ => None,
+            };
+            if step.is_some() {
+                return step;
             }
         }
     }

@@ -55,6 +55,16 @@ pub async fn write(node: &Node, ids: Range<u64>) {
     upsert(node, ids.map(point).collect()).await.result();
 }
 
+pub async fn create_vector(node: &Node, name: &str, config: Value) {
+    let path = format!("/collections/c/vectors/{name}?wait=true");
+    node.put(&path, config).await.result();
+}
+
+pub async fn delete_vector(node: &Node, name: &str) {
+    let path = format!("/collections/c/vectors/{name}?wait=true");
+    node.delete(&path).await.result();
+}
+
 pub async fn change(node: &Node, settings: Value) {
     let changed = node.call("PATCH", "/collections/c", Some(settings));
     changed.await.unwrap().result();

@@ -4,21 +4,11 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::freezing::{
-    LOADED, MANY, Stream, change, dense, loaded, occupy_cpu, optimize_with, release_cpu, segments,
-    until_frozen, until_optimized, upsert, write,
+    LOADED, MANY, Stream, change, create_vector, delete_vector, dense, loaded, occupy_cpu,
+    optimize_with, release_cpu, segments, until_frozen, until_optimized, upsert, write,
 };
 use crate::snapshots::{recover, served};
 use crate::subject::{Lab, Node, s, until};
-
-async fn create_vector(node: &Node, name: &str, config: Value) {
-    let path = format!("/collections/c/vectors/{name}?wait=true");
-    node.put(&path, config).await.result();
-}
-
-async fn delete_vector(node: &Node, name: &str) {
-    let path = format!("/collections/c/vectors/{name}?wait=true");
-    node.delete(&path).await.result();
-}
 
 async fn create_index(node: &Node) {
     let index = json!({"field_name": "n", "field_schema": "integer"});

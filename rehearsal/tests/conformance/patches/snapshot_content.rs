@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use super::freezing::{create_vector, delete_vector, dense};
 use super::peers::{Peer, catch_up, cluster, join, place, promptly, route};
 use super::tap::method;
 use crate::snapshots::{recover, served, streamed};
@@ -122,6 +123,74 @@ async fn a_snapshot_transfer_sends_the_first_entry_of_an_empty_log(lab: Lab) {
     assert_both_have(&peers, 11).await;
 }
 
+/// The target applies the deletions from Raft before the source sends the writes that it has queued.
+async fn a_transfer_delivers_the_writes_before_the_deletion_of_their_vector(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1]).await;
+    for name in ["gone", "resized"] {
+        create_vector(&peers[0], name, json!({"dense": dense(1)})).await;
+    }
+    upsert(&peers[0], 0..2, |id| json!({"id": id, "vector": [1]})).await;
+    let mut recoveries = peers[1].tap.hold(method("Recover"));
+    let replicate = route(1, 2, "snapshot");
+    peers[0].change("replicate_shard", replicate).await;
+    let recovery = recoveries.next().await;
+    let reply = recovery.forward().await;
+    let list =
+        |id| json!({"points": [{"id": id, "vector": {"": [2], "gone": [2], "resized": [2]}}]});
+    let columns =
+        json!({"batch": {"ids": [3], "vectors": {"": [[2]], "gone": [[2]], "resized": [[2]]}}});
+    let deletion = json!({"points": [1], "vector": ["", "gone"]});
+    let writes = json!({"operations": [
+        {"update_vectors": list(0)}, {"delete_vectors": deletion}, {"upsert": list(2)}, {"upsert": columns},
+    ]});
+    let written = peers[0].post("/collections/c/points/batch?wait=true", writes);
+    written.await.result();
+    for name in ["gone", "resized"] {
+        delete_vector(&peers[0], name).await;
+    }
+    create_vector(&peers[0], "resized", json!({"dense": dense(2)})).await;
+    catch_up(&peers).await;
+    recovery.reply(reply);
+    assert_both_have(&peers, 4).await;
+    peers[0]
+        .change("drop_replica", json!({"shard_id": 0, "peer_id": 1}))
+        .await;
+    let all = peers[1].post("/collections/c/points/scroll", json!({"with_vector": true}));
+    let all = all.await.result()["points"].take();
+    let vectors = Vec::from_iter(all.as_array().unwrap().iter().map(|point| &point["vector"]));
+    assert_eq!(json!(vectors), json!([[2.0], {}, [2.0], [2.0]]));
+}
+
+async fn a_batch_in_flight_outlives_the_deletion_of_its_vector(lab: Lab) {
+    const TWO_BATCHES: u64 = 150;
+    let peers = cluster::<3>(&lab).await;
+    let [leader, source, target] = &peers;
+    place(&peers, &[source.id]).await;
+    create_vector(leader, "gone", json!({"dense": dense(1)})).await;
+    let point = |id| json!({"id": id, "vector": {"": [1], "gone": [1]}});
+    upsert(source, 0..TWO_BATCHES, point).await;
+    let mut batches = target.tap.hold(method("Sync"));
+    let replicate = route(source.id, target.id, "stream_records");
+    leader.change("replicate_shard", replicate).await;
+    let first_batch = batches.next().await;
+    drop(batches);
+    // The source applies the deletion only after it has sent the batch.
+    let deliver = async {
+        let lacks_it = async || {
+            let file = target.spec.dir.join("storage/collections/c/config.json");
+            let settings = std::fs::read_to_string(file)?;
+            ensure!(!settings.contains("gone"), "{settings}");
+            Ok(())
+        };
+        until("the target knows of the deletion", s(5), lacks_it).await;
+        target.catch_up().await;
+        first_batch.pass().await;
+    };
+    tokio::join!(delete_vector(leader, "gone"), deliver);
+    assert_both_have(&peers[1..], TWO_BATCHES).await;
+}
+
 async fn a_wal_delta_from_an_empty_log_becomes_a_snapshot(lab: Lab) {
     let peers = cluster::<2>(&lab).await;
     place(&peers, &[1, 2]).await;
@@ -171,6 +240,10 @@ super::proofs!(
     "first-write": [
         a_snapshot_transfer_sends_the_first_entry_of_an_empty_log,
         a_wal_delta_from_an_empty_log_becomes_a_snapshot,
+    ],
+    "request-limits": [
+        a_transfer_delivers_the_writes_before_the_deletion_of_their_vector,
+        a_batch_in_flight_outlives_the_deletion_of_its_vector,
     ],
     "same-layout": [a_snapshot_is_streamed_to_a_peer_whose_version_is_unknown],
     "wide-snapshot-streams": [a_stream_arrives_in_large_chunks],
