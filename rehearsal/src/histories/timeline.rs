@@ -1,5 +1,7 @@
 //! The states of the model by time of day, to which a restore or a recovery may return.
 
+use std::ops::RangeInclusive;
+
 use jiff::Timestamp;
 
 use super::model::Model;
@@ -107,6 +109,20 @@ impl Timeline {
         }
         keep(&model, since, Timestamp::MAX);
         states
+    }
+
+    /// The states of a collection during a backup. They count as simultaneous, because a backup takes the settings and
+    /// each shard at a moment of its own.
+    pub(crate) fn states_during(
+        &self,
+        backup: &RangeInclusive<Timestamp>,
+        collection: &str,
+    ) -> Vec<PastState> {
+        let (from, to) = (*backup.start(), *backup.end());
+        let states = self.states(from, to, Some(collection)).into_iter();
+        states
+            .map(|state| PastState { from, to, ..state })
+            .collect()
     }
 }
 

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use planner::records::backup::{Pin, layout};
+use planner::time::Utc;
 
 use super::player::Tally;
 use crate::efs::Fault;
@@ -131,7 +132,10 @@ impl Recoveries {
             .to_owned();
         for original in meanings(reached) {
             let original = original.as_ref().unwrap_or(&present);
-            let states = self.timeline.states(reached, until, Some(original));
+            let states = match unchanged_backup(world, original, reached)? {
+                Some(times) => self.timeline.states_during(&times, original),
+                None => self.timeline.states(reached, until, Some(original)),
+            };
             let Err(why) = found.find_among(COPY, original, &states) else {
                 tally.restores += 1;
                 tally.short += usize::from(self.has_changed(reached, until - USUAL_LOSS));
@@ -287,6 +291,30 @@ impl ReportedLoss {
         let own = self.by_collection.get(collection);
         own.map_or(self.in_general, |own| self.in_general.min(*own))
     }
+}
+
+/// The times of the backup to which the log has added nothing, if a restore reaches only its first shard of `collection`.
+fn unchanged_backup(
+    world: &World,
+    collection: &str,
+    reached: Timestamp,
+) -> anyhow::Result<Option<RangeInclusive<Timestamp>>> {
+    let time = |time: Utc| time.to_string().parse::<Timestamp>();
+    for manifest in backups::all(world)?
+        .into_iter()
+        .filter_map(|it| it.manifest)
+    {
+        let entries = manifest.collections.iter();
+        let entries = entries.filter(|it| it.name.0 == collection);
+        let files = entries
+            .flat_map(|it| &it.files)
+            .filter(|it| !it.is_folded());
+        if files.map(|it| it.started).min().map(time).transpose()? == Some(reached) {
+            let ended = time(manifest.ended)? + SignedDuration::from_secs(1);
+            return Ok(Some(time(manifest.started)?..=ended));
+        }
+    }
+    Ok(None)
 }
 
 fn time_after(text: &str, words: &str) -> Option<Timestamp> {
