@@ -107,8 +107,9 @@ async fn a_source_starts_with_the_position_of_its_transfer(lab: Lab) {
     assert!(start.call.applied() >= peers[TARGET].fence().await);
 }
 
-async fn a_source_continues_with_the_position_of_a_promotion(lab: Lab) {
-    let peers = cluster::<3>(&lab).await;
+/// The source holds the shard key `all`, and the target the key `own`, which is Partial.
+async fn before_a_promotion(lab: &Lab) -> [Peer; 3] {
+    let peers = cluster::<3>(lab).await;
     let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "sharding_method": "custom", "shard_number": 1});
     peers[LEADER].put("/collections/c", config).await.result();
     for (key, peer, state) in [("all", 2, "Active"), ("own", 3, "Partial")] {
@@ -117,17 +118,46 @@ async fn a_source_continues_with_the_position_of_a_promotion(lab: Lab) {
         created.await.result();
     }
     catch_up(&peers).await;
+    peers
+}
+
+async fn promote(peers: &[Peer]) {
+    let filter = json!({"must": [{"has_id": [0]}]});
+    let promotion = json!({"filter": filter, "from_shard_key": "all", "to_shard_key": "own"});
+    peers[LEADER].change("replicate_points", promotion).await;
+}
+
+async fn a_source_continues_with_the_position_of_a_promotion(lab: Lab) {
+    let peers = before_a_promotion(&lab).await;
     let Some(_slow) = slow_down_consensus(&peers[SOURCE]) else {
         return;
     };
     let mut cutoffs = peers[TARGET].tap.hold(method("UpdateShardCutoffPoint"));
-    let filter = json!({"must": [{"has_id": [0]}]});
-    let promotion = json!({"filter": filter, "from_shard_key": "all", "to_shard_key": "own"});
-    peers[LEADER].change("replicate_points", promotion).await;
+    promote(&peers).await;
     let cutoff = cutoffs.next().await;
     peers[TARGET].catch_up().await;
     let reply = cutoff.forward().await;
     assert_eq!(reply.code(), OK, "{reply:?}");
+}
+
+async fn a_write_that_a_promotion_overtakes_reaches_the_new_key(lab: Lab) {
+    let peers = before_a_promotion(&lab).await;
+    let mut upserts = peers[SOURCE].tap.hold(method("Upsert"));
+    let overtake = async {
+        let upsert = upserts.next().await;
+        drop(upserts);
+        promote(&peers).await;
+        peers[SOURCE].catch_up().await;
+        peers[SOURCE].until_no_transfer().await;
+        upsert.pass().await;
+    };
+    let write = json!({"points": [{"id": 0, "vector": [1]}], "shard_key": {"target": "own", "fallback": "all"}});
+    let write = peers[LEADER].put("/collections/c/points?wait=true", write);
+    tokio::join!(write, overtake).0.result();
+    catch_up(&peers).await;
+    let count = json!({"shard_key": "own", "exact": true});
+    let count = peers[TARGET].post("/collections/c/points/count", count);
+    assert_eq!(count.await.result()["count"], 1);
 }
 
 /// The source is restarted during a transfer, which `end` has ended in the meantime.
@@ -284,6 +314,7 @@ super::proofs!("write-fence": [
     an_update_with_a_missing_id_reaches_the_points_of_a_batch_in_flight,
     a_source_starts_with_the_position_of_its_transfer,
     a_source_continues_with_the_position_of_a_promotion,
+    a_write_that_a_promotion_overtakes_reaches_the_new_key,
     a_restarted_source_refuses_writes_until_its_transfer_is_aborted,
     a_restarted_source_refuses_writes_until_its_transfer_is_restarted,
     a_restarted_source_refuses_writes_until_its_transfer_is_finished,
