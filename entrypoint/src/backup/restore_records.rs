@@ -66,8 +66,8 @@ pub(crate) async fn backup_in_use(client: &Client) -> Result<Option<BackupId>, M
 }
 
 /// The collections that count as deleted in this generation although none of its backups lists them; see
-/// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
-/// safe because a later backup records them.
+/// [`deleted_collections::counted_as_deleted_if_missing`]. Empty if the cluster metadata is unreadable, which is safe
+/// because a later backup records them.
 pub(crate) async fn collections_counted_as_deleted(
     client: &Client,
     generation: &GenerationId,

@@ -14,7 +14,7 @@ use planner::backup::create::plan::{
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::backup::restore::deleted_collections::{
-    deletions_to_record, inherited, lost_if_only_restoring,
+    deletions_to_record, is_inherited, last_whole_backup, lost_if_only_restoring,
 };
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
@@ -316,23 +316,32 @@ impl BackupRun<'_> {
         present: &BTreeSet<CollectionName>,
     ) -> Result<BTreeSet<CollectionName>> {
         let gone = lost_if_only_restoring(catalog.backups(), present);
-        let former = catalog.backups().iter().rfind(|backup| {
-            backup.contents().is_some_and(|it| {
-                it.generation != self.provenance.generation
-                    && it.covers_all_collections
-                    && !it.is_folded
-                    && it.collections.keys().any(|name| gone.contains(name))
-            })
-        });
-        let Some(former) = former else {
-            return Ok(BTreeSet::new());
-        };
+        let mut by_backup: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for name in gone {
+            let generation = &self.provenance.generation;
+            if let Some(backup) = last_whole_backup(catalog.backups(), generation, &name) {
+                by_backup.entry(backup).or_default().insert(name);
+            }
+        }
+        let mut inherited = BTreeSet::new();
+        if by_backup.is_empty() {
+            return Ok(inherited);
+        }
         let formed = metadata::CLUSTER_IDENTITY.read(self.client).await?;
         let Some(formed) = formed.filter(|it| !it.quorum_loss_survivors.is_empty()) else {
-            return Ok(BTreeSet::new());
+            return Ok(inherited);
         };
-        let manifest = self.backup_store.require_manifest(former.id).await?;
-        Ok(inherited(&manifest, formed.bootstrapper))
+        for (backup, names) in by_backup {
+            let entries = self
+                .backup_store
+                .require_manifest(backup)
+                .await?
+                .collections;
+            let known = (entries.into_iter())
+                .filter(|it| names.contains(&it.name) && is_inherited(it, formed.bootstrapper));
+            inherited.extend(known.map(|it| it.name));
+        }
+        Ok(inherited)
     }
 
     /// The replica that the previous backup read for each shard of these collections. Read errors are ignored, because

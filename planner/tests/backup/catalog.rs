@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
 use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::backup::restore::deleted_collections::{
-    counted_as_deleted_if_missing, deletions_to_record, inherited, lost_if_only_restoring,
+    counted_as_deleted_if_missing, deletions_to_record, is_inherited, last_whole_backup,
+    lost_if_only_restoring,
 };
 use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::ids::PeerId;
@@ -308,11 +309,29 @@ fn tombstoned_backup_is_ignored() {
 
 #[test]
 fn a_quorum_recovery_knows_only_the_collections_that_its_bootstrapper_has_uploaded() {
-    let (mut backup, survivor) = (manifest(), PeerId(777));
-    assert!(inherited(&backup, survivor).is_empty());
-    backup.collections[0].files[0].source_peer = survivor;
-    assert_eq!(
-        inherited(&backup, survivor),
-        [backup.collections[0].name.clone()].into()
-    );
+    let (mut entry, survivor) = (manifest().collections.remove(0), PeerId(777));
+    assert!(!is_inherited(&entry, survivor));
+    entry.files[0].source_peer = survivor;
+    assert!(is_inherited(&entry, survivor));
+}
+
+#[test]
+fn a_quorum_recovery_cannot_lose_the_data_of_a_collection_without_shards() {
+    let mut entry = manifest().collections.remove(0);
+    entry.files.clear();
+    for has_all_shards in [true, false] {
+        entry.has_all_shards = has_all_shards;
+        assert_eq!(is_inherited(&entry, PeerId(777)), has_all_shards);
+    }
+}
+
+#[test]
+fn each_inherited_collection_is_judged_by_its_own_last_whole_backup() {
+    let mut newest = seen("20260228T093000Z", &["a", "b"]);
+    standing(&mut newest, "b").has_all_shards = false;
+    let backups = [seen("20260228T090000Z", &["a", "b"]), newest];
+    let last = |number, of| last_whole_backup(&backups, &generation(number), &name(of));
+    assert_eq!(last(2, "a"), Some(backups[1].id));
+    assert_eq!(last(2, "b"), Some(backups[0].id));
+    assert_eq!((last(2, "c"), last(1, "a")), (None, None));
 }

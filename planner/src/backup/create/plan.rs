@@ -110,7 +110,7 @@ pub struct BackupPlanInput {
     pub closed_to_clients_for: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous_uploaders: PreviousShardUploaders,
-    /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deleted`].
+    /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deletions_to_record`].
     pub deleted_collections: BTreeMap<CollectionName, BackupId>,
 }
 

@@ -6,7 +6,7 @@ use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
 use crate::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use crate::ids::{GenerationId, PeerId};
 use crate::names::CollectionName;
-use crate::records::backup::BackupManifest;
+use crate::records::backup::ManifestCollection;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 
@@ -71,12 +71,29 @@ pub fn counted_as_deleted_if_missing(
     accepted
 }
 
-/// The collections of an earlier generation's backup that the present one has certainly known. A quorum recovery
-/// continues the state of its `bootstrapper`, which can lack a new collection, but not one that it has uploaded.
-pub fn inherited(backup: &BackupManifest, bootstrapper: PeerId) -> BTreeSet<CollectionName> {
-    let uploaded = (backup.collections.iter())
-        .filter(|it| it.files.iter().any(|file| file.source_peer == bootstrapper));
-    uploaded.map(|it| it.name.clone()).collect()
+/// The newest backup of an earlier generation that has all of a collection, and so tells whether it [`is_inherited`].
+pub fn last_whole_backup(
+    backups: &[CatalogedBackup],
+    generation: &GenerationId,
+    name: &CollectionName,
+) -> Option<BackupId> {
+    let has_it = |backup: &&CatalogedBackup| {
+        backup.contents().is_some_and(|it| {
+            it.generation != *generation
+                && it.covers_all_collections
+                && !it.is_folded
+                && it.collections.get(name).is_some_and(|it| it.has_all_shards)
+        })
+    };
+    backups.iter().rfind(has_it).map(|backup| backup.id)
+}
+
+/// Whether a collection that is missing after a quorum recovery has been deleted. The recovery continues the state of its
+/// `bootstrapper`, which can lack a new collection, but not one that it has uploaded. One without shards has no data to
+/// lose.
+pub fn is_inherited(entry: &ManifestCollection, bootstrapper: PeerId) -> bool {
+    let mut sources = entry.files.iter().map(|file| file.source_peer);
+    sources.any(|peer| peer == bootstrapper) || (entry.has_all_shards && entry.files.is_empty())
 }
 
 /// The collections that would be lost if only `kept` were restored: every other collection in any backup, except those
