@@ -20,6 +20,7 @@ use planner::release::is_older_version;
 use planner::time::Utc;
 
 use super::aliases_and_quotas::restore_quotas;
+use super::announced_reach;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::BackupCatalog;
@@ -163,7 +164,11 @@ impl Restore<'_, RestoreJob> {
             name: job.requested_by.clone(),
         };
         let existing = valid_record_or_absent(store.read_manifest(job.backup).await)?;
-        if existing.is_none_or(|it| it.requester.as_ref() != Some(&requester)) {
+        let fold = if let Some(own) =
+            existing.filter(|it| it.requester.as_ref() == Some(&requester))
+        {
+            own
+        } else {
             let activity = format!("Folding the write log up to {until}");
             self.context.publish_activity(&activity);
             let store_id = &self.store_and_generation.store;
@@ -208,14 +213,19 @@ impl Restore<'_, RestoreJob> {
             let failed = |why| {
                 StepError::BackupCorrupt(job.backup, format!("cannot fold the write log: {why:#}"))
             };
-            if manifest.map_err(failed)?.is_none() {
+            let Some(written) = manifest.map_err(failed)? else {
                 return self
                     .abort(format!("the write log no longer reaches {until}"))
                     .await;
-            }
-        }
+            };
+            written
+        };
         let expiry = job.requested_at.plus(KEEP);
         store.write_expiry(job.backup, Some(expiry)).await?;
+        let shortfall = announced_reach::shortfall(&self.context.client, job, &fold).await;
+        if let Some(why) = shortfall.map_err(|error| transient(&error))? {
+            return self.abort(why).await;
+        }
         let folded = RestoreJob {
             until: None,
             times_found_corrupt: 0,

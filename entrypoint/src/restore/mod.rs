@@ -15,6 +15,7 @@
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`fold`], [`replay`] | folds the write log into a backup, and bounds the attempts to load that |
+//! | [`announced_reach`] | fails a restore to a time whose fold ends earlier than its request has said |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
 //! | [`serve_file`], [`serve_other_store`] | serve backup files to the local Qdrant through the control port |
 //! | [`foreign_data`] | finds data that disaster recovery did not create |
@@ -28,6 +29,7 @@
 
 mod accept_loss;
 mod aliases_and_quotas;
+mod announced_reach;
 mod batch;
 mod coalesce;
 mod collection;

@@ -114,6 +114,8 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         "requorum.resumed",
         // The tasks end during backups, and the checks compare what is reported as lost.
         "restore.skipped",
+        // Retention can delete a base between a request and its fold. Any other failed restore fails its step.
+        "restore.undone",
         // Clients delete points during backups.
         "restore.counts",
         // The store hangs, fills up and lacks objects.

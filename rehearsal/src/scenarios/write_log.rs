@@ -23,7 +23,7 @@ use self::endings::{emptied, emptied_twice, fatal, restarted};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::releases::{of_release, released};
-use self::until::until;
+use self::until::{until, until_damaged};
 use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, replace_all};
 use super::prelude::*;
@@ -60,6 +60,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("uploaded", real, uploaded),
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
+        case!("until-damaged", failing_restore, until_damaged),
         case!("released", with_release, released),
         case!("of-release", with_release, of_release),
         case!("verified", verifying, verified),
@@ -103,6 +104,14 @@ fn restoring(restoring: &mut Setup) {
         .allowed
         .events
         .extend(["restore.done", "restore.replaced"]);
+}
+
+fn failing_restore(failing: &mut Setup) {
+    single(failing);
+    failing
+        .allowed
+        .events
+        .extend(["restore.undone", "restore.done"]);
 }
 
 fn with_poison(poisoned: &mut Setup) {

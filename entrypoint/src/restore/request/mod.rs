@@ -40,6 +40,7 @@ pub use self::error::RequestError;
 use self::error::{bad, conflict};
 pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 pub(crate) use self::until::parse_time;
+use super::announced_reach;
 use super::sources::RestoreSources;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, now};
@@ -185,6 +186,9 @@ impl RestoreRequests {
             let _turn = here.turn.take().await;
             self.catch_up().await?;
             self.admit(request, Work::BeginRestore).await?;
+            if job.until.is_some() {
+                announced_reach::record(&self.qdrant, &job, &manifest).await?;
+            }
             if here.client_gone.is_cancelled() {
                 return conflict("the client has disconnected, so the restore was not started");
             }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{Pin, layout};
 use planner::time::Utc;
 
@@ -100,12 +101,17 @@ impl Recoveries {
                 |state: &PastState| state.model.schema.collection_named(name).map(str::to_owned);
             states.iter().map(meaning).collect::<BTreeSet<_>>()
         };
+        let bases = kept_backups(world)?;
         let said = match command(&*world.leader()?, &arguments)
             .await
             .map_err(|why| why.to_string())
         {
             Ok(said) => said,
-            Err(why) if why.contains("no backup and log lead") => {
+            Err(why)
+                if why.contains("no backup and log lead")
+                    || (why.contains("no longer reaches")
+                        && !bases.is_subset(&kept_backups(world)?)) =>
+            {
                 tally.short += 1;
                 return Ok(());
             }
@@ -291,6 +297,11 @@ impl ReportedLoss {
         let own = self.by_collection.get(collection);
         own.map_or(self.in_general, |own| self.in_general.min(*own))
     }
+}
+
+fn kept_backups(world: &World) -> anyhow::Result<BTreeSet<BackupId>> {
+    let kept = backups::all(world)?.into_iter().filter(|it| !it.tombstone);
+    Ok(kept.map(|it| it.id).collect())
 }
 
 /// The times of the backup to which the log has added nothing, if a restore reaches only its first shard of `collection`.

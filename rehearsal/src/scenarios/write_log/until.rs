@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::ledger::{WINDOW, dump, expect_same};
-use super::{NAME, begin, expect, host, pass};
+use super::{NAME, begin, expect, host, pass, sessions};
 use crate::direct::Direct;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
@@ -111,4 +111,32 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
         points == good.len() + 1,
         points,
     )
+}
+
+/// A request does not read the blocks, so only the fold finds the damage.
+pub(super) async fn until_damaged(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world, 1).await?;
+    let spoil = async {
+        pass(WINDOW).await;
+        let newest = sessions(world)?.concat().pop().context("no object")?;
+        let mut bytes = std::fs::read(&newest)?;
+        *bytes.last_mut().context("an object is empty")? ^= 1;
+        std::fs::remove_file(&newest)?;
+        std::fs::write(&newest, bytes)?;
+        pass(WINDOW * 2).await;
+        anyhow::Ok(Timestamp::now() - WINDOW)
+    };
+    let time = ledger.during(world, spoil).await?.to_string();
+    let live = dump(world, NAME).await?;
+    let answer = restore(world, &time, &["--replace", "--wait"]).await;
+    let why = answer.as_ref().err().map(ToString::to_string);
+    let reached = (why.as_deref()).and_then(|why| why.split_once("it ends at ")?.1.split_once(','));
+    let Some((reached, _)) = reached else {
+        return expect("a fold that falls short fails its restore", false, answer);
+    };
+    expect_same("nothing is replaced", &live, &dump(world, NAME).await?)?;
+    world.repairing.unpromised("before");
+    restore(world, reached, &["--as", "before", "--wait"]).await?;
+    let points = dump(world, "before").await?.len();
+    expect("the time that it names can be restored", points > 0, points)
 }

@@ -1,0 +1,71 @@
+//! Holds a restore to a point in time to what its request has announced.
+//!
+//! A request reads only the headers of the log. The fold can find a corrupt block, or that retention has deleted its
+//! base, and then ends earlier.
+
+use std::collections::BTreeMap;
+
+use planner::backup::write_log::chain::POLL_SLACK;
+use planner::ids::Token;
+use planner::names::CollectionName;
+use planner::records::RestoreJob;
+use planner::records::backup::BackupManifest;
+use planner::records::write_log::millis;
+use planner::time::Utc;
+use qdrant_api::Client;
+use serde::{Deserialize, Serialize};
+
+use crate::qdrant::metadata::{MetadataError, MetadataKey};
+
+/// Not a field of the job, whose record earlier releases must be able to read.
+const KEY: MetadataKey<Announcement> = MetadataKey::unversioned("entrypoint.restore_reach");
+
+#[derive(Serialize, Deserialize)]
+struct Announcement {
+    token: Token,
+    reaches: BTreeMap<CollectionName, Utc>,
+}
+
+/// The time up to which each of the job's collections has all writes. One without shards has none.
+fn reaches(job: &RestoreJob, fold: &BackupManifest) -> BTreeMap<CollectionName, Utc> {
+    let names = job.collections.values().map(|it| &it.name_in_backup);
+    let reach = |name: &CollectionName| {
+        let entry = fold.collections.iter().find(|it| it.name == *name)?;
+        let oldest = entry.files.iter().map(|file| file.started).min()?;
+        Some((name.clone(), oldest))
+    };
+    names.filter_map(reach).collect()
+}
+
+/// Call this before the job is recorded.
+pub(super) async fn record(
+    client: &Client,
+    job: &RestoreJob,
+    preview: &BackupManifest,
+) -> Result<(), MetadataError> {
+    let (token, reaches) = (job.token.clone(), reaches(job, preview));
+    KEY.write(client, &Announcement { token, reaches }).await
+}
+
+/// Says where the fold lacks writes that the request has announced. A request to an earlier release has announced none.
+pub(super) async fn shortfall(
+    client: &Client,
+    job: &RestoreJob,
+    fold: &BackupManifest,
+) -> Result<Option<String>, MetadataError> {
+    let Some(announcement) = KEY.read(client).await?.filter(|it| it.token == job.token) else {
+        return Ok(None);
+    };
+    let actual = reaches(job, fold);
+    let mut announced = announcement.reaches.into_iter();
+    Ok(announced.find_map(|(name, time)| {
+        let advice = match actual.get(&name) {
+            Some(reached) if millis(*reached) + POLL_SLACK >= millis(time) => return None,
+            Some(reached) => format!("it ends at {reached}, which --until can restore"),
+            None => "choose another time or a backup".to_owned(),
+        };
+        Some(format!(
+            "the write log no longer reaches {time} for {name}, because it is damaged or its base was deleted: {advice}"
+        ))
+    }))
+}
