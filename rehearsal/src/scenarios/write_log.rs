@@ -19,7 +19,7 @@ pub(super) use self::damage::sessions;
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 pub(super) use self::endings::restart_all;
-use self::endings::{emptied, emptied_twice, fatal, restarted};
+use self::endings::{emptied, emptied_twice, fatal, restarted, restarted_twice};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::releases::{of_release, released};
@@ -53,6 +53,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("poisoned", with_poison, poisoned),
         case!("fatal", fatal_replays, fatal),
         case!("restarted", rolling, restarted),
+        case!("restarted-twice", restarted_single, restarted_twice),
         case!("emptied", single, emptied),
         case!("emptied-twice", stopped_single, emptied_twice),
         case!("catalog", setup, catalog),
@@ -128,6 +129,12 @@ fn stopped_single(stopped: &mut Setup) {
     rolling(stopped);
     (stopped.size, stopped.at_least) = (1, 1);
     stopped.allowed.alarms.push(AlarmName::NoTaskWanted);
+}
+
+fn restarted_single(restarted: &mut Setup) {
+    stopped_single(restarted);
+    let events = ["requorum.claimed", "requorum.formed", "requorum.resumed"];
+    restarted.allowed.events.extend(events);
 }
 
 fn fatal_replays(fatal: &mut Setup) {

@@ -27,7 +27,7 @@ use crate::backup::retention_settings;
 use crate::events;
 use crate::log::error_chain;
 use crate::qdrant::process::StopOutcome;
-use crate::qdrant::{Qdrant, probe_commit};
+use crate::qdrant::{Qdrant, metadata, probe_commit};
 use crate::store::records::ReadScope;
 use crate::task::Task;
 
@@ -173,8 +173,10 @@ impl Task {
             let party = ParticipatingNodes::from([(peer, ourselves)]);
             let last =
                 self.prepare_final_backup(way, &client, (peer, party), label, interval, left);
+            // A failure must not cost the backup. It prevents only the clean-shutdown record.
+            let published = publish_identity(&client, label, &self.settings.service).await;
             let manifest = last.make(&mut BTreeSet::new()).await?;
-            Ok((manifest, confirm_sole_voter(&client).await))
+            Ok((manifest, published.and(confirm_sole_voter(&client).await)))
         };
         tokio::select! {
             made = work => made,
@@ -293,6 +295,22 @@ async fn wait_for_qdrant(client: &Client) -> Result<ClusterInfo> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A task can be stopped before it has published the generation that it has just formed on its own disk. The next one
+/// would find its predecessor's predecessor in the cluster metadata, and fence itself.
+async fn publish_identity(client: &Client, label: &DataLabel, service: &str) -> Result<()> {
+    if label.quorum_loss_survivors.is_empty() {
+        return Ok(());
+    }
+    let published = metadata::CLUSTER_IDENTITY.read(client).await?;
+    if published.is_some_and(|it| Some(it.generation) == label.previous_generation) {
+        confirm_sole_voter(client).await?;
+        let identity = label.formed_cluster_identity(service, true);
+        let identity = identity.context("the generation has no first peer")?;
+        metadata::CLUSTER_IDENTITY.write(client, &identity).await?;
+    }
+    Ok(())
 }
 
 /// Waits until the isolated Qdrant has elected itself, and checks that it is the only peer and can commit.

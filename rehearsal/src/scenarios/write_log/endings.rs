@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::Context;
+use planner::records::CLUSTER_IDENTITY_KEY;
 use planner::records::backup::{Pin, layout};
 use serde_json::json;
 
@@ -20,6 +21,26 @@ use crate::world::backups;
 /// The tasks go on after their final backup, because they keep their disks.
 pub(super) async fn restarted(world: &World) -> Result<(), Failure> {
     let ledger = begin(world, 3).await?;
+    restart_all(world).await?;
+    lose(world, &ledger).await
+}
+
+/// A single task is stopped again before it has published its new generation, and after a client has deleted a
+/// collection of which no backup has a file.
+pub(super) async fn restarted_twice(world: &World) -> Result<(), Failure> {
+    const KEYLESS: &str = "/collections/keyless";
+    let (ledger, direct) = (begin(world, 1).await?, Direct::new()?);
+    let host = host(world)?;
+    let key = format!("/cluster/metadata/keys/{CLUSTER_IDENTITY_KEY}");
+    let first = direct.get(&host, &key).await?;
+    let keyless = json!({"vectors": {"size": 1, "distance": "Dot"}, "sharding_method": "custom"});
+    direct.put(&host, KEYLESS, &keyless).await?;
+    restart_all(world).await?;
+    direct.delete(&host, KEYLESS).await?;
+    // No signal hits the few milliseconds before the publication reliably, so this takes it back.
+    direct
+        .put(&host, &format!("{key}?wait=true"), &first)
+        .await?;
     restart_all(world).await?;
     lose(world, &ledger).await
 }
