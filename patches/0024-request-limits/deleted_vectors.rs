@@ -1,7 +1,8 @@
 //! Applies a write that a transfer delivers after one of its vectors was deleted, without that vector.
 //!
 //! The target learns of the deletion from Raft, also while it is Dead, and gets earlier writes and batches of points from
-//! the source afterwards. It would decline them whole, and the source does not wait for that result.
+//! the source afterwards. It would decline them whole, and the source does not wait for that result. A vector that
+//! the segments lack is a deleted one, because a target that is behind has caught up before it logs the write.
 
 use std::collections::HashSet;
 
@@ -23,9 +24,14 @@ trait RawPoints {
 
 impl RawPoints for CollectionUpdateOperations {}
 
-/// A client's write has a clock that is not forced.
+/// Whether a transfer delivers this write, and it can name vectors. A client's write has a clock that is not forced.
 pub(crate) fn is_transferred(write: &OperationWithClockTag) -> bool {
-    write.clock_tag.is_none_or(|tag| tag.force)
+    use CollectionUpdateOperations::{PointOperation, VectorOperation};
+    let has_vectors = match &write.operation {
+        PointOperation(PointOperations::DeletePoints { .. } | PointOperations::DeletePointsByFilter(_)) => false,
+        other => matches!(other, PointOperation(_) | VectorOperation(_)),
+    };
+    has_vectors && write.clock_tag.is_none_or(|tag| tag.force)
 }
 
 /// Call this from the update worker: the segments' vectors change only there, whereas the settings run ahead.

@@ -1,7 +1,9 @@
 //! Refuses a client's write whose vectors a segment would refuse, with the same error, before any replica logs it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use api::grpc::raft_position;
 use segment::common::operation_error::{OperationError, OperationResult};
 use segment::data_types::vectors::DEFAULT_VECTOR_NAME;
 use segment::types::SegmentConfig;
@@ -13,7 +15,10 @@ use shard::operations::vector_ops::VectorOperations;
 
 use super::Collection;
 use crate::config::CollectionParams;
-use crate::operations::types::CollectionResult;
+use crate::operations::types::{CollectionError, CollectionResult};
+
+/// How long a replica may take to catch up with the sender of a write.
+const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// What a write has under the name of a vector.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +76,21 @@ impl Collection {
         self.check_params(|params| shapes.iter().try_for_each(|(name, shape)| check_shape(params, name, *shape))).await
     }
 
+    /// Catches up with the node that has sent a write, if the write may have a vector that this node does not know yet.
+    /// The segments would decline it after it has been confirmed. The error is transient, so it deactivates the replica.
+    pub async fn wait_for_written_vectors(&self, operation: &CollectionUpdateOperations) -> CollectionResult<()> {
+        let Some(entry) = raft_position::sender().applied.filter(|entry| *entry > *raft_position::applied().borrow()) else {
+            return Ok(());
+        };
+        // Settings that are locked are changing, and the segments follow only afterwards.
+        let fits = self.collection_config.try_read().is_ok_and(|config| check(&config.params, operation).is_ok());
+        if fits || raft_position::reach(entry, CATCH_UP).await {
+            return Ok(());
+        }
+        let why = format!("The write may have a new vector, and this node has not applied Raft entry {entry} in {CATCH_UP:?}");
+        Err(CollectionError::pre_condition_failed(why))
+    }
+
     async fn check_params(&self, check: impl Fn(&CollectionParams) -> OperationResult<()>) -> CollectionResult<()> {
         let config = self.collection_config.read().await;
         if check(&config.params).is_ok() {
@@ -89,6 +109,9 @@ fn check(params: &CollectionParams, operation: &CollectionUpdateOperations) -> O
     match operation {
         PointOperation(PointOperations::UpsertPoints(points)) => check_points(params, points),
         PointOperation(PointOperations::UpsertPointsConditional(upsert)) => check_points(params, &upsert.points_op),
+        PointOperation(PointOperations::SyncPoints(batch)) => {
+            batch.points.iter().try_for_each(|point| check_point(params, &point.vector))
+        }
         VectorOperation(VectorOperations::UpdateVectors(update)) => {
             update.points.iter().try_for_each(|point| check_point(params, &point.vector))
         }

@@ -191,6 +191,34 @@ async fn a_batch_in_flight_outlives_the_deletion_of_its_vector(lab: Lab) {
     assert_both_have(&peers[1..], TWO_BATCHES).await;
 }
 
+async fn a_replica_that_is_behind_keeps_a_write_with_a_new_vector(lab: Lab) {
+    let peers = cluster::<3>(&lab).await;
+    place(&peers, &[1, 3]).await;
+    let [leader, _, behind] = &peers;
+    let lag = behind.lag();
+    let write = async {
+        let lists_it = async || {
+            let settings = leader.get("/collections/c").await.result();
+            let vectors = &settings["config"]["params"]["vectors"];
+            ensure!(vectors.get("new").is_some(), "{vectors}");
+            Ok(())
+        };
+        until("the leader knows the vector", s(5), lists_it).await;
+        leader.catch_up().await;
+        let mut upserts = behind.tap.watch(method("Upsert"));
+        let points = json!({"points": [{"id": 0, "vector": {"new": [1]}}]});
+        let written = leader.put("/collections/c/points?wait=false", points);
+        let release = async {
+            upserts.next().await;
+            drop(lag);
+        };
+        tokio::join!(written, release).0.result();
+    };
+    let config = json!({"dense": dense(1)});
+    tokio::join!(create_vector(leader, "new", config), write);
+    assert_both_have(&peers[2..], 1).await;
+}
+
 async fn a_wal_delta_from_an_empty_log_becomes_a_snapshot(lab: Lab) {
     let peers = cluster::<2>(&lab).await;
     place(&peers, &[1, 2]).await;
@@ -244,6 +272,7 @@ super::proofs!(
     "request-limits": [
         a_transfer_delivers_the_writes_before_the_deletion_of_their_vector,
         a_batch_in_flight_outlives_the_deletion_of_its_vector,
+        a_replica_that_is_behind_keeps_a_write_with_a_new_vector,
     ],
     "same-layout": [a_snapshot_is_streamed_to_a_peer_whose_version_is_unknown],
     "wide-snapshot-streams": [a_stream_arrives_in_large_chunks],

@@ -1,8 +1,9 @@
-//! Tests that no stage of a transfer keeps Raft from changing a collection's shards.
+//! Tests that no stage of a transfer keeps Raft from changing a collection's shards or settings.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 
+use super::freezing::change;
 use super::grpc::{APPLIED, Call, DEADLINE_EXCEEDED, FAILED_PRECONDITION, Message};
 use super::peers::{Peer, catch_up, cluster, promptly, stays_pending};
 use super::strace::Tracer;
@@ -138,6 +139,28 @@ async fn a_deletion_during_a_shards_recovery_causes_no_panic(lab: Lab) {
     assert_eq!(recovery.status, 404, "{}", node.tail());
 }
 
+/// Qdrant holds the lock on the settings while it saves the first part of this change, and asks again for the second.
+async fn settings_change_while_a_snapshot_is_loaded(lab: Lab) {
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    let source = json!({"location": served(streamed(&node, 0).await).await});
+    let settings = json!({"vectors": {"": {"on_disk": true}}, "quantization_config": "Disabled"});
+    let changes = async || {
+        loop {
+            promptly(change(&node, settings.clone())).await;
+        }
+    };
+    let recoveries = async {
+        for _ in 0..30 {
+            recover(&node, 0, source.clone()).await.result();
+        }
+    };
+    tokio::select! {
+        () = recoveries => {}
+        _ = async { tokio::join!(changes(), changes(), changes(), changes()) } => unreachable!(),
+    }
+}
+
 super::proofs!("unlocked-transfers": [
     a_key_is_created_while_a_snapshot_is_sent,
     a_key_is_created_while_a_wal_delta_is_sent,
@@ -148,4 +171,5 @@ super::proofs!("unlocked-transfers": [
     a_target_that_is_behind_does_not_accept_a_transfer,
     deleting_a_key_aborts_its_transfers,
     a_deletion_during_a_shards_recovery_causes_no_panic,
+    settings_change_while_a_snapshot_is_loaded,
 ]);
