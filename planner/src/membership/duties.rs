@@ -7,7 +7,7 @@ use crate::membership::evidence::our_store;
 use crate::membership::{may_bootstrap, readiness};
 use crate::observation::{Observation, Probe, Qdrant};
 use crate::observed::Observed;
-use crate::records::{ClaimMode, ClusterIdentity, DataLabel, NodeState};
+use crate::records::{ClaimMode, DataLabel, NodeState};
 use crate::settings::Settings;
 
 /// Sets a running member's most urgent pending action, its alarms and its readiness in `decision`.
@@ -50,7 +50,7 @@ fn publish(
     };
     let recovered = !label.quorum_loss_survivors.is_empty();
     let desired = match cluster_identity {
-        Some(cluster_identity) if identity_predates_recovery(label, cluster_identity) => true,
+        Some(cluster_identity) if label.has_recovered_from(cluster_identity) => true,
         Some(cluster_identity) if !cluster_identity.reached_initial_size && complete => true,
         // Clearing the `restore` flag is not urgent. Skip the write if there is no quorum, so that it cannot delay
         // quorum recovery.
@@ -79,16 +79,6 @@ fn publish(
 /// Whether Raft appears able to commit entries: there is a leader, and the last probe write did not fail.
 fn consensus_works(qdrant: &Qdrant) -> bool {
     qdrant.has_leader && qdrant.can_commit != Some(false)
-}
-
-/// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
-/// leader then publishes the identity again.
-pub(crate) fn identity_predates_recovery(
-    label: &DataLabel,
-    cluster_identity: &ClusterIdentity,
-) -> bool {
-    !label.quorum_loss_survivors.is_empty()
-        && label.previous_generation.as_ref() == Some(&cluster_identity.generation)
 }
 
 /// Recreates this member's generation records if the store has lost them, and abandons competing claims (R2).

@@ -274,7 +274,7 @@ fn serve(
     }
     if let Observed::Known(Some(cluster_identity)) = &qdrant.cluster_identity
         && cluster_identity.generation != label.generation
-        && !duties::identity_predates_recovery(label, cluster_identity)
+        && !label.has_recovered_from(cluster_identity)
     {
         let what = format!(
             "Qdrant reports generation {}, but this disk has {}",

@@ -217,6 +217,13 @@ impl DataLabel {
         })
     }
 
+    /// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
+    /// leader then publishes the identity again.
+    pub fn has_recovered_from(&self, published: &ClusterIdentity) -> bool {
+        !self.quorum_loss_survivors.is_empty()
+            && self.previous_generation.as_ref() == Some(&published.generation)
+    }
+
     /// The cluster identity of this label's generation, which a member publishes in the cluster metadata or recreates
     /// in a wiped store. `None` until the first peer's id is known.
     pub fn formed_cluster_identity(

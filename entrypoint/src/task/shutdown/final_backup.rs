@@ -173,10 +173,11 @@ impl Task {
             let party = ParticipatingNodes::from([(peer, ourselves)]);
             let last =
                 self.prepare_final_backup(way, &client, (peer, party), label, interval, left);
-            // A failure must not cost the backup. It prevents only the clean-shutdown record.
-            let published = publish_identity(&client, label, &self.settings.service).await;
-            let manifest = last.make(&mut BTreeSet::new()).await?;
-            Ok((manifest, published.and(confirm_sole_voter(&client).await)))
+            // The backup does not depend on this. A failure prevents only the clean-shutdown record.
+            let publication = publish_identity(&client, label, &self.settings.service);
+            let backup = async { last.make(&mut BTreeSet::new()).await };
+            let (published, manifest) = tokio::join!(publication, backup);
+            Ok((manifest?, published.and(confirm_sole_voter(&client).await)))
         };
         tokio::select! {
             made = work => made,
@@ -304,7 +305,7 @@ async fn publish_identity(client: &Client, label: &DataLabel, service: &str) -> 
         return Ok(());
     }
     let published = metadata::CLUSTER_IDENTITY.read(client).await?;
-    if published.is_some_and(|it| Some(it.generation) == label.previous_generation) {
+    if published.is_some_and(|it| label.has_recovered_from(&it)) {
         confirm_sole_voter(client).await?;
         let identity = label.formed_cluster_identity(service, true);
         let identity = identity.context("the generation has no first peer")?;
