@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use planner::backup::write_log::chain::POLL_SLACK;
+use planner::backup::write_log::fold::{covers, reach};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::RestoreJob;
 use planner::records::backup::BackupManifest;
-use planner::records::write_log::millis;
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -26,15 +25,14 @@ struct Announcement {
     reaches: BTreeMap<CollectionName, Utc>,
 }
 
-/// The time up to which each of the job's collections has all writes. One without shards has none.
+/// The [`reach`] of each of the job's collections.
 fn reaches(job: &RestoreJob, fold: &BackupManifest) -> BTreeMap<CollectionName, Utc> {
     let names = job.collections.values().map(|it| &it.name_in_backup);
-    let reach = |name: &CollectionName| {
+    let of = |name: &CollectionName| {
         let entry = fold.collections.iter().find(|it| it.name == *name)?;
-        let oldest = entry.files.iter().map(|file| file.started).min()?;
-        Some((name.clone(), oldest))
+        Some((name.clone(), reach(entry)?))
     };
-    names.filter_map(reach).collect()
+    names.filter_map(of).collect()
 }
 
 /// Call this before the job is recorded.
@@ -60,7 +58,7 @@ pub(super) async fn shortfall(
     let mut announced = announcement.reaches.into_iter();
     Ok(announced.find_map(|(name, time)| {
         let advice = match actual.get(&name) {
-            Some(reached) if millis(*reached) + POLL_SLACK >= millis(time) => return None,
+            Some(reached) if covers(*reached, time) => return None,
             Some(reached) => format!("it ends at {reached}, which --until can restore"),
             None => "choose another time or a backup".to_owned(),
         };

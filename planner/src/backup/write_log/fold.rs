@@ -60,13 +60,18 @@ pub fn discard(entry: &mut ManifestCollection, why: &str) {
 
 /// Whether every collection of a fold has the writes up to the last poll before `until`.
 pub fn reaches(fold: &BackupManifest, until: Utc) -> bool {
-    fold.collections.iter().all(|it| {
-        it.has_all_shards && oldest(&it.files).is_none_or(|time| time + POLL_SLACK >= millis(until))
-    })
+    let mut collections = fold.collections.iter();
+    collections.all(|it| it.has_all_shards && reach(it).is_none_or(|time| covers(time, until)))
 }
 
-fn oldest(files: &[ManifestSnapshotEntry]) -> Option<Millis> {
-    files.iter().map(|file| millis(file.started)).min()
+/// The time up to which a collection has all writes. One without shards has none.
+pub fn reach(entry: &ManifestCollection) -> Option<Utc> {
+    entry.files.iter().map(|file| file.started).min()
+}
+
+/// Whether a collection with this [`reach`] has the writes up to the last poll before `until`.
+pub fn covers(reach: Utc, until: Utc) -> bool {
+    millis(reach) + POLL_SLACK >= millis(until)
 }
 
 impl Sources {
@@ -103,7 +108,7 @@ impl Sources {
         for newest in listing.collections.values() {
             let found = self.at_one_moment(history, newest, listed_at, &mut fold.needs_base);
             let backed_up = entries().find(|it| it.name == newest.name && it.has_all_shards);
-            let backed_up = backed_up.and_then(|it| oldest(&it.files));
+            let backed_up = backed_up.and_then(reach).map(millis);
             let reached = |it: &BTreeMap<_, Chain<'_>>| {
                 (it.values().map(|it| it.reached).min()).unwrap_or(listed_at)
             };
@@ -145,7 +150,7 @@ impl Sources {
             if let Some(description) = &mut kept.description {
                 description.aliases.retain(|alias| !taken.contains(alias));
             }
-            fold.reached = fold.reached.min(oldest(&kept.files).unwrap_or(since));
+            fold.reached = fold.reached.min(reach(&kept).map_or(since, millis));
             fold.is_final = false;
             fold.lost.remove(&entry.name);
             fold.collections
