@@ -53,9 +53,13 @@ pub(crate) enum Ending {
     KilledTwice,
     /// The store lacks about this many of the log's newest objects, as a replica in another region does.
     KilledWithLag(usize),
+    /// This object of the log, counted from the newest, is corrupt.
+    KilledWithDamage(usize),
     Stopped,
     /// The same tasks start again, with their disks.
     Restarted,
+    /// They are stopped again this many milliseconds after their start.
+    RestartedTwice(u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

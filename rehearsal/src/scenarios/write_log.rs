@@ -15,10 +15,10 @@ use std::time::Instant;
 use planner::alarms::AlarmName;
 
 use self::changes::{bulk, catalog, exact, recovered, uploaded};
-pub(super) use self::damage::sessions;
+pub(super) use self::damage::{corrupt, sessions};
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
-pub(super) use self::endings::restart_all;
+pub(super) use self::endings::stop_and_start;
 use self::endings::{emptied, emptied_twice, fatal, restarted, restarted_twice};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;

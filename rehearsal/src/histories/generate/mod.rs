@@ -201,8 +201,10 @@ impl Generator {
                 Ending::Killed,
                 Ending::KilledTwice,
                 Ending::KilledWithLag(1 + node),
+                Ending::KilledWithDamage(node),
                 Ending::Stopped,
                 Ending::Restarted,
+                Ending::RestartedTwice(300 * node as u64 + millis),
             ])),
             Kind::Stream => Step::Stream {
                 replica: replica()?,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
@@ -226,11 +227,17 @@ impl Recoveries {
             &Vec::from_iter(&tasks),
             format!("all tasks end: {ending:?}"),
         );
-        if matches!(ending, Ending::Stopped | Ending::Restarted) {
+        let keeps_disks = matches!(ending, Ending::Restarted | Ending::RestartedTwice(_));
+        if keeps_disks || ending == Ending::Stopped {
             self.mend_store(world);
         }
-        if ending == Ending::Restarted {
-            return write_log::restart_all(world).await;
+        if keeps_disks {
+            write_log::stop_and_start(world).await?;
+            if let Ending::RestartedTwice(millis) = ending {
+                tokio::time::sleep(Duration::from_millis(millis)).await;
+                write_log::stop_and_start(world).await?;
+            }
+            return settled(world).await;
         }
         world.ecs.shut_all_zones();
         match ending {
@@ -243,6 +250,11 @@ impl Recoveries {
         world.ecs.scale(world.size());
         match ending {
             Ending::KilledWithLag(objects) => remove_newest_objects(world, objects)?,
+            Ending::KilledWithDamage(age) => {
+                if let Some(object) = newest_objects(world)?.get(age) {
+                    write_log::corrupt(object)?;
+                }
+            }
             Ending::KilledTwice => {
                 let formed = world.efs.all_formed().len();
                 world.ecs.open_all_zones();
@@ -346,15 +358,20 @@ async fn delete_copy(application: &Application<'_>) -> Result<(), Failure> {
         .map_err(unserved)
 }
 
-/// Objects arrive in a replica in any order, so these are a random half of the newest ones.
-fn remove_newest_objects(world: &World, count: usize) -> anyhow::Result<()> {
+/// The objects of the log, newest first.
+fn newest_objects(world: &World) -> anyhow::Result<Vec<PathBuf>> {
     let mut objects = Vec::new();
     for path in write_log::sessions(world)?.concat() {
         objects.push((fs::metadata(&path)?.modified()?, path));
     }
     objects.sort();
-    let newest = objects.iter().rev().take(2 * count);
-    for (_, path) in newest.filter(|_| world.draw(2) == 0) {
+    Ok(objects.into_iter().rev().map(|(_, path)| path).collect())
+}
+
+/// Objects arrive in a replica in any order, so these are a random half of the newest ones.
+fn remove_newest_objects(world: &World, count: usize) -> anyhow::Result<()> {
+    let newest = newest_objects(world)?.into_iter().take(2 * count);
+    for path in newest.filter(|_| world.draw(2) == 0) {
         fs::remove_file(path)?;
     }
     Ok(())

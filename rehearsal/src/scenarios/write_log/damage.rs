@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -12,6 +12,14 @@ use super::{begin, check, expect, has_logged, host, kill, lose, pass, recover};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
+
+/// Flips the last bit of an object, which is in its last block if it has one.
+pub(in crate::scenarios) fn corrupt(object: &Path) -> Result<()> {
+    let mut bytes = fs::read(object)?;
+    *bytes.last_mut().context("an object is empty")? ^= 1;
+    fs::remove_file(object)?;
+    Ok(fs::write(object, bytes)?)
+}
 
 /// The objects of each session, oldest first.
 pub(in crate::scenarios) fn sessions(world: &World) -> Result<Vec<Vec<PathBuf>>> {
@@ -82,10 +90,7 @@ pub(super) async fn damaged(world: &World) -> Result<(), Failure> {
             anyhow::bail!("there are too few objects");
         };
         fs::rename(with, swapped)?;
-        let mut bytes = fs::read(spoilt)?;
-        *bytes.last_mut().context("an object is empty")? ^= 1;
-        fs::remove_file(spoilt)?;
-        fs::write(spoilt, bytes)?;
+        corrupt(spoilt)?;
         Ok(all.len())
     };
     let earlier = spoil()?;

@@ -45,8 +45,13 @@ pub(super) async fn restarted_twice(world: &World) -> Result<(), Failure> {
     lose(world, &ledger).await
 }
 
+async fn restart_all(world: &World) -> Result<(), Failure> {
+    stop_and_start(world).await?;
+    settled(world).await
+}
+
 /// Stops all tasks in order, and starts them again with their disks.
-pub(in crate::scenarios) async fn restart_all(world: &World) -> Result<(), Failure> {
+pub(in crate::scenarios) async fn stop_and_start(world: &World) -> Result<(), Failure> {
     let tasks = world.ecs.running();
     tasks.iter().for_each(|task| world.ecs.put_down(task));
     for process in tasks.iter().filter_map(|task| task.process()) {
@@ -55,7 +60,7 @@ pub(in crate::scenarios) async fn restart_all(world: &World) -> Result<(), Failu
     for task in &tasks {
         world.ecs.bring_up(task).await?;
     }
-    settled(world).await
+    Ok(())
 }
 
 /// The only collection stays deleted, and its absence from the next backup holds up no later recovery.

@@ -119,10 +119,7 @@ pub(super) async fn until_damaged(world: &World) -> Result<(), Failure> {
     let spoil = async {
         pass(WINDOW).await;
         let newest = sessions(world)?.concat().pop().context("no object")?;
-        let mut bytes = std::fs::read(&newest)?;
-        *bytes.last_mut().context("an object is empty")? ^= 1;
-        std::fs::remove_file(&newest)?;
-        std::fs::write(&newest, bytes)?;
+        super::corrupt(&newest)?;
         pass(WINDOW * 2).await;
         anyhow::Ok(Timestamp::now() - WINDOW)
     };
