@@ -116,7 +116,7 @@ impl Restore<'_, RestoreProgress> {
         for name in &fold.lost {
             tracing::error!(
                 event = events::RESTORE_SKIPPED,
-                "Collection {name} is lost: it has no backup yet, and the write log does not cover it"
+                "Collection {name} is lost: the last backup has none of its shards, and the write log does not cover it"
             );
         }
         let (now, interval) = (

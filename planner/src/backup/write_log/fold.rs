@@ -31,7 +31,7 @@ pub struct Sources {
 pub struct Fold<'a> {
     pub listing: &'a Listing,
     pub collections: BTreeMap<&'a CollectionName, Folded<'a>>,
-    /// Collections that the log names, and that neither it nor the reference can bring back.
+    /// Collections that the log names, and that neither it nor the reference has a shard of.
     pub lost: BTreeSet<&'a CollectionName>,
     /// The collections of the reference that have been deleted since.
     pub deleted: BTreeSet<&'a CollectionName>,
@@ -112,6 +112,8 @@ impl Sources {
             let reached = |it: &BTreeMap<_, Chain<'_>>| {
                 (it.values().map(|it| it.reached).min()).unwrap_or(listed_at)
             };
+            // Only shards have a time, so no alarm could name an earlier moment without any.
+            let found = found.filter(|(listed, chains)| !chains.is_empty() || *listed == newest);
             let Some((listed, chains)) = found.filter(|it| Some(reached(&it.1)) >= backed_up)
             else {
                 fold.lost.insert(&newest.name);
@@ -144,6 +146,10 @@ impl Sources {
                 .filter(|it| it.at >= since);
             if taken.contains(&entry.name.0) || deletion.is_some_and(is_trusted) {
                 fold.deleted.insert(&entry.name);
+                continue;
+            }
+            // The recovery then takes it from the reference itself, and says so.
+            if entry.files.is_empty() && entry.has_all_shards && fold.lost.contains(&entry.name) {
                 continue;
             }
             let mut kept = entry.clone();

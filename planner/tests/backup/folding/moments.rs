@@ -375,6 +375,29 @@ fn a_collection_without_shard_keys_does_not_show_that_the_tasks_stopped_in_order
 }
 
 #[test]
+fn a_collection_does_not_go_back_to_before_its_first_shard_key_unannounced() {
+    let mut keyless = sample::manifest();
+    keyless.format = RESTIC_BACKUP_RECORD_FORMAT;
+    keyless.collections.retain(|it| it.name.0 == "articles");
+    keyless.collections[0].files.clear();
+    let backed_up = Sources {
+        reference: Some(keyless.backup),
+        backups: vec![keyless],
+        ..Sources::default()
+    };
+    let mut log = Log::default();
+    log.list(0, "articles", 0, &[]);
+    log.list(10, "articles", 1, &[]);
+    log.write(1, ("articles", 0), None, [10, 30]);
+    let history = log.history();
+    for sources in [Sources::default(), backed_up] {
+        let fold = sources.plan(&history).unwrap();
+        assert_eq!(fold.lost, [&name("articles")].into());
+        assert!(fold.collections.is_empty());
+    }
+}
+
+#[test]
 fn a_running_restore_brings_back_only_what_it_may_have_deleted() {
     for (begins, expected) in [
         (4, &["articles {live} backup", "other {} [10]"][..]),
