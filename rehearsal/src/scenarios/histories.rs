@@ -112,6 +112,8 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         "requorum.claimed",
         "requorum.formed",
         "requorum.resumed",
+        // It is stopped again before that generation is formed.
+        "generation.ended_unsaid",
         // The tasks end during backups, and the checks compare what is reported as lost.
         "restore.skipped",
         // Retention can delete a base between a request and its fold. Any other failed restore fails its step.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{Pin, layout};
+use planner::records::backup::{ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
 use super::player::Tally;
@@ -46,6 +46,8 @@ struct ReportedLoss {
     text: String,
     in_general: Timestamp,
     by_collection: BTreeMap<String, Timestamp>,
+    /// The times of the backup of each collection to which the log has added nothing.
+    unchanged: BTreeMap<String, RangeInclusive<Timestamp>>,
 }
 
 impl Recoveries {
@@ -184,7 +186,10 @@ impl Recoveries {
         let (layout, mut model) = (application.settled_layout().await?, Model::default());
         for name in layout.collections.keys() {
             let found = check::read_settled(world, &application.client, &|it| it == name).await?;
-            let states = self.timeline.states(loss.since(name), ended, Some(name));
+            let states = match loss.unchanged.get(name) {
+                Some(backup) => self.timeline.states_during(backup, name),
+                None => self.timeline.states(loss.since(name), ended, Some(name)),
+            };
             let collection = found
                 .find_among(name, name, &states)
                 .map_err(|why| failure(format!("{name}: {why}")))?;
@@ -272,10 +277,21 @@ impl Recoveries {
 impl ReportedLoss {
     /// Reads the pins from which the alarm takes its text, and removes them as an operator does.
     async fn acknowledge(world: &World, ended: Timestamp) -> Result<Self, Failure> {
-        let mut parts = Vec::new();
+        let (mut parts, mut unchanged) = (Vec::new(), BTreeMap::new());
         for backup in backups::all(world)? {
             if let Some(Pin { why, .. }) = backup.record(layout::PIN_FILE)? {
                 parts.extend(why.split("; ").map(str::to_owned));
+                let restored = backup
+                    .manifest
+                    .iter()
+                    .filter(|_| why.contains("writes since"));
+                for entry in restored.flat_map(|it| &it.collections) {
+                    if let Some(reached) = backed_up_at(entry)?
+                        && let Some(times) = unchanged_backup(world, &entry.name.0, reached)?
+                    {
+                        unchanged.insert(entry.name.0.clone(), times);
+                    }
+                }
                 command(
                     &*world.leader()?,
                     &["backup", "unpin", &backup.id.to_string()],
@@ -287,6 +303,7 @@ impl ReportedLoss {
             text: parts.join("; "),
             in_general: ended,
             by_collection: BTreeMap::new(),
+            unchanged,
         };
         for part in &parts {
             let (name, time) = match part.split_once(" comes from backup ") {
@@ -322,22 +339,28 @@ fn unchanged_backup(
     collection: &str,
     reached: Timestamp,
 ) -> anyhow::Result<Option<RangeInclusive<Timestamp>>> {
-    let time = |time: Utc| time.to_string().parse::<Timestamp>();
-    for manifest in backups::all(world)?
+    let manifests = backups::all(world)?
         .into_iter()
-        .filter_map(|it| it.manifest)
-    {
-        let entries = manifest.collections.iter();
-        let entries = entries.filter(|it| it.name.0 == collection);
-        let files = entries
-            .flat_map(|it| &it.files)
-            .filter(|it| !it.is_folded());
-        if files.map(|it| it.started).min().map(time).transpose()? == Some(reached) {
-            let ended = time(manifest.ended)? + SignedDuration::from_secs(1);
-            return Ok(Some(time(manifest.started)?..=ended));
+        .filter_map(|it| it.manifest);
+    for manifest in manifests {
+        let mut entries = manifest.collections.iter();
+        let entry = entries.find(|it| it.name.0 == collection);
+        if entry.map(backed_up_at).transpose()?.flatten() == Some(reached) {
+            let ended = timestamp(manifest.ended)? + SignedDuration::from_secs(1);
+            return Ok(Some(timestamp(manifest.started)?..=ended));
         }
     }
     Ok(None)
+}
+
+/// When a backup has begun to read the collection's first shard, unless the log has added to it.
+fn backed_up_at(entry: &ManifestCollection) -> anyhow::Result<Option<Timestamp>> {
+    let files = entry.files.iter().filter(|it| !it.is_folded());
+    files.map(|it| it.started).min().map(timestamp).transpose()
+}
+
+fn timestamp(time: Utc) -> anyhow::Result<Timestamp> {
+    Ok(time.to_string().parse()?)
 }
 
 fn time_after(text: &str, words: &str) -> Option<Timestamp> {
