@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
 use planner::backup::write_log::history::{BlockLocation, History};
 use planner::backup::write_log::upkeep::QUARTER;
@@ -20,6 +21,8 @@ use crate::store::{Key, ListedBlob, Op, Prefix};
 
 /// A quarter is not listed again once it has had nothing new this often since its end.
 const QUIET_READS: u8 = 3;
+/// This many quarters are listed together, and read without a pause between them.
+const QUARTERS_AT_ONCE: usize = 8;
 /// Up to this long, each quarter of a range is tried. A listing of all quarters would have to pass the delete markers
 /// that the expired ones leave in a versioned bucket, for about as long.
 const MAX_UNLISTED_RANGE: Duration = Duration::from_secs(3 * 24 * 3600);
@@ -96,21 +99,24 @@ impl Log {
         };
         quarters.retain(|it| range.contains(it));
         progress.quarters.retain(|it, _| range.contains(it));
-        for quarter in &quarters {
-            let (quiet, last) = progress.quarters.entry(*quarter).or_default();
-            if *quiet >= QUIET_READS {
-                continue;
+        quarters.retain(|it| progress.quarters.entry(*it).or_default().0 < QUIET_READS);
+        for quarters in quarters.chunks(QUARTERS_AT_ONCE) {
+            let listings = try_join_all(quarters.iter().map(|it| self.store.objects(*it))).await?;
+            let mut new = BTreeMap::new();
+            for (quarter, listed) in quarters.iter().zip(listings) {
+                let (quiet, last) = progress.quarters.entry(*quarter).or_default();
+                let before = new.len();
+                let named = (listed.into_iter())
+                    .filter_map(|it| Some(((*quarter, object::parse_name(&it.key)?), it)));
+                new.extend(
+                    named.filter(|((_, (session, number)), _)| last.get(session) < Some(number)),
+                );
+                *quiet = if new.len() == before && quarter.plus(QUARTER) < now {
+                    quiet.saturating_add(1)
+                } else {
+                    0
+                };
             }
-            let listed = self.store.objects(*quarter).await?.into_iter();
-            let named = listed.filter_map(|it| Some((object::parse_name(&it.key)?, it)));
-            let new: BTreeMap<_, _> = named
-                .filter(|((session, number), _)| last.get(session) < Some(number))
-                .collect();
-            *quiet = if new.is_empty() && quarter.plus(QUARTER) < now {
-                quiet.saturating_add(1)
-            } else {
-                0
-            };
             let mut headers = stream::iter(new)
                 .map(|(name, ListedBlob { key, size })| async move {
                     let (repository, path) = (Arc::clone(&self.repository), key.to_string());
@@ -120,11 +126,12 @@ impl Log {
                     (name, path, header.await)
                 })
                 .buffered(ahead);
-            while let Some(((session, number), path, header)) = headers.next().await {
+            while let Some(((quarter, (session, number)), path, header)) = headers.next().await {
                 match header.with_context(|| format!("cannot read {path}"))? {
                     Some((body, header)) => history.add(&session, number, body, header),
                     None => warn_corrupt(&path),
                 }
+                let (_, last) = progress.quarters.entry(quarter).or_default();
                 last.insert(session, number);
             }
         }
