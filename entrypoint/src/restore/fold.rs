@@ -83,6 +83,7 @@ impl Restore<'_, RestoreProgress> {
         if !order.is_needed(&builder.history) {
             return Ok(false);
         }
+        let is_false_end = order.is_false_end(&builder.history, previous);
         builder.sources.failures = order.failures;
         let running = self.context.oldest_qdrant_version();
         for manifest in &mut builder.sources.backups {
@@ -98,6 +99,10 @@ impl Restore<'_, RestoreProgress> {
             }
         }
         let Some(fold) = builder.plan() else {
+            if is_false_end {
+                let loss = format!("writes since {} are missing", order.reference.time());
+                pin_backup_with_loss(&self.context.backup_store, order.reference, loss).await?;
+            }
             return Ok(false);
         };
         if let Some(reference) = builder

@@ -10,7 +10,7 @@ use planner::ids::{GenerationId, PeerId};
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupPlan, ShardUploadOutcome, UploadResultRecord};
+use planner::records::backup::{BackupPlan, BackupTrigger, ShardUploadOutcome, UploadResultRecord};
 use planner::repair::cluster_view::ClusterView;
 
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, name, parts, planned};
@@ -94,6 +94,17 @@ fn expired_superseded_or_other_generation_backup_is_aborted() {
     assert_eq!(
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::PlannedInOtherGeneration)
+    );
+}
+
+#[test]
+fn a_cluster_that_serves_again_does_not_finish_its_final_backup() {
+    let mut scene = Scene::new();
+    scene.plan.trigger = BackupTrigger::Final;
+    scene.parts = parts(&scene.plan);
+    assert_eq!(
+        scene.resume(),
+        ResumeDecision::Abandon(AbandonReason::InterruptedFinalBackup)
     );
 }
 

@@ -19,7 +19,9 @@ pub(super) use self::damage::{corrupt, sessions};
 use self::damage::{damaged, poisoned, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 pub(super) use self::endings::stop_and_start;
-use self::endings::{emptied, emptied_twice, fatal, restarted, restarted_twice};
+use self::endings::{
+    emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
+};
 use self::ledger::Ledger;
 pub(super) use self::ledger::WINDOW;
 use self::releases::{of_release, released};
@@ -53,6 +55,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("poisoned", with_poison, poisoned),
         case!("fatal", fatal_replays, fatal),
         case!("restarted", rolling, restarted),
+        case!("restarted-unlogged", rolling, restarted_unlogged),
         case!("restarted-twice", restarted_single, restarted_twice),
         case!("emptied", single, emptied),
         case!("emptied-twice", stopped_single, emptied_twice),

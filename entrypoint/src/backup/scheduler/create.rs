@@ -44,8 +44,8 @@ pub(super) struct RunningBackup {
     pub(super) newest_automatic_backup: BackupId,
     /// The part records read so far.
     pub(super) upload_results: Vec<UploadResultRecord>,
-    /// Whether the tasks are asked to upload. They cannot for another generation's plan, which is only adopted to be
-    /// aborted.
+    /// Whether the tasks are asked to upload. The plan of another generation or of a final backup is only adopted to
+    /// be aborted.
     pub(super) is_announced: bool,
 }
 
@@ -61,7 +61,8 @@ impl RunningBackup {
             started_or_adopted_at: Instant::now(),
             newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
             upload_results: Vec::new(),
-            is_announced: plan.provenance.generation == cluster.generation,
+            is_announced: plan.provenance.generation == cluster.generation
+                && plan.trigger != BackupTrigger::Final,
         }
     }
 }

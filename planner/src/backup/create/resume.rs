@@ -15,7 +15,7 @@ use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
-    BackupPlan, PlannedCollection, ShardUploadOutcome, UploadResultRecord,
+    BackupPlan, BackupTrigger, PlannedCollection, ShardUploadOutcome, UploadResultRecord,
 };
 use crate::repair::cluster_view::ClusterView;
 
@@ -53,6 +53,8 @@ pub enum ResumeDecision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AbandonReason {
     PlannedInOtherGeneration,
+    /// Its manifest would say that no write came after it, but the cluster serves again.
+    InterruptedFinalBackup,
     /// The backup exceeded its time limit.
     TooOld {
         /// The age of the backup's plan.
@@ -84,6 +86,9 @@ pub enum IncompleteCollectionCause {
 pub fn finish_or_abandon(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     if backup.plan.provenance.generation != *backup.current_generation {
         return ResumeDecision::Abandon(AbandonReason::PlannedInOtherGeneration);
+    }
+    if backup.plan.trigger == BackupTrigger::Final {
+        return ResumeDecision::Abandon(AbandonReason::InterruptedFinalBackup);
     }
     if backup.newest_automatic_backup > backup.plan.backup {
         return ResumeDecision::Abandon(AbandonReason::NewerBackupPlanned {
@@ -175,6 +180,9 @@ impl fmt::Display for AbandonReason {
         match self {
             Self::PlannedInOtherGeneration => {
                 f.write_str("the backup was planned in another generation")
+            }
+            Self::InterruptedFinalBackup => {
+                f.write_str("it is a final backup, and the cluster has started again")
             }
             Self::TooOld { age } => write!(f, "timed out after {} s", age.as_secs()),
             Self::NewerBackupPlanned { by } => write!(f, "superseded by backup {by}"),

@@ -39,6 +39,13 @@ impl FoldOrder {
             logged != Some(generation) || history.has_changed_after(*time)
         })
     }
+
+    /// Whether the reference passes for the end of the `previous` generation, although that has gone on after it.
+    pub fn is_false_end(&self, history: &History, previous: Option<&GenerationId>) -> bool {
+        self.complete.as_ref().is_some_and(|(generation, time)| {
+            previous == Some(generation) && history.has_changed_after(*time)
+        })
+    }
 }
 
 /// Whether the recovery has given up on this collection of a backup.

@@ -268,10 +268,10 @@ fn the_only_collection_is_gone_only_if_the_log_has_its_deletion() {
 #[test]
 fn a_final_backup_needs_a_fold_only_if_a_cluster_has_served_after_it() {
     let history = with_a_new_key(EMPTY, EMPTY).history();
-    for (id, made_by, is_needed) in [
-        ("20260228T091711Z", 1, false),
-        ("20260228T091700Z", 1, true),
-        ("20260228T091711Z", 0, true),
+    for (id, made_by, is_needed, is_false_end) in [
+        ("20260228T091711Z", 1, false, false),
+        ("20260228T091700Z", 1, true, true),
+        ("20260228T091711Z", 0, true, false),
     ] {
         let mut backup = super::restic(id);
         let contents = sample::contents(&mut backup);
@@ -281,9 +281,11 @@ fn a_final_backup_needs_a_fold_only_if_a_cluster_has_served_after_it() {
             &initial_progress(generation(2)),
             Some(&generation(1)),
         );
+        let order = order.unwrap();
+        assert_eq!(order.is_needed(&history), is_needed, "{id} {made_by}");
         assert_eq!(
-            order.unwrap().is_needed(&history),
-            is_needed,
+            order.is_false_end(&history, Some(&generation(1))),
+            is_false_end,
             "{id} {made_by}"
         );
     }

@@ -25,6 +25,25 @@ pub(super) async fn restarted(world: &World) -> Result<(), Failure> {
     lose(world, &ledger).await
 }
 
+/// The store lacks the log around such a restart, so that there is nothing to fold into the final backup.
+pub(super) async fn restarted_unlogged(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world, 3).await?;
+    let mut kept = sessions(world)?.concat();
+    ledger.during(world, pass(WINDOW)).await;
+    restart_all(world).await?;
+    kill(world, &ledger, WINDOW).await?;
+    for objects in sessions(world)? {
+        if !objects.iter().any(|it| kept.contains(it)) {
+            kept.extend(objects.last().cloned());
+        }
+        for object in objects.iter().filter(|it| !kept.contains(it)) {
+            fs::remove_file(object).context("remove an object")?;
+        }
+    }
+    recover(world).await?;
+    expect_reported_loss(world, true)
+}
+
 /// A single task is stopped again before it has published its new generation, and after a client has deleted a
 /// collection of which no backup has a file.
 pub(super) async fn restarted_twice(world: &World) -> Result<(), Failure> {
@@ -111,18 +130,18 @@ pub(super) async fn emptied_twice(world: &World) -> Result<(), Failure> {
         logged = objects;
         world.ecs.scale(1);
         recover(world).await?;
-        let mut losses = Vec::new();
-        for backup in backups::all(world)? {
-            losses.extend(backup.record::<Pin>(layout::PIN_FILE)?.map(|it| it.why));
-        }
-        let is_reported = losses.iter().any(|it| it.starts_with("writes since"));
-        expect(
-            "only the loss is reported",
-            is_reported == is_killed,
-            losses,
-        )?;
+        expect_reported_loss(world, is_killed)?;
     }
     Ok(())
+}
+
+fn expect_reported_loss(world: &World, has_lost: bool) -> Result<(), Failure> {
+    let mut losses = Vec::new();
+    for backup in backups::all(world)? {
+        losses.extend(backup.record::<Pin>(layout::PIN_FILE)?.map(|it| it.why));
+    }
+    let is_reported = losses.iter().any(|it| it.starts_with("writes since"));
+    expect("only a loss is reported", is_reported == has_lost, losses)
 }
 
 /// The only task dies whenever it begins a replay, so nothing but the store can count the attempts.
