@@ -390,7 +390,12 @@ fn a_formed_recovery_is_settled_and_replaces_the_old_cluster_identity() {
     };
     scene.store().generations.get_mut(&2).unwrap().outcome =
         Some(ClaimOutcome::GenerationFormed(formed.clone()));
-    acts(&scene.round(), &Action::RecordMembership(formed.clone()));
+    let decision = scene.round();
+    acts(&decision, &Action::RecordMembership(formed.clone()));
+    assert!(!alarmed(&decision, |alarm| matches!(
+        alarm,
+        Alarm::GenerationRecordsLost(_)
+    )));
     let generations = scene.store().generations.clone();
     let mut scene = Scene::member().disk(Stage::Member, &formed);
     scene.seen.disk.has_collections = true;
