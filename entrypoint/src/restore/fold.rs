@@ -83,8 +83,7 @@ impl Restore<'_, RestoreProgress> {
         if !order.is_needed(&builder.history) {
             return Ok(false);
         }
-        let is_false_end = order.is_false_end(&builder.history, previous);
-        builder.sources.failures = order.failures;
+        builder.sources.failures.clone_from(&order.failures);
         let running = self.context.oldest_qdrant_version();
         for manifest in &mut builder.sources.backups {
             // A reference from a newer Qdrant has passed a test restore, which its fold cannot wait for.
@@ -99,7 +98,7 @@ impl Restore<'_, RestoreProgress> {
             }
         }
         let Some(fold) = builder.plan() else {
-            if is_false_end {
+            if order.is_false_end(&builder.history, previous) {
                 let loss = format!("writes since {} are missing", order.reference.time());
                 pin_backup_with_loss(&self.context.backup_store, order.reference, loss).await?;
             }

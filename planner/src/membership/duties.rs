@@ -155,7 +155,10 @@ pub(crate) fn store_alarm(
         )));
     }
     our_store(settings, observation, label)?;
-    (!is_current_generation_in_store(store, label) && is_generation_number_taken(store, label))
+    let number = label.generation.number;
+    let recorded = (store.generations.get(&number)).and_then(|it| it.identity_if_formed(number));
+    let is_intact = recorded.is_some_and(|it| it.generation == label.generation);
+    (!is_intact && is_generation_number_taken(store, label))
         .then(|| Alarm::GenerationRecordsLost(label.generation.clone()))
 }
 

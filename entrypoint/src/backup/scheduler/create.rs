@@ -7,7 +7,7 @@ use planner::backup::create::manifest::shards_awaiting_upload;
 use planner::backup::create::plan::{CollectionDescriptions, NoPlanReason, copy_replica_sizes};
 use planner::backup::create::resume::{
     MAX_BACKUP_DURATION, ResumeDecision, UnfinishedBackup, can_retry_from_other_replicas,
-    finish_or_abandon,
+    finish_or_abandon, why_obsolete,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
@@ -44,8 +44,7 @@ pub(super) struct RunningBackup {
     pub(super) newest_automatic_backup: BackupId,
     /// The part records read so far.
     pub(super) upload_results: Vec<UploadResultRecord>,
-    /// Whether the tasks are asked to upload. The plan of another generation or of a final backup is only adopted to
-    /// be aborted.
+    /// Whether the tasks are asked to upload. An obsolete plan is only adopted to be aborted.
     pub(super) is_announced: bool,
 }
 
@@ -61,8 +60,7 @@ impl RunningBackup {
             started_or_adopted_at: Instant::now(),
             newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
             upload_results: Vec::new(),
-            is_announced: plan.provenance.generation == cluster.generation
-                && plan.trigger != BackupTrigger::Final,
+            is_announced: why_obsolete(plan, &cluster.generation).is_none(),
         }
     }
 }

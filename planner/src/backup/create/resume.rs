@@ -82,13 +82,18 @@ pub enum IncompleteCollectionCause {
     SourceReplicaLost(ShardRef),
 }
 
+/// Why the running cluster must not add anything to this plan, whatever has been uploaded.
+pub fn why_obsolete(plan: &BackupPlan, current_generation: &GenerationId) -> Option<AbandonReason> {
+    if plan.provenance.generation != *current_generation {
+        return Some(AbandonReason::PlannedInOtherGeneration);
+    }
+    (plan.trigger == BackupTrigger::Final).then_some(AbandonReason::InterruptedFinalBackup)
+}
+
 /// Decides whether an unfinished backup can still be completed, or must be aborted.
 pub fn finish_or_abandon(backup: UnfinishedBackup<'_>) -> ResumeDecision {
-    if backup.plan.provenance.generation != *backup.current_generation {
-        return ResumeDecision::Abandon(AbandonReason::PlannedInOtherGeneration);
-    }
-    if backup.plan.trigger == BackupTrigger::Final {
-        return ResumeDecision::Abandon(AbandonReason::InterruptedFinalBackup);
+    if let Some(reason) = why_obsolete(backup.plan, backup.current_generation) {
+        return ResumeDecision::Abandon(reason);
     }
     if backup.newest_automatic_backup > backup.plan.backup {
         return ResumeDecision::Abandon(AbandonReason::NewerBackupPlanned {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::disaster_recovery::{restored_collections, source_backup};
 use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
+use crate::backup::write_log::fold::reach;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
@@ -110,12 +111,7 @@ pub fn lost_writes_warning(
         return None;
     }
     let mut ends: Vec<_> = (chosen.collections.iter())
-        .filter_map(|entry| {
-            Some((
-                entry.files.iter().map(|file| file.started).min()?,
-                &entry.name,
-            ))
-        })
+        .filter_map(|entry| Some((reach(entry)?, &entry.name)))
         .collect();
     ends.sort();
     let newest = ends.last().map_or(chosen.started, |(end, _)| *end);

@@ -49,13 +49,10 @@ pub(crate) fn decide(
             may_claim::recovery_alarm(&mark.previous_generation, mark.survivors.values(), missing);
         decision = decision.with_alarm(alarm);
     }
-    let formed = (observation.store.known()).and_then(|store| store.current_cluster_identity());
-    if formed.is_none_or(|it| it.generation != mark.claimed_generation) {
-        // If the store was wiped and taken over by another cluster, the claim can never be recorded.
-        decision
-            .alarms
-            .extend(duties::store_alarm(settings, observation, label));
-    }
+    // If the store was wiped and taken over by another cluster, the claim can never be recorded.
+    decision
+        .alarms
+        .extend(duties::store_alarm(settings, observation, label));
     decision
 }
 
