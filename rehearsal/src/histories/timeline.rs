@@ -112,17 +112,22 @@ impl Timeline {
     }
 
     /// The states of a collection during a backup. They count as simultaneous, because a backup takes the settings and
-    /// each shard at a moment of its own.
+    /// each shard at a moment of its own. Those that ended before `points_since` have only their settings.
     pub(crate) fn states_during(
         &self,
         backup: &RangeInclusive<Timestamp>,
+        points_since: Timestamp,
         collection: &str,
     ) -> Vec<PastState> {
         let (from, to) = (*backup.start(), *backup.end());
-        let states = self.states(from, to, Some(collection)).into_iter();
+        let mut states = self.states(from, to, Some(collection));
+        for state in &mut states {
+            if state.to < points_since {
+                state.model.points.clear();
+            }
+            (state.from, state.to) = (from, to);
+        }
         states
-            .map(|state| PastState { from, to, ..state })
-            .collect()
     }
 }
 

@@ -142,7 +142,7 @@ impl Recoveries {
         for original in meanings(reached) {
             let original = original.as_ref().unwrap_or(&present);
             let states = match unchanged_backup(world, original, reached)? {
-                Some(times) => self.timeline.states_during(&times, original),
+                Some(times) => self.timeline.states_during(&times, reached, original),
                 None => self.timeline.states(reached, until, Some(original)),
             };
             let Err(why) = found.find_among(COPY, original, &states) else {
@@ -187,7 +187,7 @@ impl Recoveries {
         for name in layout.collections.keys() {
             let found = check::read_settled(world, &application.client, &|it| it == name).await?;
             let states = match loss.unchanged.get(name) {
-                Some(backup) => self.timeline.states_during(backup, name),
+                Some(backup) => self.timeline.states_during(backup, loss.since(name), name),
                 None => self.timeline.states(loss.since(name), ended, Some(name)),
             };
             let collection = found
