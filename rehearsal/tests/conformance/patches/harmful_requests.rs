@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::freezing::{create_vector, delete_vector, dense};
 use crate::subject::{Answer, Lab, Node, s, until};
 
 fn collection(settings: Value) -> Value {
@@ -157,6 +158,43 @@ async fn a_read_of_a_shard_without_replicas_gets_an_error(lab: Lab) {
     );
 }
 
+async fn a_read_during_the_deletion_of_its_vector_gets_an_answer(lab: Lab) {
+    let node = lab.founder().await;
+    let config = json!({"vectors": {"kept": dense(1)}});
+    node.put("/collections/c", config).await.result();
+    let prefetch = json!({"query": [1], "using": "kept"});
+    let reads = [
+        ("query", json!({"query": [1]})),
+        ("query", json!({"query": 0})),
+        ("query", json!({"query": {"nearest": [1], "mmr": {}}})),
+        ("query", json!({"query": [1], "prefetch": prefetch})),
+        ("query/groups", json!({"query": [1], "group_by": "n"})),
+        ("search/matrix/pairs", json!({})),
+    ];
+    let read = async |(path, mut body): (&str, Value)| {
+        body["using"] = json!("deleted");
+        let path = format!("/collections/c/points/{path}");
+        loop {
+            let answer = node.post(&path, body.clone()).await;
+            assert!(answer.status < 500, "{path} {body}: {answer:?}");
+        }
+    };
+    let point =
+        |id| json!({"id": id, "vector": {"kept": [1], "deleted": [1]}, "payload": {"n": 1}});
+    let deletions = async {
+        for _ in 0..30 {
+            create_vector(&node, "deleted", json!({"dense": dense(1)})).await;
+            let points = json!({"points": [point(0), point(1)]});
+            (node.put("/collections/c/points?wait=true", points).await).result();
+            delete_vector(&node, "deleted").await;
+        }
+    };
+    tokio::select! {
+        () = deletions => {}
+        _ = futures::future::join_all(reads.map(&read)) => unreachable!(),
+    }
+}
+
 /// Sends the path as it is, because HTTP clients resolve dots. Returns the response.
 async fn send_verbatim(node: &Node, method: &str, path: &str) -> String {
     let body = collection(json!({})).to_string();
@@ -226,6 +264,7 @@ super::proofs!(
         a_restore_keeps_settings_beyond_the_limits,
         deeply_nested_values_are_refused,
         a_read_of_a_shard_without_replicas_gets_an_error,
+        a_read_during_the_deletion_of_its_vector_gets_an_answer,
     ],
     "contained-names": [dots_are_not_a_collection_name, a_vector_name_stays_inside_its_segment],
 );
