@@ -23,6 +23,7 @@ use super::lose_everything::{RESTORED, newest, quiet_setup};
 use super::prelude::*;
 use super::rescue::command;
 use super::restore_beside::{at_work, ended, finished, get};
+use super::write_log;
 use crate::direct::{Direct, Weight};
 use crate::world::{backups, restores};
 
@@ -133,12 +134,12 @@ async fn ask(world: &World, request: &RestoreRequest) -> Result<RestoreJob, Fail
     Ok(job)
 }
 
-/// The ids that the alias leads to, which must be those of the backup and otherwise only the application's.
-async fn restored_ids(world: &World) -> Result<BTreeSet<u64>, Failure> {
+/// The ids that the alias leads to, which must be `expected` and otherwise only the application's.
+async fn restored_ids(world: &World, expected: Range<u64>) -> Result<BTreeSet<u64>, Failure> {
     let host = world.leader()?.address.to_string();
     let ids = Direct::new()?.ids(&host, ALIAS).await?;
     let own = ids.range(..AFTER_BACKUP.end).copied();
-    expect("the backup is restored", own.eq(IN_BACKUP), &ids)?;
+    expect("the right points are restored", own.eq(expected), &ids)?;
     Ok(ids)
 }
 
@@ -195,7 +196,7 @@ async fn deleted(world: &World) -> Result<(), Failure> {
     application.during(world, finished(world, &job)).await?;
     never_missed(&application)?;
     has_its_own_name(world).await?;
-    lost_nothing(&application, &restored_ids(world).await?)
+    lost_nothing(&application, &restored_ids(world, IN_BACKUP).await?)
 }
 
 async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
@@ -204,7 +205,7 @@ async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
     let restore = async { finished(world, &ask(world, &request(true, keep_name)).await?).await };
     application.during(world, restore).await?;
     never_missed(&application)?;
-    let kept = &restored_ids(world).await? | &former_ids(world).await?;
+    let kept = &restored_ids(world, IN_BACKUP).await? | &former_ids(world).await?;
     if keep_name {
         has_its_own_name(world).await?;
         lost_nothing(&application, &kept)?;
@@ -289,6 +290,8 @@ async fn cancelled(world: &World) -> Result<(), Failure> {
 /// The application uses the alias, which disaster recovery creates last.
 async fn total_loss(world: &World) -> Result<(), Failure> {
     begin(world).await?;
+    // Only then must the write log have the points that the backup lacks.
+    tokio::time::sleep(write_log::WINDOW).await;
     let application = Application::new(ALIAS)?;
     world.kill_all(&world.ecs.running(), "total loss").await?;
     let is_lost = || {
@@ -304,7 +307,7 @@ async fn total_loss(world: &World) -> Result<(), Failure> {
     application.during(world, recovery).await?;
     let misses = application.misses.get();
     expect("the application creates the name", misses > 0, misses)?;
-    restored_ids(world).await.map(drop)
+    restored_ids(world, 0..AFTER_BACKUP.end).await.map(drop)
 }
 
 /// After a total loss, the tasks wait until the operator chooses the older of two backups.
@@ -325,7 +328,7 @@ async fn chosen(world: &World) -> Result<(), Failure> {
     command(&task, &["restore", "--backup", &older, "--dry-run"]).await?;
     command(&task, &["restore", "--backup", &older, "--wait"]).await?;
     world.rest(world.size()).await?;
-    restored_ids(world).await.map(drop)
+    restored_ids(world, IN_BACKUP).await.map(drop)
 }
 
 /// The backup has settings that need an index and files without one, as if it had been made while indexing.

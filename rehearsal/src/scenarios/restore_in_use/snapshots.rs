@@ -62,7 +62,7 @@ pub(super) async fn dashboard(world: &World) -> Result<(), Failure> {
     application.during(world, upload).await?;
     never_missed(&application)?;
     is_replicated(world, &direct, NAME).await?;
-    restored_ids(world).await.map(drop)
+    restored_ids(world, IN_BACKUP).await.map(drop)
 }
 
 /// Downloads a collection of a backup, opens it in a single Qdrant, and brings that one's snapshot back.
