@@ -281,10 +281,19 @@ impl Pool {
         Some(answer.unwrap_or_else(|_| Err(call.panic_error())))
     }
 
+    /// The oldest job, if every thread is taken by one that is past its deadline.
+    fn first_if_all_hung(&self) -> Option<HungCall> {
+        let running = lock(&self.running);
+        let is_stuck = running.iter().all(|job| job.hung_calls().is_some());
+        (running
+            .first()
+            .filter(|_| is_stuck && running.len() >= self.size))
+        .map(|job| job.current_step())
+    }
+
     async fn slot(&self, call: &Call) -> Result<Slot, NotStartedReason> {
-        let mut hung = self.hung_calls();
-        if hung.len() >= self.size {
-            return Err(NotStartedReason::OtherJobHung(hung.swap_remove(0)));
+        if let Some(hung) = self.first_if_all_hung() {
+            return Err(NotStartedReason::OtherJobHung(hung));
         }
         let longest = call.queue.unwrap_or_else(|| call.time_left());
         let Ok(Ok(permit)) = timeout(longest, Arc::clone(&self.free).acquire_owned()).await else {

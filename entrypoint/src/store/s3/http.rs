@@ -25,8 +25,8 @@ const CONNECTIONS: Connections = Connections {
     // A request on a connection that the server has closed fails and may not be retryable. S3 has been observed to
     // close idle connections after 5 s or more.
     idle: Duration::from_secs(3),
-    // More than a fold reads at once. With fewer, a burst of answers closes connections that the next reads need.
-    spare: 256,
+    // The callers' thread pools bound the connections. A limit here would close those that their next calls need.
+    spare: usize::MAX,
     http2: false,
 };
 /// The timeout for a response, and for each chunk of its body.

@@ -16,15 +16,19 @@ use serde_json::{Value, json};
 
 use super::{Task, entry, files};
 use crate::backup::catalog::BackupCatalog;
+use crate::backup::store::MAX_CONCURRENT_LOG_READS;
 use crate::backup::tests::{LONG, sample};
 use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, StaleCatalog};
 use crate::backup::write_log::object::read_header;
+use crate::backup::write_log::read::Log;
 use crate::backup::write_log::wal::WalFile;
 use crate::backup::{BackupStore, OPEN};
+use crate::store::testing::slow_bucket::SlowBucket;
 use crate::store::testing::{Fault, FaultyStore, key};
 use crate::store::{CreateOutcome, DirectoryStore, Op};
 
 const MINUTE: Millis = 60_000;
+const S3_LATENCY: Duration = Duration::from_millis(30);
 
 fn faulty(task: &Task) -> Arc<FaultyStore> {
     FaultyStore::new(Arc::new(DirectoryStore::new(
@@ -166,23 +170,33 @@ fn an_unreadable_object_counts_as_corrupt_only_while_the_store_answers() {
 }
 
 #[tokio::test]
+async fn a_preview_keeps_its_connections_to_s3() {
+    let log = LongLog::new(6, MINUTE / 2, "task").await;
+    let bucket = SlowBucket::serve(&log.tasks[0].root.path().join("store"), S3_LATENCY);
+    let store = BackupStore::new(bucket.store(), LONG, OPEN);
+    assert!(log.preview(&store).await.unwrap());
+    let (requests, connections) = bucket.counts();
+    assert!(requests > 6 * MAX_CONCURRENT_LOG_READS, "{requests}");
+    // A request may open a connection while the previous one is on its way back into the pool.
+    assert!(connections <= 2 * MAX_CONCURRENT_LOG_READS, "{connections}");
+}
+
+#[tokio::test]
 #[ignore = "a benchmark, whose figures are in docs/figures.md"]
 async fn bench_preview_of_six_busy_tasks() {
-    const LATENCY: Duration = Duration::from_millis(30);
     for last_source in ["task", "one-that-shipped-nothing"] {
         let (log, mut times) = (LongLog::new(6, 2000, last_source).await, Vec::new());
+        let bucket = SlowBucket::serve(&log.tasks[0].root.path().join("store"), S3_LATENCY);
         for _ in 0..5 {
-            let slow = faulty(&log.tasks[0]);
-            let store = BackupStore::new(slow.clone(), LONG, OPEN);
-            store.open_repository().unwrap();
-            // S3 lists a quarter in three pages.
-            (0..20).for_each(|_| slow.inject(Op::List, Fault::Delay(LATENCY * 3)));
-            (0..50_000).for_each(|_| slow.inject(Op::Read, Fault::Delay(LATENCY)));
+            let store = BackupStore::new(bucket.store(), LONG, OPEN);
+            // A running task has derived the repository's key already.
+            Log::open(&store).await.unwrap().unwrap();
             let began = Instant::now();
             assert!(log.preview(&store).await.unwrap());
             times.push(began.elapsed());
         }
         times.sort();
-        eprintln!("with the last backup from {last_source}: {times:.1?}");
+        let requests = bucket.counts().0 / times.len();
+        eprintln!("with the last backup from {last_source}: {requests} requests in {times:.1?}");
     }
 }
