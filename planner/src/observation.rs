@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{PeerId, TaskId};
+use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::observed::Observed;
 use crate::records::{
     AdmissionAndDrain, Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
@@ -157,6 +157,15 @@ impl Store {
     /// The identity of the highest formed generation, which is the current cluster (R1).
     pub fn current_cluster_identity(&self) -> Option<&ClusterIdentity> {
         self.highest_formed().map(|(_, formed)| formed)
+    }
+
+    /// The identity of exactly this generation, if it was formed and its records are intact.
+    pub fn identity_of(&self, id: &GenerationId) -> Option<&ClusterIdentity> {
+        let formed = self
+            .generations
+            .get(&id.number)?
+            .identity_if_formed(id.number)?;
+        (formed.generation == *id).then_some(formed)
     }
 
     fn highest_formed(&self) -> Option<(&Generation, &ClusterIdentity)> {

@@ -155,9 +155,7 @@ pub(crate) fn store_alarm(
         )));
     }
     our_store(settings, observation, label)?;
-    let number = label.generation.number;
-    let recorded = (store.generations.get(&number)).and_then(|it| it.identity_if_formed(number));
-    let is_intact = recorded.is_some_and(|it| it.generation == label.generation);
+    let is_intact = store.identity_of(&label.generation).is_some();
     (!is_intact && is_generation_number_taken(store, label))
         .then(|| Alarm::GenerationRecordsLost(label.generation.clone()))
 }

@@ -102,13 +102,9 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
             );
         }
         above = id.number;
-        at = match store
-            .generations
-            .get(&id.number)
-            .and_then(|generation| generation.identity_if_formed(id.number))
-        {
-            Some(earlier) if earlier.generation == *id => earlier.previous_generation.as_ref(),
-            _ => return Err(format!("the record of generation {id} is missing").into()),
+        at = match store.identity_of(id) {
+            Some(earlier) => earlier.previous_generation.as_ref(),
+            None => return Err(format!("the record of generation {id} is missing").into()),
         };
     }
     Err(format!(
