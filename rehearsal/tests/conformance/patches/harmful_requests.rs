@@ -171,12 +171,17 @@ async fn a_read_during_the_deletion_of_its_vector_gets_an_answer(lab: Lab) {
         ("query/groups", json!({"query": [1], "group_by": "n"})),
         ("search/matrix/pairs", json!({})),
     ];
+    let lost_vectors = std::cell::Cell::new(0);
     let read = async |(path, mut body): (&str, Value)| {
         body["using"] = json!("deleted");
         let path = format!("/collections/c/points/{path}");
+        let mut had_it = false;
         loop {
             let answer = node.post(&path, body.clone()).await;
             assert!(answer.status < 500, "{path} {body}: {answer:?}");
+            if std::mem::replace(&mut had_it, answer.status == 200) && answer.status != 200 {
+                lost_vectors.set(lost_vectors.get() + 1);
+            }
         }
     };
     let point =
@@ -193,6 +198,8 @@ async fn a_read_during_the_deletion_of_its_vector_gets_an_answer(lab: Lab) {
         () = deletions => {}
         _ = futures::future::join_all(reads.map(&read)) => unreachable!(),
     }
+    let times = lost_vectors.get();
+    assert!(times >= 10, "only {times} reads met a deletion");
 }
 
 /// Sends the path as it is, because HTTP clients resolve dots. Returns the response.
