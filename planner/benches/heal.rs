@@ -14,7 +14,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use planner::repair::cluster_view::ClusterView;
+use planner::cluster::view::ClusterView;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;

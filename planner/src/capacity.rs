@@ -8,6 +8,8 @@ pub mod scale_out;
 use core::time::Duration;
 use std::collections::VecDeque;
 
+use crate::records::Usage;
+
 /// The usage at which the alarm is raised, and the usage below which it clears.
 const HIGH: (f64, f64) = (0.80, 0.75);
 /// The projected time until full at which the alarm is raised, and the time above which it clears.
@@ -24,27 +26,6 @@ const RESERVE_PART: f64 = 0.02;
 
 const fn hours(count: u64) -> Duration {
     Duration::from_secs(count * 3600)
-}
-
-/// The usage and total size of a disk or of memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
-    pub used_bytes: u64,
-    pub total_bytes: u64,
-}
-
-impl Usage {
-    /// The fraction in use; 0 if the size is zero.
-    pub fn used_fraction(self) -> f64 {
-        match self.total_bytes {
-            0 => 0.0,
-            size => self.used_bytes as f64 / size as f64,
-        }
-    }
-
-    pub fn free_bytes(self) -> u64 {
-        self.total_bytes.saturating_sub(self.used_bytes)
-    }
 }
 
 /// The alarm conditions that currently apply to a resource.

@@ -3,14 +3,16 @@
 //! [`crate::decide`] only proposes an action. The executor rereads the disk and the store and calls the matching
 //! check in this module. A refusal is not an error: the next iteration decides again.
 
+pub(crate) mod leader_consent;
+
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use derive_more::Display;
 
+use self::leader_consent::{leader_not_needing_our_data, quarantine_permitted_by};
 use crate::decision::{DiscardReason, QuarantineReason};
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence::{leader_not_needing_our_data, quarantine_permitted_by};
 use crate::observation::{Disk, Observation, Store};
 use crate::observed::Observed;
 use crate::records::backup::{BackupManifest, BackupScope, BackupTrigger};

@@ -8,10 +8,13 @@
 //! |---|---|
 //! | [`membership`] | one task's bootstrap, join, fencing, quorum recovery and readiness |
 //! | [`repair`] | the controller's repairs to the cluster |
-//! | [`backup`] | when backups are made, verified, deleted and restored |
+//! | [`backup`] | when backups are made and deleted |
+//! | [`verify`] | which backup is verified next, by which task, and what the results mean |
+//! | [`restore`] | which backup a restore uses, and its next step |
 //! | [`operations`] | what may start or go on beside what |
 //! | [`shutdown`] | what a task does when it is stopped |
 //! | [`verdict`] | the state of the whole cluster, for operators |
+//! | [`cluster`] | the leader's view of the cluster, which the jobs plan from |
 //! | [`records`] | the types that are stored or sent; no decisions |
 //!
 //! Comments cite the rules R1 to R10 from `docs/architecture.md`.
@@ -25,6 +28,7 @@ pub mod alarms;
 pub mod backup;
 pub mod canary;
 pub mod capacity;
+pub mod cluster;
 pub mod decision;
 pub mod destruction;
 pub mod ids;
@@ -38,11 +42,11 @@ pub mod records;
 pub mod release;
 pub mod repair;
 pub mod restart;
+pub mod restore;
 pub mod settings;
 pub mod shutdown;
 pub mod time;
 pub mod verdict;
+pub mod verify;
 
-mod decide;
-
-pub use decide::decide;
+pub use membership::decide::decide;

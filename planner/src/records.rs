@@ -11,6 +11,8 @@ mod node_report;
 mod orders;
 mod rescue;
 mod restore;
+pub mod verdict;
+pub mod verification;
 pub mod write_log;
 
 pub use clean_shutdown::*;

@@ -5,31 +5,11 @@ use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use crate::alarms::{ActiveAlarm, AlarmName, Severity};
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Pause};
 use crate::ids::TaskId;
-use crate::repair::cluster_view::{ClusterView, Pause};
-use crate::repair::liveness::Liveness;
+use crate::records::verdict::State;
 use crate::repair::report::ClusterReport;
-
-/// The states of a cluster, in order of precedence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum State {
-    NeedsDecision,
-    Alarm,
-    Recovering,
-    Unavailable,
-    Forming,
-    NotRepairing,
-    Repairing,
-    Paused,
-    Warning,
-    Restoring,
-    Draining,
-    Healthy,
-    /// It comes after `Forming`. It also stands for any state of a later version.
-    #[serde(other)]
-    Unknown,
-}
 
 /// The numbers are the exit codes of monitoring plugins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use planner::cluster::view::{Collection, Replica, ReplicaState, Shard};
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{CollectionName, ShardId};
 use planner::observation::{Disk, Dns, Observation, Probe, Qdrant, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{DataLabel, FORMAT, NodeDetails, NodeReport, NodeState, Stage};
-use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
 use planner::settings::{LEADER_WAIT_BEFORE_JOIN, Settings};
 use planner::shutdown::final_backup::of_several::{
     NodeClosedToClients, Participants, SharedBackupDecision as Last, SharedBackupWaitReason,
@@ -195,7 +195,7 @@ impl Scene {
 
     /// Starts or ends a transfer of the local replica of `c/0` to peer 2.
     fn moves(&mut self, moves: bool) {
-        let transfer = planner::repair::cluster_view::Transfer {
+        let transfer = planner::cluster::view::Transfer {
             shard: ShardId(0),
             from: PeerId(1),
             to: PeerId(2),

@@ -3,7 +3,6 @@
 #![recursion_limit = "256"]
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests may panic")]
 
-use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::records::backup::{
     BackupManifest, BackupPlan, Pin, Tombstone, UploadResultRecord, VerificationRecord,
 };
@@ -11,6 +10,7 @@ use planner::records::{
     AdmissionAndDrain, Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
     HeartbeatRecord, NodeReport, RestoreJob, RestoreProgress, StoreIdentity,
 };
+use planner::restore::decision::OperatorRestoreDecision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -9,11 +9,11 @@ use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::backup::request;
 use planner::backup::schedule::ScheduledBackups;
-use planner::backup::verify::plan::VerifiableBackup;
 use planner::ids::{StoreId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupPlan, BackupTrigger};
+use planner::verify::plan::VerifiableBackup;
 use tokio::time::Instant;
 
 use super::BackupStore;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use planner::cluster::view::ClusterView;
 use planner::names::{CollectionName, ShardId};
-use planner::repair::cluster_view::ClusterView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use planner::cluster::view::ClusterView;
 use planner::ids::{GenerationId, StoreId};
-use planner::repair::cluster_view::ClusterView;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, anyhow, bail};
 use futures::StreamExt;
 use planner::backup::create::plan::CollectionDescriptions;
+use planner::cluster::view::ClusterView;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::{CollectionDescription, ShardKey, Sharding};
-use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Alias, Client};
 use serde_json::Value;
 

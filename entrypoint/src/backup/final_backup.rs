@@ -12,12 +12,12 @@ use planner::backup::create::plan::CollectionDescriptions;
 use planner::backup::folder::RecordRead;
 use planner::backup::request;
 use planner::backup::schedule::Interval;
+use planner::cluster::view::{ClusterView, ServiceView};
 use planner::ids::{PeerId, TaskId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
-use planner::repair::cluster_view::{ClusterView, ServiceView};
 use planner::shutdown::final_backup::of_several::{
     NodeClosedToClients, closed_to_clients_durations,
 };

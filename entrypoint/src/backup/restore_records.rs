@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use planner::backup::create::beside_restore;
-use planner::backup::restore::{deleted_collections, other_store};
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::JOB_TOKEN_FIELD;
 use planner::records::backup::CollectionDescription;
 use planner::records::backup::ids::BackupId;
+use planner::restore::{deleted_collections, other_store};
 use qdrant_api::Client;
 
 use super::run::Observation;

@@ -13,9 +13,7 @@ use planner::backup::create::plan::{
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::backup::restore::deleted_collections::{
-    deletions_to_record, is_inherited, last_whole_backup, lost_if_only_restoring,
-};
+use planner::cluster::view::ClusterView;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
@@ -24,7 +22,9 @@ use planner::records::backup::{
     BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
     RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, UploadResultRecord,
 };
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::deleted_collections::{
+    deletions_to_record, is_inherited, last_whole_backup, lost_if_only_restoring,
+};
 use planner::shutdown::final_backup::could_retry_include_missing;
 use planner::time::Utc;
 use qdrant_api::Client;

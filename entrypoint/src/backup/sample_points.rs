@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use planner::backup::verify::samples::{
+use planner::names::ShardId;
+use planner::records::backup::ids::Sha256;
+use planner::records::backup::{CollectionDescription, ShardKey};
+use planner::verify::samples::{
     MAX_SAMPLE_POINTS, MAX_SAMPLE_SEARCHES, SampledPointFingerprint, SampledPointId,
     SampledPointState, SampledPoints, SampledSearch, SearchHit, SimilarityScore,
     VerificationSamples, unchanged_samples,
 };
-use planner::names::ShardId;
-use planner::records::backup::ids::Sha256;
-use planner::records::backup::{CollectionDescription, ShardKey};
 use qdrant_api::{Client, Error, Nearest, PointId, WholePoint};
 use serde_json::Value;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use planner::canary::{CanaryInput, CanarySkipReason, may_begin};
+use planner::cluster::liveness::Liveness;
 use planner::operations::Work;
-use planner::repair::liveness::Liveness;
 use qdrant_api::Client;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
-use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::names::{CollectionName, ShardId};
 use planner::records::{NameTakeover, RestoreJob, RestoreJobState, UndoBackup};
+use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::time::Utc;
 use serde::Serialize;
 

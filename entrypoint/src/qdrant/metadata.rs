@@ -6,12 +6,12 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use planner::backup::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision};
 use planner::names::ShardRef;
 use planner::records::{
     ADMISSION_AND_DRAIN_KEY, AdmissionAndDrain, CLUSTER_IDENTITY_KEY, ClusterIdentity, FORMAT,
     RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY, RestoreJob, RestoreProgress,
 };
+use planner::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision};
 use qdrant_api::Client;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

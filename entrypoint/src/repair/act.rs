@@ -1,10 +1,10 @@
 //! Executes one repair action through the local Qdrant.
 
+use planner::cluster::view::{ClusterView, Replica};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::{AdmissionAndDrain, FORMAT};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::transfer_method::{TransferMethod as Planned, transfer_method};
 use qdrant_api::{Client, Route, TransferMethod};
 

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::missing_writes::{self, WriteClockTicks};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::repair::divergence::{DivergenceChange, DivergenceState, DivergenceTracker};
-use planner::repair::missing_writes::{self, WriteClockTicks};
 use qdrant_api::{Client, Cluster, ClusterInfo};
 
 use super::ComparisonFindings;

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
+use planner::cluster::liveness::Liveness;
+use planner::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
+use planner::cluster::view::Peer;
 use planner::records::NodeDetails;
-use planner::repair::cluster_view::Peer;
-use planner::repair::liveness::Liveness;
-use planner::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 

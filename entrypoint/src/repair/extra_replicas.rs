@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use planner::cluster::missing_writes::ReplicaComparisonResult;
+use planner::cluster::view::ClusterView;
 use planner::names::ShardRef;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::extra_replicas::{self, ExtraReplicas};
-use planner::repair::missing_writes::ReplicaComparisonResult;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::names::ShardRef;
-use planner::repair::missing_writes::ReplicaComparisonResult;
 use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 

@@ -10,11 +10,11 @@ use crate::runtime::cluster::settled_collections::MAX_READ_INDIVIDUALLY;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use planner::cluster::view::{Collection, Peer};
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{RepairAction, RepairReason};
-use planner::repair::cluster_view::{Collection, Peer};
 
 /// How long the controller may read only the changing collections before it must read all collections again.
 const MAX_DURATION: Duration = Duration::from_secs(10);
@@ -74,8 +74,8 @@ pub(super) fn changes_only_by_controller(
 
 #[cfg(test)]
 mod tests {
+    use planner::cluster::liveness::{DeathEvidence, Liveness};
     use planner::names::{ShardId, ShardRef};
-    use planner::repair::liveness::{DeathEvidence, Liveness};
 
     use super::*;
     use crate::repair::compare_clocks::tests::leader_context;

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use planner::cluster::lineage::{CopyLineagesByShard, LineageTracker, ReplicaCopyLineage};
+use planner::cluster::missing_writes::ReplicaComparisonResult;
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::lineage::{CopyLineagesByShard, LineageTracker, ReplicaCopyLineage};
-use planner::repair::missing_writes::ReplicaComparisonResult;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 

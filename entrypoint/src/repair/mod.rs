@@ -28,12 +28,12 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::ActiveAlarm;
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::{ClusterView, Collection, Peer};
 use planner::ids::{PeerId, TaskId};
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::repair::alarms::RepairAlarmTracker;
-use planner::repair::cluster_view::{ClusterView, Collection, Peer};
-use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{self, RepairPlan};

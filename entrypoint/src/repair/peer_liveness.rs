@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use planner::cluster::view::Peer;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::Zone;
 use planner::observation::{Dns, Observation, Probe};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeReport, NodeState};
-use planner::repair::cluster_view::Peer;
 use planner::repair::liveness_tracker::{
     DnsListing, LivenessTracker, PeerObservation, ProbeResult,
 };

@@ -1,9 +1,9 @@
-use planner::repair::liveness::Liveness;
+use planner::cluster::liveness::Liveness;
 use std::collections::BTreeSet;
 
+use planner::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason};
 use planner::observation::{Disk, QdrantProcess, Store};
 use planner::records::{FORMAT, HeartbeatRecord};
-use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason};
 
 use super::*;
 

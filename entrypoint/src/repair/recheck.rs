@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use planner::cluster::view::ClusterView;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::{PlannedAction, guard};
 
 use super::Controller;
@@ -218,11 +218,11 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use planner::cluster::liveness::{DeathEvidence, Liveness};
+    use planner::cluster::view::Peer;
     use planner::ids::PeerId;
     use planner::names::{CollectionName, ShardId, ShardRef};
     use planner::repair::action::RepairReason;
-    use planner::repair::cluster_view::Peer;
-    use planner::repair::liveness::{DeathEvidence, Liveness};
     use planner::repair::settings::ControllerSettings;
     use qdrant_api::Client;
     use serde_json::json;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use planner::cluster::view::NonMemberTask;
 use planner::ids::{PeerId, TaskId};
 use planner::names::Zone;
 use planner::observation::{Observation, Probe};
 use planner::records::{NodeDetails, NodeReport};
-use planner::repair::cluster_view::NonMemberTask;
 
 /// Returns the node reports of this service's reachable tasks.
 pub(crate) fn node_reports<'a>(

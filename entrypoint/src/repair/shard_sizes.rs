@@ -9,11 +9,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use planner::cluster::view::{ClusterView, Replica};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::NodeResources;
-use planner::repair::cluster_view::{ClusterView, Replica};
 use qdrant_api::Client;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};

@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use planner::repair::cluster_view::{Peer, ReplicaState};
+use planner::cluster::view::{Peer, ReplicaState};
 use serde_json::{Value, json};
 
 use super::*;

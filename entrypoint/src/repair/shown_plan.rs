@@ -1,7 +1,7 @@
 //! Renders the repair plan for `/v1/plan`, `entrypoint plan` and the log.
 
+use planner::cluster::view::ServiceView;
 use planner::repair::RepairPlan;
-use planner::repair::cluster_view::ServiceView;
 use planner::repair::refusal::Refusal;
 use planner::repair::wait_reason::WaitReason;
 use serde_json::{Value, json};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
-use planner::repair::cluster_view::ClusterView;
 use qdrant_api::Client;
 
 use crate::platform::discovery::ip_of_peer_uri;

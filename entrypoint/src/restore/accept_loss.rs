@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use planner::backup::restore::decision::{self, OperatorRestoreDecision};
 use planner::obstacle::Obstacle;
 use planner::records::RestoreProgress;
+use planner::restore::decision::{self, OperatorRestoreDecision};
 use tokio::time::Instant;
 
 use super::PAUSE;

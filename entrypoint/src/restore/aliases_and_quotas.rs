@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use planner::backup::restore::disaster_recovery;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::BackupManifest;
+use planner::restore::disaster_recovery;
 use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;

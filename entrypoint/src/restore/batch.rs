@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::join_all;
-use planner::backup::restore::replicas;
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::replicas;
 use qdrant_api::CollectionIdentity;
 use tokio::sync::Semaphore;
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use planner::backup::restore::disaster_recovery::{self, ReplicaHolders};
-use planner::backup::restore::replicas;
-use planner::backup::restore::shard_keys::{self, ShardKeyStep};
+use planner::cluster::view::ClusterView;
 use planner::ids::{PeerId, Token};
 use planner::names::{CollectionName, ShardId};
 use planner::records::JOB_TOKEN_FIELD;
 use planner::records::backup::{CollectionDescription, Sharding};
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::disaster_recovery::{self, ReplicaHolders};
+use planner::restore::replicas;
+use planner::restore::shard_keys::{self, ShardKeyStep};
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
 use tokio::time::Instant;

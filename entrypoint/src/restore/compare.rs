@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use planner::backup::restore::disaster_recovery::{self, PointCountCheck, ReplicaHolders};
-use planner::backup::restore::replicas;
-use planner::repair::cluster_view::ClusterView;
+use planner::cluster::view::ClusterView;
+use planner::restore::disaster_recovery::{self, PointCountCheck, ReplicaHolders};
+use planner::restore::replicas;
 use tokio::time::Instant;
 
 use super::collection::{CollectionRestore, PLACEMENT_TIMEOUT};

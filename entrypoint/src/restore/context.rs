@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use planner::backup::restore::disaster_recovery::CollectionUuids;
-use planner::backup::restore::replicas;
 use planner::backup::schedule::Interval;
+use planner::cluster::view::ClusterView;
 use planner::ids::{GenerationId, PeerId, StoreId, Token};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use planner::release::UNKNOWN_VERSION;
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::disaster_recovery::CollectionUuids;
+use planner::restore::replicas;
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionIdentity};
 use serde::Serialize;
 use serde_json::Value;

@@ -1,17 +1,13 @@
 //! Disaster recovery: restores all collections into a new cluster before it serves clients.
 //!
-//! `planner::backup::restore::disaster_recovery` decides the next step and what may be deleted. All state is in one record in
+//! `planner::restore::disaster_recovery` decides the next step and what may be deleted. All state is in one record in
 //! Qdrant's cluster metadata, so the next leader resumes where this one stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
-use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
-use planner::backup::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
-use planner::backup::restore::disaster_recovery::{self, RestoreStep};
-use planner::backup::restore::fallback;
-use planner::backup::restore::replicas::{COLLECTIONS_PER_BATCH, should_rebalance_first};
+use planner::cluster::view::ClusterView;
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -21,7 +17,11 @@ use planner::records::{
     CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_PROGRESS_KEY,
     RestoreProgress,
 };
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
+use planner::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
+use planner::restore::disaster_recovery::{self, RestoreStep};
+use planner::restore::fallback;
+use planner::restore::replicas::{COLLECTIONS_PER_BATCH, should_rebalance_first};
 use tokio::time::Instant;
 
 use super::aliases_and_quotas::restore_quotas;

@@ -7,9 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::write_log::fold::{Fold, discard};
-use planner::backup::write_log::recovery::{
-    FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id,
-};
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
@@ -17,6 +14,7 @@ use planner::records::backup::{BackupManifest, Requester};
 use planner::records::write_log::second;
 use planner::records::{RestoreJob, RestoreProgress};
 use planner::release::is_older_version;
+use planner::restore::fold::{FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id};
 use planner::time::Utc;
 
 use super::aliases_and_quotas::restore_quotas;

@@ -1,16 +1,16 @@
 //! Runs a manual restore while the cluster serves its other collections.
-//! `planner::backup::restore::job` decides each step.
+//! `planner::restore::job` decides each step.
 
 use std::collections::BTreeMap;
 
-use planner::backup::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
-use planner::backup::restore::job::{self, JobStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
     JOB_TOKEN_FIELD, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup,
 };
+use planner::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
+use planner::restore::job::{self, JobStep};
 use qdrant_api::CollectionIdentity;
 
 use super::batch::CollectionToRestore;

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::restore::{job, protection};
 use planner::names::CollectionName;
 use planner::records::{JOB_TOKEN_FIELD, JobCollection, NameTakeover, RestoreJob, RestoreJobState};
+use planner::restore::{job, protection};
 use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;

@@ -1,9 +1,9 @@
 //! Points a manual restore at another cluster's store.
 
 use anyhow::{Result, anyhow};
-use planner::backup::restore::other_store::{prefix_error_with_store_url, source_store_in_use};
-use planner::backup::restore::request::Refusal;
 use planner::records::RestoreJob;
+use planner::restore::other_store::{prefix_error_with_store_url, source_store_in_use};
+use planner::restore::request::Refusal;
 
 use super::context::{BackupLookup, RestoreContext};
 use super::driver::Restore;

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
-use planner::backup::restore::disaster_recovery::ReplicaHolders;
-use planner::backup::restore::replicas::{self, SnapshotLoadState, SnapshotLoadsByShard};
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::records::backup::ManifestSnapshotEntry;
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::disaster_recovery::ReplicaHolders;
+use planner::restore::replicas::{self, SnapshotLoadState, SnapshotLoadsByShard};
 use qdrant_api::ClusterInfo;
 
 use super::collection::CollectionRestore;

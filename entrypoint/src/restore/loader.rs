@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use planner::backup::restore::replicas::{
-    self, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
-};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::Origin;
+use planner::restore::replicas::{
+    self, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
+};
 use qdrant_api::{Client, Cluster, Recovery};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::restore::decision::RestoreChoice;
-use planner::backup::restore::{disaster_recovery, fallback};
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::restore::decision::RestoreChoice;
+use planner::restore::{disaster_recovery, fallback};
 
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};

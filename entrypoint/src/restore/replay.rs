@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use planner::backup::restore::disaster_recovery::{
+use planner::records::RestoreProgress;
+use planner::restore::disaster_recovery::{
     ReplicaHolders, source_backup, with_collections_abandoned,
 };
-use planner::backup::write_log::recovery::MAX_REPLAYS;
-use planner::records::RestoreProgress;
+use planner::restore::fold::MAX_REPLAYS;
 use tokio::sync::RwLock;
 
 use super::batch::BatchOutcome;

@@ -1,10 +1,10 @@
-//! The steps that undo a manual restore. `planner::backup::restore::rollback` describes them.
+//! The steps that undo a manual restore. `planner::restore::rollback` describes them.
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::{job, rollback, undo};
 use planner::names::CollectionName;
 use planner::records::backup::BackupManifest;
 use planner::records::{RestoreJob, RestoreJobState, UndoBackup};
+use planner::restore::{job, rollback, undo};
 
 use super::driver::Restore;
 use super::job::Deletion;

@@ -6,12 +6,10 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use planner::backup::restore::other_store::{
-    prefix_error_with_store_url, store_to_serve_files_from,
-};
-use planner::backup::restore::request::Refusal;
 use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
+use planner::restore::other_store::{prefix_error_with_store_url, store_to_serve_files_from};
+use planner::restore::request::Refusal;
 use qdrant_api::Client;
 
 use super::request::RequestError;

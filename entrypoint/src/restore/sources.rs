@@ -6,11 +6,11 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use planner::backup::restore::other_store;
-use planner::backup::restore::request::Refusal;
 use planner::records::SourceStore;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT};
+use planner::restore::other_store;
+use planner::restore::request::Refusal;
 use tokio::time::Instant;
 
 use crate::backup::BackupStore;

@@ -1,8 +1,8 @@
 //! Turns the backup that an operator chose before the cluster formed into a decision for its disaster recovery.
 
 use anyhow::Context;
-use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::records::RestoreProgress;
+use planner::restore::decision::OperatorRestoreDecision;
 
 use super::driver::Restore;
 use super::outcome::{StepResult, transient};

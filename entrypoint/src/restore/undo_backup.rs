@@ -3,10 +3,10 @@
 use anyhow::Context;
 use planner::backup::create::resume::MAX_BACKUP_DURATION;
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::undo;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{RestoreJob, UndoBackup};
+use planner::restore::undo;
 use tokio::time::Instant;
 
 use super::STALL_TIMEOUT;

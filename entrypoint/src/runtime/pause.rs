@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use planner::cluster::view::Pause;
 use planner::records::FORMAT;
-use planner::repair::cluster_view::Pause;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 

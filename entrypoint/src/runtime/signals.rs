@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::names::{CollectionName, ShardRef};
-use planner::repair::missing_writes::ReplicaComparisonResult;
 use planner::time::Utc;
 use tokio::time::Instant;
 

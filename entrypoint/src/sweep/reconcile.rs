@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use planner::backup::restore::protection::RestoreSupport;
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::Peer;
 use planner::ids::PeerId;
 use planner::records::NodeDetails;
-use planner::repair::cluster_view::Peer;
-use planner::repair::liveness::Liveness;
+use planner::restore::protection::RestoreSupport;
 
 use super::cluster::{Cluster, STORE_ID};
 use super::task::{Task, peer_uri, task_id};

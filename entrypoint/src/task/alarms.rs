@@ -87,10 +87,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::Instant;
 
+    use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
+    use planner::cluster::view::Peer;
     use planner::ids::PeerId;
     use planner::records::NodeDetails;
-    use planner::repair::cluster_view::Peer;
-    use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 
     use super::*;
     use crate::api::control_port::tests::shared_status;
@@ -231,7 +231,7 @@ mod tests {
         status.restore.alarm = Some("the restore is stuck".to_owned());
         assert!(!jobs_have_reason_to_wait(&status));
         let cluster = Arc::make_mut(status.controller.cluster.as_mut().unwrap());
-        cluster.view.paused = Some(planner::repair::cluster_view::Pause {
+        cluster.view.paused = Some(planner::cluster::view::Pause {
             requested_by: "on call".to_owned(),
             reason: "maintenance".to_owned(),
         });

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use planner::cluster::view::Peer;
 use planner::decision::{Decision, Phase};
 use planner::ids::{GenerationId, PeerId};
 use planner::membership::memory::ElapsedTime;
@@ -11,7 +12,6 @@ use planner::observation::{Observation, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NodeReport, NodeState};
-use planner::repair::cluster_view::Peer;
 use qdrant_api::ClusterInfo;
 
 use crate::backup::worker::BackupAssignment;

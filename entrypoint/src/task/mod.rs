@@ -21,13 +21,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::alarms::{ActiveAlarm, AlarmName};
-use planner::backup::verify::plan::VerificationAssignment;
 use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
 use planner::membership::health::{Fault, QdrantHealthTracker};
 use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
+use planner::records::verification::VerificationAssignment;
 use planner::records::{FORMAT, HeartbeatRecord, NodeState, RescueStatus};
 use planner::settings::Settings;
 use tokio::sync::{mpsc, watch};

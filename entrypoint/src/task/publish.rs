@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName, keep_messages_stable};
-use planner::backup::restore::protection::RestoreSupport;
 use planner::decision::Decision;
 use planner::ids::PeerId;
 use planner::observation::{Dns, Observation, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
 use planner::release::oldest_qdrant_version;
+use planner::restore::protection::RestoreSupport;
 use planner::shutdown::protection::{DesiredProtection, NoProtectionReason, desired_protection};
 
 use qdrant_api::ClusterInfo;

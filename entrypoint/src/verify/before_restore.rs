@@ -2,11 +2,9 @@
 //! it.
 
 use anyhow::Result;
-use planner::backup::restore::choose::{DesiredCollections, SkipReason, choose_backup_to_restore};
-use planner::backup::restore::disaster_recovery::{
-    RestoreStep, next_restore_step, progress_of_generation,
-};
 use planner::records::backup::ids::BackupId;
+use planner::restore::choose::{DesiredCollections, SkipReason, choose_backup_to_restore};
+use planner::restore::disaster_recovery::{RestoreStep, next_restore_step, progress_of_generation};
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 

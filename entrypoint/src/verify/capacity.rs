@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use planner::backup::verify::capacity::largest_restorable_file;
+use planner::verify::capacity::largest_restorable_file;
 
 use super::scratch_folder::ScratchFolder;
 use crate::platform::vitals::ProcessUsage;

@@ -1,7 +1,7 @@
 //! Verifies that the files of each backup exist, are intact and can be restored.
 //!
-//! `planner::backup::verify::plan` decides which verification is due and which task runs it, and
-//! `planner::backup::verify::samples` evaluates test restores. A check that could not be carried out writes no record.
+//! `planner::verify::plan` decides which verification is due and which task runs it, and
+//! `planner::verify::samples` evaluates test restores. A check that could not be carried out writes no record.
 //!
 //! | module | responsibility |
 //! |---|---|
@@ -27,8 +27,9 @@ mod tests;
 pub(crate) mod worker;
 mod write_log;
 
-use planner::backup::verify::plan::{VerificationAssignment, VerificationIntervals};
 use planner::ids::TaskId;
+use planner::records::verification::VerificationAssignment;
+use planner::verify::plan::VerificationIntervals;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 use tokio_util::task::AbortOnDropHandle;

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use planner::backup::verify::plan::VerifiableBackup;
 use planner::records::backup::{
     BackupManifest, FileVerificationResult, ManifestCollection, VerificationLevel,
     VerificationRecord,
 };
 use planner::time::Utc;
+use planner::verify::plan::VerifiableBackup;
 use qdrant_api::{PayloadIndex, Recreation};
 
 use crate::backup::check_files::{FileCheckOutcome, ManifestShardFile};

@@ -7,14 +7,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::verify::samples::{
-    TestRestoreVerdict, VerificationSamples, evaluate_test_restore,
-};
 use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::{
     BackupManifest, ManifestCollection, ManifestSnapshotEntry, ShardUploadOutcome,
     UploadResultRecord,
 };
+use planner::verify::samples::{TestRestoreVerdict, VerificationSamples, evaluate_test_restore};
 use qdrant_api::{PayloadIndex, Recovery, Recreation};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;

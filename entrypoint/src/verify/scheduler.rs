@@ -8,20 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use planner::backup::verify::plan::{
-    ReadFailures, VerifiableBackup, Verification, VerificationAssignment, VerificationIntervals,
-    choose_verifier, last_run_per_task, verification_ages,
+use planner::cluster::view::Peer;
+use planner::operations::Work;
+use planner::records::NodeDetails;
+use planner::records::verification::{Verification, VerificationAssignment};
+use planner::time::Utc;
+use planner::verify::plan::{
+    ReadFailures, VerifiableBackup, VerificationIntervals, choose_verifier, last_run_per_task,
+    verification_ages,
 };
-use planner::backup::verify::scheduler::{
+use planner::verify::scheduler::{
     AssignmentState, VerificationSelector, VerificationState, VerificationStep, assignment_state,
     bytes_to_verify, failure_alarm, retry_delay, timeout,
 };
-use planner::backup::verify::suspects::SuspectBackups;
-use planner::backup::verify::test_restores::TestRestoreHistory;
-use planner::operations::Work;
-use planner::records::NodeDetails;
-use planner::repair::cluster_view::Peer;
-use planner::time::Utc;
+use planner::verify::suspects::SuspectBackups;
+use planner::verify::test_restores::TestRestoreHistory;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 

@@ -1,4 +1,4 @@
-//! The scratch directory for test restores, next to Qdrant's storage directory. `planner::backup::verify::scratch`
+//! The scratch directory for test restores, next to Qdrant's storage directory. `planner::verify::scratch`
 //! decides whether it may be removed.
 
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
-use planner::backup::verify::scratch::{
+use planner::verify::scratch::{
     FOLDER, MARKER_CONTENTS, MARKER_FILE, ObservedFolder, ScratchRemovalRefusal, may_remove,
 };
 

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use planner::backup::verify::plan::VerifiableBackup;
 use planner::names::ShardId;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel};
+use planner::verify::plan::VerifiableBackup;
 use serde_json::json;
 
 use crate::backup::archive::tests::small;

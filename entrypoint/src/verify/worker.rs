@@ -3,12 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use planner::backup::verify::capacity::test_restore_memory_limit;
-use planner::backup::verify::plan::{
-    AssignmentProgress, VerifiableBackup, Verification, VerificationAssignment,
-    VerificationProgress,
-};
-use planner::backup::verify::samples::TestRestoreVerdict;
 use planner::backup::write_log::upkeep::file_that_tests_the_log;
 use planner::ids::TaskId;
 use planner::observed::Observed;
@@ -16,6 +10,12 @@ use planner::records::backup::{
     BackupManifest, FORMAT, FileVerificationResult, ManifestCollection, ManifestSnapshotEntry,
     VerificationLevel, VerificationRecord,
 };
+use planner::records::verification::{
+    AssignmentProgress, Verification, VerificationAssignment, VerificationProgress,
+};
+use planner::verify::capacity::test_restore_memory_limit;
+use planner::verify::plan::VerifiableBackup;
+use planner::verify::samples::TestRestoreVerdict;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use planner::backup::verify::samples::{SampledPointId, compare_with_samples};
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::ShardId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use planner::records::write_log::millis;
+use planner::verify::samples::{SampledPointId, compare_with_samples};
 
 use super::restore::{
     COLLECTION, COUNT_TIMEOUT, FILE, download_and_check_file, read_samples, recover,

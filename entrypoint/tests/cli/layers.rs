@@ -1,9 +1,11 @@
-//! Checks that the modules in `src` import only from lower layers, as docs/architecture.md describes.
+//! Checks that the modules of `entrypoint` and `planner` import only from lower layers, as docs/architecture.md describes.
 
 use std::path::Path;
 
-/// The layers, highest first. Modules in the same layer must not import each other.
-const LAYERS: [&[&str]; 13] = [
+/// Highest first. Modules in the same layer must not import each other.
+type Layers = &'static [&'static [&'static str]];
+
+const ENTRYPOINT: Layers = &[
     &["sweep"],
     &["run"],
     &["cli"],
@@ -19,19 +21,35 @@ const LAYERS: [&[&str]; 13] = [
     &["config", "events"],
 ];
 
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|row| row.contains(&module))
+const PLANNER: Layers = &[
+    &["restore", "verify", "shutdown", "verdict"],
+    &["membership", "repair", "backup", "canary"],
+    &["destruction", "operations", "capacity", "restart"],
+    &["decision"],
+    &["alarms"],
+    &["cluster", "observation"],
+    &["records", "release", "settings"],
+    &["ids", "names", "observed", "obstacle", "time"],
+];
+
+fn layer(layers: Layers, module: &str) -> Option<usize> {
+    layers.iter().position(|row| row.contains(&module))
 }
 
 /// Adds to `upward` every `crate::` path in the non-test code under `path` that does not refer to a lower layer.
-fn check(module: &str, path: &Path, upward: &mut Vec<String>) {
+fn check(layers: Layers, module: &str, path: &Path, upward: &mut Vec<String>) {
     let name = path.file_name().expect("it has a name").to_string_lossy();
-    if name.contains("test") {
+    if name.contains("tests") || name == "testing" {
         return;
     }
     if path.is_dir() {
         for entry in path.read_dir().expect("it is readable") {
-            check(module, &entry.expect("it is readable").path(), upward);
+            check(
+                layers,
+                module,
+                &entry.expect("it is readable").path(),
+                upward,
+            );
         }
         return;
     }
@@ -46,7 +64,8 @@ fn check(module: &str, path: &Path, upward: &mut Vec<String>) {
             let heads = paths
                 .iter()
                 .filter_map(|path| path.split(|c: char| !c.is_ascii_lowercase()).next());
-            for other in heads.filter(|other| *other != module && layer(other) <= layer(module)) {
+            let is_lower = |other| layer(layers, other) > layer(layers, module);
+            for other in heads.filter(|other| *other != module && !is_lower(*other)) {
                 upward.push(format!("{} imports {other}", path.display()));
             }
         }
@@ -56,16 +75,15 @@ fn check(module: &str, path: &Path, upward: &mut Vec<String>) {
 #[test]
 fn imports_point_down() {
     let mut upward = Vec::new();
-    for entry in Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("src")
-        .read_dir()
-        .unwrap()
-    {
-        let path = entry.unwrap().path();
-        let module = path.file_stem().unwrap().to_str().unwrap();
-        if !["lib", "main"].contains(&module) {
-            assert!(layer(module).is_some(), "{module} is in no layer");
-            check(module, &path, &mut upward);
+    for (source, layers) in [("src", ENTRYPOINT), ("../planner/src", PLANNER)] {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
+        for entry in source.read_dir().unwrap() {
+            let path = entry.unwrap().path();
+            let module = path.file_stem().unwrap().to_str().unwrap();
+            if !["lib", "main"].contains(&module) {
+                assert!(layer(layers, module).is_some(), "{module} is in no layer");
+                check(layers, module, &path, &mut upward);
+            }
         }
     }
     assert_eq!(upward, [""; 0]);

@@ -4,9 +4,9 @@
 use core::time::Duration;
 
 use super::{ActiveAlarm, AlarmName};
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::Peer;
 use crate::ids::PeerId;
-use crate::repair::cluster_view::Peer;
-use crate::repair::liveness::Liveness;
 
 /// How long a node must be unreachable, or a replica missing, before an alarm is raised.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);

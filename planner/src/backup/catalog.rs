@@ -1,9 +1,9 @@
 //! The state of each backup in the store. Retention and restore decisions are based on it.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::verify::findings::FileVerificationHistory;
+use crate::backup::findings::FileVerificationHistory;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
@@ -259,4 +259,30 @@ pub fn newest_full_backup(backups: &[CatalogedBackup]) -> Option<(BackupId, &Bac
         .filter_map(|backup| Some((backup.id, backup.contents()?)));
     made.filter(|(_, contents)| contents.covers_all_collections)
         .max_by_key(|(id, _)| *id)
+}
+
+/// The collections that are in earlier backups but missing from the newest full backup, with no recorded deletion. No
+/// newer backup is chosen automatically until an operator restores them or accepts their loss.
+pub fn unexpectedly_missing_collections(backups: &[CatalogedBackup]) -> BTreeSet<CollectionName> {
+    let newest = newest_full_backup(backups);
+    newest.map_or_else(BTreeSet::new, |(id, contents)| {
+        unexplained_missing(backups, id, contents)
+    })
+}
+
+/// The collections that are in earlier backups but missing from backup `id`, with no recorded deletion.
+pub(crate) fn unexplained_missing(
+    backups: &[CatalogedBackup],
+    id: BackupId,
+    contents: &BackupContents,
+) -> BTreeSet<CollectionName> {
+    let earlier = backups.iter().filter(|backup| backup.id < id);
+    let earlier = earlier
+        .filter_map(CatalogedBackup::contents)
+        .filter(|listed| listed.covers_all_collections);
+    let had = earlier.flat_map(|listed| listed.collections.keys());
+    had.filter(|name| !contents.collections.contains_key(*name))
+        .filter(|name| !contents.deleted_collections.contains_key(*name))
+        .cloned()
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Backup decisions: scheduling, source selection, verification, retention and restore.
+//! Backup decisions: scheduling, source selection, retention and the write log.
 //!
 //! A backup is a directory of write-once files, and its manifest is written last. A directory without a manifest is
 //! therefore not a backup, no matter when a task crashed, and two controllers cannot disagree about it. All decisions
@@ -10,18 +10,16 @@
 //! | [`schedule`], [`request`] | when a backup is due: on schedule or on request |
 //! | [`scheduler`] | which of the due backups starts |
 //! | [`create`] | which replica of each shard is read, and what the manifest contains |
-//! | [`verify`] | which backup is verified next, by which task, and what the results mean |
 //! | [`prune`] | which backups are kept, and why |
-//! | [`restore`] | which backup a restore uses, and its next step |
+//! | [`write_log`] | how backups and the log are folded into a newer backup |
 //! | [`folder`], [`catalog`] | nothing: they describe the state of each backup |
 
 pub mod catalog;
 pub mod create;
+pub(crate) mod findings;
 pub mod folder;
 pub mod prune;
 pub mod request;
-pub mod restore;
 pub mod schedule;
 pub mod scheduler;
-pub mod verify;
 pub mod write_log;

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::catalog::CatalogedBackup;
-use super::restore::choose::unexpectedly_missing_collections;
+use super::catalog::unexpectedly_missing_collections;
 use super::schedule::{ClockError, HoldReason, Interval, ScheduleVerdict};
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;

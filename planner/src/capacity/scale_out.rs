@@ -1,7 +1,7 @@
 //! Tells operators whether more tasks would add capacity. A replica cannot be split, so a task that holds a single one
 //! has nothing to hand over.
 
-use crate::repair::cluster_view::ClusterView;
+use crate::cluster::view::ClusterView;
 
 /// The advice for a task that is short of disk or memory and holds `replicas` replicas.
 pub fn low_capacity_advice(replicas: usize) -> &'static str {

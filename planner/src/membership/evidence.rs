@@ -7,12 +7,11 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{GenerationId, TaskId};
+use crate::ids::GenerationId;
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::obstacle::Obstacle;
 use crate::records::{
-    AdmissionKind, CleanShutdown, ClusterIdentity, DataLabel, HeartbeatRecord, NodeReport,
-    NodeState,
+    CleanShutdown, ClusterIdentity, DataLabel, HeartbeatRecord, NodeReport, NodeState,
 };
 use crate::settings::Settings;
 
@@ -178,38 +177,6 @@ pub(crate) fn confirmed_members<'a>(
         .collect()
 }
 
-/// Finds a confirmed leader of this generation that does not list this peer and reports every shard as fully
-/// replicated.
-pub(crate) fn leader_not_needing_our_data(
-    service: &str,
-    observation: &Observation,
-    label: &DataLabel,
-) -> Option<IpAddr> {
-    let us = observation.disk.peer_id?;
-    observation
-        .probes
-        .iter()
-        .find_map(|(address, probe)| match probe {
-            Probe::Reported {
-                report,
-                cluster_identity: Some(cluster_identity),
-                ..
-            } if report.service == service
-                && cluster_identity.service == service
-                && cluster_identity.generation == label.generation
-                && report.generation.as_ref() == Some(&label.generation)
-                && report.is_leader
-                && report.is_membership_verified
-                && report.is_fully_replicated
-                && !report.raft_peers.is_empty()
-                && !report.raft_peers.contains(&us) =>
-            {
-                Some(*address)
-            }
-            _ => None,
-        })
-}
-
 /// Returns the cluster identity if this generation has a confirmed, verified leader that has not lost its quorum.
 pub(crate) fn live_generation_identity<'a>(
     settings: &Settings,
@@ -226,38 +193,6 @@ pub(crate) fn live_generation_identity<'a>(
             && report.generation.as_ref() == Some(generation)
     });
     found.map(|(_, cluster_identity)| cluster_identity)
-}
-
-/// Finds a confirmed leader of this generation whose cluster metadata permits `task` to quarantine its data.
-pub(crate) fn quarantine_permitted_by(
-    service: &str,
-    task: &TaskId,
-    observation: &Observation,
-    label: &DataLabel,
-) -> Option<IpAddr> {
-    let generation = &label.generation;
-    observation
-        .probes
-        .iter()
-        .find_map(|(address, probe)| match probe {
-            Probe::Reported {
-                report,
-                cluster_identity: Some(cluster_identity),
-                orders: Some(orders),
-            } if report.service == service
-                && cluster_identity.service == service
-                && cluster_identity.generation == *generation
-                && report.generation.as_ref() == Some(generation)
-                && report.is_leader
-                && report.is_membership_verified
-                && orders.admission.as_ref().is_some_and(|grant| {
-                    grant.kind == AdmissionKind::Quarantine && grant.task == *task
-                }) =>
-            {
-                Some(*address)
-            }
-            _ => None,
-        })
 }
 
 /// Returns the highest generation among the confirmed members, or an error if they contradict each other.
@@ -343,4 +278,29 @@ pub(crate) fn valid_clean_shutdown<'a>(
         && !heartbeats
         && possible_live_member(settings, observation, Some(lost)).is_none();
     holds.then_some(&ended.record)
+}
+
+/// The other reachable members of this generation.
+pub(crate) fn other_members<'a>(
+    settings: &'a Settings,
+    observation: &'a Observation,
+) -> impl Iterator<Item = &'a NodeReport> {
+    let generation = observation
+        .disk
+        .label
+        .as_ref()
+        .map(|label| &label.generation);
+    observation
+        .probes
+        .values()
+        .filter_map(move |probe| match probe {
+            Probe::Reported { report, .. }
+                if report.service == settings.service
+                    && report.state == NodeState::Member
+                    && report.generation.as_ref() == generation =>
+            {
+                Some(report.as_ref())
+            }
+            _ => None,
+        })
 }

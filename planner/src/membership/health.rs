@@ -7,9 +7,9 @@
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, Reason};
+use crate::membership::evidence::other_members;
 use crate::membership::layout::{self, LayoutAgreement};
 use crate::membership::memory::{ElapsedTime, MembershipState, QdrantMustNotRun};
-use crate::membership::quorum_recovery::survivors::reports_by_address;
 use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DesiredServiceState, Layout, NodeReport, NodeState, Stage};
@@ -146,7 +146,7 @@ impl QdrantHealthTracker {
         own: &QdrantHealthDetails,
     ) -> Decision {
         let was_ready = (memory.has_become_ready, memory.needs_readmission);
-        let mut decision = crate::decide(settings, memory, passed, observation);
+        let mut decision = super::decide::decide(settings, memory, passed, observation);
         let member = (observation.disk.label.as_ref())
             .is_some_and(|label| label.membership_stage == Stage::Member)
             && decision.phase == Phase::Member
@@ -157,7 +157,10 @@ impl QdrantHealthTracker {
             self.observe_no_answer(observation);
             return decision;
         };
-        let others = other_members(settings, observation);
+        // A member lists Raft peers only while its Qdrant responds.
+        let others: Vec<_> = other_members(settings, observation)
+            .filter(|it| !it.raft_peers.is_empty())
+            .collect();
         let agreement = own.layout.as_ref().map_or(LayoutAgreement::Unknown, |own| {
             layout::compare_with_majority(own, qdrant.is_leader, &others, qdrant.peers.len())
         });
@@ -310,18 +313,4 @@ impl QdrantHealthTracker {
             (Fault::LayoutDiffers, _) => Remedy::Wait,
         }
     }
-}
-
-/// The other members of this generation whose Qdrant is responding.
-fn other_members<'a>(settings: &Settings, observation: &'a Observation) -> Vec<&'a NodeReport> {
-    let generation = observation
-        .disk
-        .label
-        .as_ref()
-        .map(|label| &label.generation);
-    let reports = reports_by_address(observation).map(|(_, report)| report);
-    reports
-        .filter(|report| report.service == settings.service && report.state == NodeState::Member)
-        .filter(|report| report.generation.as_ref() == generation && !report.raft_peers.is_empty())
-        .collect()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod claimant;
 pub(crate) mod clean_shutdown;
+pub(crate) mod decide;
 pub(crate) mod duties;
 pub(crate) mod evidence;
 pub(crate) mod fence;

@@ -6,10 +6,11 @@
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
+use crate::destruction::leader_consent::leader_not_needing_our_data;
 use crate::ids::PeerId;
 use crate::membership::fence::{fence, stop_and_wipe_if_empty};
 use crate::membership::memory::{MembershipState, QdrantMustNotRun, advance_capped};
-use crate::membership::{evidence, quarantine};
+use crate::membership::quarantine;
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeReport, NodeState};
@@ -82,7 +83,7 @@ fn leave_cluster(
 ) -> Decision {
     let reason = Reason::RemovedFromCluster(why.to_owned());
     let stopped = !matches!(observation.qdrant_process, QdrantProcess::Running(_));
-    match evidence::leader_not_needing_our_data(&settings.service, observation, label) {
+    match leader_not_needing_our_data(&settings.service, observation, label) {
         Some(leader) if stopped && observation.disk.has_collections => {
             let action = Action::Quarantine(QuarantineReason::PeerRemoved { leader });
             Decision::act(Phase::Fenced, action, reason).with_state(NodeState::HoldsData)

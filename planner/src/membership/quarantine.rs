@@ -4,7 +4,7 @@
 //! as a broken image or too little memory, from emptying all disks.
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
-use crate::membership::evidence;
+use crate::destruction::leader_consent::quarantine_permitted_by;
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::records::{Admission, DataLabel, NodeState};
 use crate::settings::Settings;
@@ -18,8 +18,7 @@ pub(crate) fn quarantine_or_request_permission(
     why: String,
     otherwise: Decision,
 ) -> Decision {
-    let permitted =
-        evidence::quarantine_permitted_by(&settings.service, &settings.task, observation, label);
+    let permitted = quarantine_permitted_by(&settings.service, &settings.task, observation, label);
     if let Some(leader) = permitted
         && !matches!(observation.qdrant_process, QdrantProcess::Running(_))
         && observation.disk.has_collections

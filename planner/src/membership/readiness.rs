@@ -1,12 +1,12 @@
 //! Decides whether the load balancer may send traffic to this task, which is what `/readyz` reports.
 
 use crate::decision::{Action, Decision, NotReady};
+use crate::membership::evidence;
 use crate::membership::memory::MembershipState;
 use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{AdmissionKind, DataLabel};
 use crate::settings::Settings;
-use crate::shutdown::hand_over;
 
 /// Checks whether a member may become ready. Once the cluster has reached its initial size, the controller admits new
 /// tasks one at a time, because ECS may stop an old task for each new one that becomes ready.
@@ -71,7 +71,7 @@ fn may_be_unready(settings: &Settings, observation: &Observation) -> bool {
         observation.qdrant_process,
         QdrantProcess::Running(Observed::Unknown(_))
     );
-    let mut members = hand_over::other_members(settings, observation);
+    let mut members = evidence::other_members(settings, observation);
     hangs
         && members.any(|report| {
             report.is_leader

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::verify::plan::VerificationReport;
-use crate::capacity::Usage;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
 use crate::records::RescueStatus;
 use crate::records::backup::ids::BackupId;
+use crate::records::verification::VerificationReport;
 
 /// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -134,7 +133,7 @@ pub struct NodeDetails {
     pub wants_replacement: bool,
     /// Set by the leader: its verdict on the cluster, which the other tasks export as their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verdict: Option<crate::verdict::State>,
+    pub verdict: Option<crate::records::verdict::State>,
     /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft meanwhile,
     /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -396,4 +395,25 @@ fn by_peer<'de, D: serde::Deserializer<'de>>(
     by_peer
         .collect::<Result<_, _>>()
         .map_err(serde::de::Error::custom)
+}
+
+/// The usage and total size of a disk or of memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub used_bytes: u64,
+    pub total_bytes: u64,
+}
+
+impl Usage {
+    /// The fraction in use; 0 if the size is zero.
+    pub fn used_fraction(self) -> f64 {
+        match self.total_bytes {
+            0 => 0.0,
+            size => self.used_bytes as f64 / size as f64,
+        }
+    }
+
+    pub fn free_bytes(self) -> u64 {
+        self.total_bytes.saturating_sub(self.used_bytes)
+    }
 }

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::alarms::AlarmName;
+use crate::cluster::liveness::{DeathEvidence, Liveness};
+use crate::cluster::view::ClusterView;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::ClusterView;
-use crate::repair::liveness::{DeathEvidence, Liveness};
 use crate::repair::memory::ControllerMemory;
 use crate::repair::peer_capacity::Resource;
 use crate::repair::plan::RepairPlan;

@@ -6,8 +6,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::missing_writes::WriteClockTicks;
 use crate::ids::PeerId;
-use crate::repair::missing_writes::WriteClockTicks;
 
 /// How long a gap must be unchanged to count as permanent. Qdrant deactivates a replica that is unresponsive for two
 /// seconds (patch `silent-holders`). If the write arrives later after all, the next read of its points finds it.

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::view::{ClusterView, Collection, Shard};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::{ClusterView, Collection, Shard};
 use crate::repair::peer_capacity::{PeerCapacity, ReplicaFootprint};
 
 /// The load on a peer that may receive replicas.

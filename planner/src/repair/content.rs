@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::lineage::ReplicaCopyLineage;
+use crate::cluster::missing_writes::MissingData;
+use crate::cluster::view::ClusterView;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::clock_gaps::WriteClockGaps;
-use crate::repair::cluster_view::ClusterView;
-use crate::repair::lineage::ReplicaCopyLineage;
-use crate::repair::missing_writes::MissingData;
 
 /// The number of consecutive reads that must show the same difference.
 pub const READS_TO_CONFIRM_DIFFERENCE: u32 = 3;

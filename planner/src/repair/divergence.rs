@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use derive_more::Display;
 
+use crate::cluster::missing_writes::{self, WriteClockTicks};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::missing_writes::{self, WriteClockTicks};
 
 /// The number of consecutive comparisons in which the same replicas must be behind to count as diverged.
 pub const COMPARISONS_TO_CONFIRM: u32 = 3;

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::missing_writes::ReplicaComparisonResult;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::missing_writes::ReplicaComparisonResult;
 use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
-pub use crate::repair::cluster_view::{ExtraReplicaCount, ExtraReplicas};
+pub use crate::cluster::view::{ExtraReplicaCount, ExtraReplicas};
 
 /// Updates the counts of extra replicas after `action`, planned from `view`, was sent to Qdrant.
 pub fn record_action(extra: &mut ExtraReplicas, view: &ClusterView, action: &RepairAction) {

@@ -1,10 +1,10 @@
 //! Decides which task with a hung Qdrant may report unready. ECS then replaces the task and deletes its disk, so
 //! only one task may do so at a time, and only if no data would be lost.
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::{PeerId, TaskId};
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::{changes_allowed, peers_with_replacement_replica, shards_on};
-use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
 /// The peer with the lowest id whose Qdrant has been hung long enough to consider replacing its task.

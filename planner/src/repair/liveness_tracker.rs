@@ -6,9 +6,9 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use crate::ids::PeerId;
 use crate::observed::Observed;
-use crate::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use crate::repair::settings::ControllerSettings;
 use crate::settings::DNS_RESPONSES_TO_BOOTSTRAP;
 

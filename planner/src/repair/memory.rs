@@ -6,14 +6,14 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::{PeerId, TaskId};
 use crate::names::ShardRef;
 use crate::records::{Admission, DrainOrder};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_counts::ReplicaDistribution;
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::blocks_deployment;
-use crate::repair::liveness::Liveness;
 use crate::repair::progress::{ActionProgress, action_progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::under_replication::first_under_replicated;

@@ -7,8 +7,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | [`cluster_view`] | the observed peers, collections, replicas and transfers |
-//! | [`liveness`], [`liveness_tracker`] | failure detection: whether a peer is alive, hung, unsure or dead |
+//! | [`liveness_tracker`] | failure detection: whether a peer is alive, hung, unsure or dead |
 //! | [`guard`] | the precondition of every action, checked when planning and again before execution |
 //! | [`action`] | the possible actions and their reasons |
 //! | [`mod@transfer_method`] | the choice of shard transfer method |
@@ -19,8 +18,7 @@
 //! | [`remaining_work`] | the termination measure that every action decreases |
 //! | [`alarms`] | alarms for lost shards and stuck repairs |
 //! | [`divergence`], [`content`] | Active replicas that differ in their clocks, or in their points |
-//! | [`missing_writes`], [`clock_gaps`] | which replicas are missing writes, and which writes are still in flight |
-//! | [`lineage`] | which replicas were copied from each other |
+//! | [`clock_gaps`] | which missing writes are still in flight |
 //! | [`saved_points`] | when the values that a repair has saved expire, and may be put back |
 //! | [`extra_replicas`] | extra replicas left after a replaced one came back |
 //! | [`task_allowed_to_be_unready()`] | which task with a hung Qdrant may report unready |
@@ -32,16 +30,12 @@
 pub mod action;
 pub mod alarms;
 pub mod clock_gaps;
-pub mod cluster_view;
 pub mod content;
 pub mod divergence;
 pub mod extra_replicas;
 pub mod guard;
-pub mod lineage;
-pub mod liveness;
 pub mod liveness_tracker;
 pub mod memory;
-pub mod missing_writes;
 pub mod peer_capacity;
 pub mod plan;
 pub mod refusal;
@@ -55,6 +49,7 @@ pub mod under_replication;
 pub mod wait_reason;
 
 mod cluster_counts;
+mod expected_effect;
 mod hung_task;
 mod placement;
 mod plan_builder;

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use derive_more::Display;
 
-use crate::capacity::Usage;
+use crate::cluster::view::{ClusterView, Peer, Replica, Shard};
 use crate::ids::PeerId;
-use crate::repair::cluster_view::{ClusterView, Peer, Replica, Shard};
+use crate::records::Usage;
 use crate::repair::shard_health::ShardHealth;
 
 /// What a replica occupies on a peer.

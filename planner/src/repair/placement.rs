@@ -7,10 +7,10 @@
 
 use core::cmp::Reverse;
 
+use crate::cluster::view::{ClusterView, Shard};
 use crate::ids::PeerId;
 use crate::names::CollectionName;
 use crate::repair::cluster_counts::{PeerLoad, ReplicaDistribution};
-use crate::repair::cluster_view::{ClusterView, Shard};
 use crate::repair::peer_capacity::{Headroom, PeerCapacities, ReplicaFootprint, Shortfall};
 use crate::repair::shard_health::replicas_per_zone;
 

@@ -33,8 +33,8 @@
 //! so they cannot starve it. Rebuilding an Active replica and dropping an extra one wait until no transfer at all is in
 //! progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
 
+use crate::cluster::view::ClusterView;
 use crate::repair::action::PlannedAction;
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard;
 use crate::repair::memory::ControllerMemory;
 use crate::repair::plan_builder::PlanBuilder;

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Shard, Transfer};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{PlannedAction, RepairAction, RepairReason};
 use crate::repair::cluster_counts::ReplicaDistribution;
-use crate::repair::cluster_view::{ClusterView, Shard, Transfer};
 use crate::repair::guard;
-use crate::repair::liveness::Liveness;
 use crate::repair::memory::ControllerMemory;
 use crate::repair::peer_capacity::{Headroom, ReplicaFootprint, Shortfall};
 use crate::repair::placement::{ReplicaTarget, candidate_targets, smallest_capacity_shortfall};

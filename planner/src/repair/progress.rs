@@ -1,9 +1,9 @@
 //! Derives the progress of a requested action from the observed cluster state.
 
+use crate::cluster::view::{ClusterView, Replica, Transfer};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::{ClusterView, Replica, Transfer};
 use crate::repair::guard::shards_on;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use core::fmt;
 use core::time::Duration;
 
+use crate::cluster::liveness::DeathUnconfirmedReason;
+use crate::cluster::view::Transfer;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Admission;
-use crate::repair::cluster_view::Transfer;
-use crate::repair::liveness::DeathUnconfirmedReason;
 use crate::repair::shortage::CapacityShortage;
 
 /// Why an action is not allowed now. This is not an error: the next iteration checks again.

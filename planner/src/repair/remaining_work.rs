@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
 use crate::ids::TaskId;
 use crate::names::ShardRef;
 use crate::records::AdmissionKind;
 use crate::repair::cluster_counts::ReplicaDistribution;
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::{
     awaits_admission, blocks_deployment, ensure_shard_permanently_lost, reason_to_cancel_drain,
     shards_on, should_abort_transfer,
 };
-use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};
 use crate::repair::size_balance::SizeBalance;

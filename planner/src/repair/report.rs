@@ -1,9 +1,9 @@
 //! A summary of the cluster's health, for status output and metrics.
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::ClusterView;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_counts::ReplicaDistribution;
-use crate::repair::cluster_view::ClusterView;
-use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{
     ShardHealth, desired_replicas, min_remaining_replicas, replicas_per_zone,

@@ -3,10 +3,10 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer, Shard};
 use crate::ids::PeerId;
 use crate::names::{ShardRef, Zone};
-use crate::repair::cluster_view::{ClusterView, Peer, Shard};
-use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
 /// The peers that hold a shard, grouped by the health of their replica.

@@ -12,9 +12,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::view::ClusterView;
 use crate::ids::PeerId;
 use crate::repair::cluster_counts::holders_after_moves;
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::peer_capacity::Resource;
 use crate::repair::peer_capacity::{PeerCapacity, ReplicaFootprint};
 

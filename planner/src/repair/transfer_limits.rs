@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::view::{ClusterView, Peer, Shard, Transfer};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{ClusterView, Peer, Shard, Transfer};
 use crate::repair::peer_capacity::ReplicaFootprint;
 use crate::repair::refusal::{Refusal, transfer_in_progress_refusal};
 use crate::repair::settings::ControllerSettings;

@@ -3,9 +3,9 @@
 //! By default Qdrant transfers a snapshot, whose files an older version may be unable to open. Every version accepts
 //! streamed points, so they are used unless the target is known to be at least as new as the source.
 
+use crate::cluster::view::{ClusterView, Transfer};
 use crate::ids::PeerId;
 use crate::release::is_older_version;
-use crate::repair::cluster_view::{ClusterView, Transfer};
 
 /// How a shard is transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

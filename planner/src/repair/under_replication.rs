@@ -1,9 +1,9 @@
 //! Finds a shard that keeps the cluster from counting as fully replicated.
 
+use crate::cluster::view::{ClusterView, Replica};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_counts::ReplicaDistribution;
-use crate::repair::cluster_view::{ClusterView, Replica};
 use crate::repair::shard_health::desired_replicas;
 
 /// Why the cluster is not known to be fully replicated.

@@ -3,11 +3,11 @@
 use core::fmt;
 use core::time::Duration;
 
+use crate::cluster::liveness::Liveness;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef};
 use crate::records::Admission;
 use crate::repair::action::RepairAction;
-use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
 use crate::repair::shortage::CapacityShortage;
 use crate::repair::under_replication::MissingReplicas;

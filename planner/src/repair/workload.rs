@@ -1,7 +1,7 @@
 //! The room and the transfers of every peer, indexed once so that checking an action does not scan the cluster.
 
+use crate::cluster::view::ClusterView;
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::peer_capacity::{PeerCapacities, ReplicaFootprint};
 use crate::repair::transfer_limits::RunningTransfers;
 

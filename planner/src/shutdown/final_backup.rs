@@ -10,13 +10,13 @@ use core::time::Duration;
 
 use derive_more::Display;
 
+use crate::cluster::view::{ClusterView, Collection};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::Stage;
 use crate::records::backup::missing::MissingShardOrCollection;
-use crate::repair::cluster_view::{ClusterView, Collection};
 use crate::shutdown::hand_over::{Collections, HandOverFailure, can_back_up_alone};
 
 /// The inputs to the final backup decision, once the stopping task's replicas cannot be handed over to other nodes.

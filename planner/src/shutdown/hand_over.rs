@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use derive_more::Display;
 
+use crate::cluster::view::{Collection, Shard};
 use crate::ids::PeerId;
+use crate::membership::evidence::other_members;
 use crate::membership::own_removal::raft_membership_reports;
 use crate::names::{CollectionName, ShardRef};
-use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
+use crate::observation::{Observation, Qdrant, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{NodeReport, NodeState, Stage};
-use crate::repair::cluster_view::{Collection, Shard};
+use crate::records::{NodeReport, Stage};
 use crate::settings::{LEADER_WAIT_BEFORE_JOIN, Settings};
 
 /// All collections according to the local Qdrant.
@@ -338,31 +339,6 @@ fn is_last_peer(qdrant: &Observed<Qdrant>, us: PeerId) -> bool {
         let alone = qdrant.peers.iter().all(|peer| *peer == us);
         alone && qdrant.is_leader && !qdrant.consensus_stopped
     })
-}
-
-/// The other reachable members of this generation.
-pub(crate) fn other_members<'a>(
-    settings: &'a Settings,
-    observation: &'a Observation,
-) -> impl Iterator<Item = &'a NodeReport> {
-    let generation = observation
-        .disk
-        .label
-        .as_ref()
-        .map(|label| &label.generation);
-    observation
-        .probes
-        .values()
-        .filter_map(move |probe| match probe {
-            Probe::Reported { report, .. }
-                if report.service == settings.service
-                    && report.state == NodeState::Member
-                    && report.generation.as_ref() == generation =>
-            {
-                Some(report.as_ref())
-            }
-            _ => None,
-        })
 }
 
 /// A shard with a replica on this task and too few replicas on the remaining nodes.

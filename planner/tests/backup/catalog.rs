@@ -3,12 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
-use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
-use planner::backup::restore::deleted_collections::{
-    counted_as_deleted_if_missing, deletions_to_record, is_inherited, last_whole_backup,
-    lost_if_only_restoring,
-};
-use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
@@ -16,6 +10,12 @@ use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::{
     FileVerificationResult, RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel, VerificationRecord,
 };
+use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
+use planner::restore::deleted_collections::{
+    counted_as_deleted_if_missing, deletions_to_record, is_inherited, last_whole_backup,
+    lost_if_only_restoring,
+};
+use planner::restore::disaster_recovery::initial_progress;
 
 use crate::sample::{
     SLOT, at, backup_id, contents, generation, manifest, name, names, seen, standing,

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use planner::backup::catalog::unexpectedly_missing_collections;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
-use planner::backup::restore::choose::{
-    ChosenBackup, DesiredCollections, SkipReason, choose_after_total_loss,
-    choose_backup_to_restore, unexpectedly_missing_collections,
-};
-use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::records::backup::ids::BackupId;
+use planner::restore::choose::{
+    ChosenBackup, DesiredCollections, SkipReason, choose_after_total_loss, choose_backup_to_restore,
+};
+use planner::restore::disaster_recovery::initial_progress;
 
 use crate::sample::{backup_id, contents, generation, name, names, seen, standing};
 

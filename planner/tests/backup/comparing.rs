@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use planner::backup::verify::samples::{
+use planner::records::backup::ids::Sha256;
+use planner::records::backup::{ManifestSnapshotEntry, PointCount};
+use planner::verify::samples::{
     SampleMismatch, SampledPointId, SampledPointState, SampledPoints, SampledSearch, SearchHit,
     SimilarityScore, TestRestoreVerdict, VerificationSamples, compare_with_samples,
     evaluate_test_restore, unchanged_samples,
 };
-use planner::backup::verify::scratch::{ObservedFolder, ScratchRemovalRefusal, may_remove};
-use planner::records::backup::ids::Sha256;
-use planner::records::backup::{ManifestSnapshotEntry, PointCount};
+use planner::verify::scratch::{ObservedFolder, ScratchRemovalRefusal, may_remove};
 use proptest::prelude::*;
 
 use crate::sample::manifest;

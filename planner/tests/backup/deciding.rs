@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
-use planner::backup::restore::decision::{
+use planner::records::{CollectionProgress, FORMAT, RestoreProgress};
+use planner::restore::decision::{
     DecisionEffect, OperatorRestoreDecision, RestoreChoice, effect_of_decision, has_restore_begun,
     may_start_empty, with_loss_accepted, without_chosen_backup,
 };
-use planner::backup::restore::disaster_recovery::{
+use planner::restore::disaster_recovery::{
     RestoreStep, initial_progress, marked_finished, next_restore_step, with_backup_corrupt,
     with_chosen_backup, with_collection_corrupt, with_collection_restored, without_collections,
 };
-use planner::records::{CollectionProgress, FORMAT, RestoreProgress};
 
 use crate::sample::{SLOT, at, backup_id, generation, manifest, name, seen, standing};
 

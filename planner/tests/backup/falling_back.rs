@@ -1,13 +1,11 @@
 //! Tests aliases and alarms when some collections must be restored from an older backup.
 
-use planner::backup::restore::disaster_recovery::{
-    initial_progress, with_backup_and_fallbacks, with_collection_restored,
-};
-use planner::backup::restore::fallback::{
-    aliases_to_restore, fallback_warnings, lost_writes_warning,
-};
 use planner::records::RestoreProgress;
 use planner::records::backup::{BackupManifest, BackupTrigger};
+use planner::restore::disaster_recovery::{
+    initial_progress, with_backup_and_fallbacks, with_collection_restored,
+};
+use planner::restore::fallback::{aliases_to_restore, fallback_warnings, lost_writes_warning};
 
 use crate::sample::{SLOT, backup_id, generation, manifest, name, seen};
 

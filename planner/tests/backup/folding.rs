@@ -9,11 +9,9 @@ mod moments;
 use core::time::Duration;
 
 use planner::backup::catalog::BackupContents;
-use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::backup::schedule::Interval;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
-use planner::backup::write_log::recovery::{fold_order, point_in_time_id, recovery_id};
 use planner::backup::write_log::upkeep::{
     extra_backup_id, file_that_tests_the_log, may_delete_quarter, newest_full_backup_by, window,
 };
@@ -21,6 +19,8 @@ use planner::names::ShardId;
 use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
+use planner::restore::disaster_recovery::initial_progress;
+use planner::restore::fold::{fold_order, point_in_time_id, recovery_id};
 
 use self::model::{Faults, Points, Run, START};
 use crate::sample::{self, at, backup_id, generation, name};

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use planner::backup::restore::job::{
-    CollectionDeletionRefusal, JobStep, collections_to_restore_again, may_delete_own_collection,
-    may_replace_collection, next_job_step, with_backup_corrupt, with_collection_state,
-    with_job_state,
-};
-use planner::backup::restore::rollback::{CancelRefusal, with_job_cancelled};
 use planner::ids::Token;
 use planner::names::ShardId;
 use planner::records::{
     FORMAT, JobCollection, JobCollectionState, NameTakeover, RestoreJob, RestoreJobState,
 };
+use planner::restore::job::{
+    CollectionDeletionRefusal, JobStep, collections_to_restore_again, may_delete_own_collection,
+    may_replace_collection, next_job_step, with_backup_corrupt, with_collection_state,
+    with_job_state,
+};
+use planner::restore::rollback::{CancelRefusal, with_job_cancelled};
 use serde_json::json;
 
 use crate::sample::{SLOT, at, backup_id, cluster, collection, name};

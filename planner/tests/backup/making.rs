@@ -4,6 +4,8 @@ use planner::backup::create::manifest::{
     ClusterAtBackupEnd, NoManifestReason, create_manifest, shards_without_upload_result,
 };
 use planner::backup::create::plan::CollectionDescriptions;
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
@@ -14,8 +16,6 @@ use planner::records::backup::read::{Record, read};
 use planner::records::backup::{
     BackupManifest, BackupPlan, ShardUploadOutcome, StoredShardSnapshot, UploadResultRecord,
 };
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::{ClusterView, ReplicaState};
 use serde_json::json;
 
 use crate::sample::{

@@ -4,18 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
-use planner::backup::restore::choose::{
-    ChosenBackup, DesiredCollections, SkipReason, check_qdrant_can_restore,
-    choose_backup_to_restore,
-};
-use planner::backup::verify::before_restore::next_required_test_restore;
-use planner::backup::verify::plan::{VerifiableBackup, Verification, choose_verifier};
+use planner::cluster::view::ClusterView;
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::{FileVerificationResult, VerificationLevel, VerificationRecord};
+use planner::records::verification::Verification;
 use planner::release::{UNKNOWN_VERSION, is_older_version, oldest_qdrant_version};
-use planner::repair::cluster_view::ClusterView;
+use planner::restore::choose::{
+    ChosenBackup, DesiredCollections, SkipReason, check_qdrant_can_restore,
+    choose_backup_to_restore,
+};
+use planner::verify::before_restore::next_required_test_restore;
+use planner::verify::plan::{VerifiableBackup, choose_verifier};
 
 use crate::sample::{
     SLOT, at, backup_id, cluster, contents, manifest, names, seen, standing, task,

@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::job::with_job_state;
-use planner::backup::restore::other_store::{
-    ensure_supported_by_all_tasks, own_backup_in_use, restorable_manifest, source_store_in_use,
-    store_to_serve_files_from, validate_source_store,
-};
-use planner::backup::restore::request::{
-    ExistingCollections, Refusal, RestoreRequest, plan_job_collections,
-};
-use planner::backup::restore::rollback::with_job_cancelled;
 use planner::ids::Token;
 use planner::records::backup::{ManifestCollection, Tombstone};
 use planner::records::{FORMAT, NameTakeover, RestoreJob, RestoreJobState, SourceStore};
+use planner::restore::job::with_job_state;
+use planner::restore::other_store::{
+    ensure_supported_by_all_tasks, own_backup_in_use, restorable_manifest, source_store_in_use,
+    store_to_serve_files_from, validate_source_store,
+};
+use planner::restore::request::{
+    ExistingCollections, Refusal, RestoreRequest, plan_job_collections,
+};
+use planner::restore::rollback::with_job_cancelled;
 use serde_json::json;
 
 use crate::sample::{self, SLOT, at, backup_id, name};

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::backup::create::plan::{
     BackupPlanInput, NoPlanReason, copy_replica_sizes, plan_backup, shard_uploaders,
 };
+use planner::cluster::liveness::{DeathEvidence, Liveness};
+use planner::cluster::missing_writes::MissingData;
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::{ReplicaState, Shard, Transfer};
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::{BackupPlan, BackupScope, BackupTrigger, ShardKey, Sharding};
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::{ReplicaState, Shard, Transfer};
-use planner::repair::liveness::{DeathEvidence, Liveness};
-use planner::repair::missing_writes::MissingData;
 use planner::shutdown::final_backup::could_retry_include_missing;
 use planner::shutdown::final_backup::of_several::{
     NodeClosedToClients, closed_to_clients_durations,
@@ -125,7 +125,7 @@ fn many_shards_are_spread_evenly() {
 
 #[test]
 fn only_active_replicas_on_reachable_running_tasks_are_sources() {
-    let all: [&dyn Fn(&mut planner::repair::cluster_view::ClusterView); 5] = [
+    let all: [&dyn Fn(&mut planner::cluster::view::ClusterView); 5] = [
         &|view| {
             let shards = &mut collection(view, "articles").shards;
             let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
@@ -242,7 +242,7 @@ fn one_shard_without_a_source_does_not_stop_the_others() {
 #[test]
 fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
     let lack = |change: &dyn Fn(
-        &mut planner::repair::cluster_view::ClusterView,
+        &mut planner::cluster::view::ClusterView,
         &mut planner::backup::create::plan::CollectionDescriptions,
     )| {
         let (mut view, mut described) = (cluster(), described());
@@ -309,7 +309,7 @@ fn shard_keys_are_kept() {
 
 #[test]
 fn no_plan_is_made_if_nothing_can_be_backed_up() {
-    let refused = |change: &dyn Fn(&mut planner::repair::cluster_view::ClusterView)| {
+    let refused = |change: &dyn Fn(&mut planner::cluster::view::ClusterView)| {
         let mut view = cluster();
         change(&mut view);
         plan_backup(&order(), &view, &described()).expect_err("no plan")

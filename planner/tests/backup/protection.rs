@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use planner::backup::restore::job::{
-    CollectionDeletionRefusal, JobStep, deleted_by_client, may_replace_collection, next_job_step,
-    with_collection_state, with_job_state,
-};
-use planner::backup::restore::protection::{
-    RestoreSupport, may_delete_for_its_name, with_protections, with_replaced_names_closed,
-};
-use planner::backup::restore::request::{
-    ExistingCollections, Refusal, RestoreRequest, newest_usable_backup, plan_job_collections,
-};
-use planner::backup::restore::undo;
 use planner::ids::Token;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::BackupTrigger;
 use planner::records::backup::{BackupManifest, BackupScope};
 use planner::records::{FORMAT, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup};
+use planner::restore::job::{
+    CollectionDeletionRefusal, JobStep, deleted_by_client, may_replace_collection, next_job_step,
+    with_collection_state, with_job_state,
+};
+use planner::restore::protection::{
+    RestoreSupport, may_delete_for_its_name, with_protections, with_replaced_names_closed,
+};
+use planner::restore::request::{
+    ExistingCollections, Refusal, RestoreRequest, newest_usable_backup, plan_job_collections,
+};
+use planner::restore::undo;
 
 use crate::sample::{self, SLOT, backup_id, name, names};
 
@@ -241,7 +241,7 @@ fn only_a_collection_that_is_known_to_be_broken_is_replaced_without_a_backup() {
     let mut silent = view.clone();
     for peer in silent.peers.values_mut() {
         let lasted = core::time::Duration::from_secs(5);
-        peer.liveness = planner::repair::liveness::Liveness::Hung { lasted };
+        peer.liveness = planner::cluster::liveness::Liveness::Hung { lasted };
     }
     let why = undo::collections_to_back_up(silent, &job).unwrap_err();
     assert!(why.to_string().contains("do not answer"), "{why:?}");

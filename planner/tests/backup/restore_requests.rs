@@ -1,15 +1,15 @@
 //! Tests how a manual restore request is planned, and when it is rejected.
 
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
-use planner::backup::restore::request::{
-    ExistingCollections, Refusal, RestoreRequest, check_requested_backup, newest_usable_backup,
-    plan_job_collections,
-};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
 use planner::records::{JobCollection, JobCollectionState, NameTakeover};
 use planner::release::UNKNOWN_VERSION;
+use planner::restore::request::{
+    ExistingCollections, Refusal, RestoreRequest, check_requested_backup, newest_usable_backup,
+    plan_job_collections,
+};
 
 use crate::sample;
 

@@ -1,13 +1,11 @@
 //! Tests when a manual restore is refused for lack of disk space.
 
-use planner::backup::restore::capacity::check_capacity;
-use planner::backup::restore::request::{
-    ExistingCollections, RestoreRequest, plan_job_collections,
-};
-use planner::capacity::Usage;
 use planner::ids::Token;
+use planner::records::Usage;
 use planner::records::backup::ManifestSnapshotEntry;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
+use planner::restore::capacity::check_capacity;
+use planner::restore::request::{ExistingCollections, RestoreRequest, plan_job_collections};
 
 use crate::sample;
 

@@ -2,7 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::restore::disaster_recovery::{
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::{ClusterView, ReplicaState, Transfer};
+use planner::ids::PeerId;
+use planner::names::{CollectionName, ShardId};
+use planner::observed::Observed;
+use planner::records::backup::ShardKey;
+use planner::records::{CollectionProgress, RestoreProgress};
+use planner::restore::disaster_recovery::{
     self, DeletionRefusal, MAX_CORRUPT_BACKUP_ATTEMPTS, PointCountCheck, RestoreStep,
     check_enough_tasks_joined, collections_lost_since_restore, compare_point_counts,
     has_all_desired_tasks, initial_progress, marked_finished, may_delete_collection,
@@ -10,16 +17,9 @@ use planner::backup::restore::disaster_recovery::{
     with_collection_restored, with_collections_pending, without_collections,
     without_rejected_collections,
 };
-use planner::backup::restore::shard_keys::{
+use planner::restore::shard_keys::{
     MAX_SHARDS_PER_TEMPORARY_KEY, ShardKeyStep, steps_to_recreate_shard_keys,
 };
-use planner::ids::PeerId;
-use planner::names::{CollectionName, ShardId};
-use planner::observed::Observed;
-use planner::records::backup::ShardKey;
-use planner::records::{CollectionProgress, RestoreProgress};
-use planner::repair::cluster_view::{ClusterView, ReplicaState, Transfer};
-use planner::repair::liveness::Liveness;
 
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, manifest, name};
 
@@ -319,7 +319,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
         BTreeMap::from([(ShardId(0), all.clone()), (ShardId(1), all)])
     );
 
-    let refused = |change: &dyn Fn(&mut planner::repair::cluster_view::ClusterView), why: &str| {
+    let refused = |change: &dyn Fn(&mut planner::cluster::view::ClusterView), why: &str| {
         let mut view = cluster();
         change(&mut view);
         let refused = replica_holders_once_placed(&view, &articles, entry).unwrap_err();
@@ -363,7 +363,7 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
         &|view| {
             let since = std::time::Duration::from_secs(1);
             view.peers.get_mut(&PeerId(3)).unwrap().liveness = Liveness::SuspectedDead {
-                why: planner::repair::liveness::DeathUnconfirmedReason::DeadTimeoutNotReached,
+                why: planner::cluster::liveness::DeathUnconfirmedReason::DeadTimeoutNotReached,
                 lasted: since,
             };
         },

@@ -6,12 +6,12 @@ use planner::backup::create::resume::{
     AbandonReason, IncompleteCollectionCause, MAX_BACKUP_DURATION, ResumeDecision,
     UnfinishedBackup, can_retry_from_other_replicas, finish_or_abandon,
 };
+use planner::cluster::view::ClusterView;
 use planner::ids::{GenerationId, PeerId};
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupPlan, BackupTrigger, ShardUploadOutcome, UploadResultRecord};
-use planner::repair::cluster_view::ClusterView;
 
 use crate::sample::{SLOT, backup_id, cluster, collection, generation, name, parts, planned};
 

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::restore::replicas::{
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::{ClusterView, Transfer};
+use planner::ids::PeerId;
+use planner::names::ShardId;
+use planner::restore::replicas::{
     ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard, check_snapshot_loads_ended,
     dead_voters, is_any_replica_holder_lost, may_delete_partly_restored, may_keep_loading,
     may_load_snapshot_in_term, may_resume_collection, should_rebalance_first,
     should_wait_for_replica_moves,
 };
-use planner::ids::PeerId;
-use planner::names::ShardId;
-use planner::repair::cluster_view::{ClusterView, Transfer};
-use planner::repair::liveness::Liveness;
 
 use crate::sample::{cluster, collection};
 

@@ -1,16 +1,14 @@
 //! Tests how a restore that keeps names is undone, and what may go on beside it.
 
-use planner::backup::restore::job::{
-    JobStep, next_job_step, with_backup_corrupt, with_collection_state, with_job_state,
-};
-use planner::backup::restore::protection::{check_peers_respond, with_replaced_names_closed};
-use planner::backup::restore::rollback::{
-    CancelRefusal, with_job_cancelled, with_undo_backup_to_restore,
-};
+use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::operations::{Condition, Work};
 use planner::records::backup::ids::BackupId;
 use planner::records::{JobCollectionState, RestoreJob, RestoreJobState, UndoBackup};
-use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
+use planner::restore::job::{
+    JobStep, next_job_step, with_backup_corrupt, with_collection_state, with_job_state,
+};
+use planner::restore::protection::{check_peers_respond, with_replaced_names_closed};
+use planner::restore::rollback::{CancelRefusal, with_job_cancelled, with_undo_backup_to_restore};
 
 use crate::protection::{cluster_with, replacing};
 use crate::sample::{self, backup_id, name, names};

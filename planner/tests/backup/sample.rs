@@ -6,6 +6,10 @@ use std::time::Duration;
 use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
 use planner::backup::create::manifest::{ClusterAtBackupEnd, create_manifest};
 use planner::backup::create::plan::{BackupPlanInput, CollectionDescriptions, plan_backup};
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::{
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard,
+};
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
@@ -16,10 +20,6 @@ use planner::records::backup::{
     CollectionDescription, PointCount, ShardUploadOutcome, Sharding, StoredShardSnapshot,
     UploadResultRecord,
 };
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard,
-};
-use planner::repair::liveness::Liveness;
 use planner::time::Utc;
 use serde_json::json;
 

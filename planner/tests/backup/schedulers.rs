@@ -6,12 +6,12 @@ use planner::backup::schedule::{ClockError, HoldReason, Interval, NotDueReason, 
 use planner::backup::scheduler::{
     BackupCandidates, BackupProblems, REQUEST_RETRY_DELAY, RequestedBackup, SchedulerStep,
 };
-use planner::backup::verify::plan::VerificationProgress;
-use planner::backup::verify::scheduler::{
+use planner::records::backup::ids::BackupId;
+use planner::records::verification::VerificationProgress;
+use planner::time::Utc;
+use planner::verify::scheduler::{
     AssignmentState, VerificationState, VerificationStep, assignment_state,
 };
-use planner::records::backup::ids::BackupId;
-use planner::time::Utc;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

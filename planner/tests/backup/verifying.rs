@@ -3,23 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use planner::backup::verify::capacity::largest_restorable_file;
-use planner::backup::verify::plan::{
-    AssignmentProgress, ReadFailures, VerifiableBackup, VerifiableFile, Verification,
-    VerificationAssignment, VerificationIntervals, VerificationProgress, choose_verifier,
-    due_verification, last_run_per_task, verification_ages,
-};
-use planner::backup::verify::suspects::SuspectBackups;
-use planner::backup::verify::test_restores::TestRestoreHistory;
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::{ClusterView, ReplicaState, Transfer};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::{FileVerificationResult, VerificationLevel, VerificationRecord};
+use planner::records::verification::{
+    AssignmentProgress, Verification, VerificationAssignment, VerificationProgress,
+};
 use planner::records::{DrainOrder, DrainReason};
-use planner::repair::cluster_view::{ClusterView, ReplicaState, Transfer};
-use planner::repair::liveness::Liveness;
 use planner::time::Utc;
+use planner::verify::capacity::largest_restorable_file;
+use planner::verify::plan::{
+    ReadFailures, VerifiableBackup, VerifiableFile, VerificationIntervals, choose_verifier,
+    due_verification, last_run_per_task, verification_ages,
+};
+use planner::verify::suspects::SuspectBackups;
+use planner::verify::test_restores::TestRestoreHistory;
 use proptest::prelude::*;
 
 use crate::sample::{at, backup_id, cluster, collection, name, task};

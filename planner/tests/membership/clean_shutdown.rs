@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::view::{Collection, Replica, ReplicaState, Shard, Transfer};
 use planner::decision::{Action, DiscardReason, Phase, QuarantineReason, Reason};
 use planner::destruction::{IsolatedRaftStatus, may_record_clean_shutdown};
 use planner::ids::PeerId;
@@ -18,7 +19,6 @@ use planner::records::{
     ClaimMode, CleanShutdown, ClusterIdentity, DataLabel, FORMAT, NodeState, OwnRecoveryClaim,
     Stage,
 };
-use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard, Transfer};
 use planner::shutdown::final_backup::{
     FinalBackupInput, FinalBackupMode, NoFinalBackup, decide_final_backup,
     ensure_all_replicas_local, is_likely_to_time_out,

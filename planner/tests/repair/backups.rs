@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use planner::cluster::view::{ClusterView, NonMemberTask};
 use planner::ids::TaskId;
 use planner::observed::Observed;
 use planner::records::{Admission, AdmissionKind, NodeDetails, NodeState};
 use planner::repair::action::{RepairAction, RepairReason};
-use planner::repair::cluster_view::{ClusterView, NonMemberTask};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;

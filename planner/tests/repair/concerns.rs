@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathEvidence, Liveness};
+use planner::cluster::view::{ClusterView, Pause};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
 use planner::repair::alarms::{AlarmSubject, RepairAlarm, RepairAlarmTracker};
-use planner::repair::cluster_view::{ClusterView, Pause};
-use planner::repair::liveness::{DeathEvidence, Liveness};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{RepairPlan, plan_repairs};

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use planner::cluster::lineage::ReplicaCopyLineage;
+use planner::cluster::missing_writes::{MissingData, WriteClockTicks};
+use planner::cluster::view::ClusterView;
+use planner::cluster::view::CollectionOperation;
 use planner::ids::PeerId;
 use planner::repair::clock_gaps::{GAP_PERMANENT_AFTER, WriteClockGaps};
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::cluster_view::CollectionOperation;
 use planner::repair::content::{
     PointDigest, PointDigestsByReplica, PointVoteTally, READS_TO_CONFIRM_DIFFERENCE, RereadOutcome,
     SuspectedDifferences, all_replicas_agree, one_holder_of_each_value, vote, witness_groups,
 };
 use planner::repair::guard::may_overwrite_points;
-use planner::repair::lineage::ReplicaCopyLineage;
-use planner::repair::missing_writes::{MissingData, WriteClockTicks};
 use planner::repair::refusal::Refusal;
 use planner::repair::saved_points::{is_expired, may_restore_saved_point};
 use proptest::prelude::*;

@@ -1,5 +1,6 @@
 //! The preconditions for draining a task, and the allowed targets for its replicas.
 
+use planner::cluster::view::{ClusterView, Replica, Shard};
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
 use planner::records::{
@@ -7,7 +8,6 @@ use planner::records::{
     ScaleInProtectionState,
 };
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Replica, Shard};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::peer_capacity::Resource;
 use planner::repair::plan_repairs;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::extra_replicas::{self, ExtraReplicaCount, ExtraReplicas};
-use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
-use planner::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 

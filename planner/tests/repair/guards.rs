@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
+use planner::cluster::missing_writes::MissingData;
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::{
+    ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
+};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Pause, Peer, Replica, ReplicaState, Shard, Transfer,
-};
 use planner::repair::extra_replicas::ExtraReplicaCount;
 use planner::repair::guard;
-use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
-use planner::repair::missing_writes::MissingData;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathEvidence, Liveness};
+use planner::cluster::view::{ClusterView, Collection, Peer, Replica, ReplicaState, Shard};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeResources};
-use planner::repair::cluster_view::{ClusterView, Collection, Peer, Replica, ReplicaState, Shard};
-use planner::repair::liveness::{DeathEvidence, Liveness};
 
 /// The number of nodes in the cluster.
 pub const NODES: u64 = 1000;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use planner::cluster::lineage::{LineageTracker, ReplicaCopyLineage};
+use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
-use planner::repair::cluster_view::{ClusterView, ReplicaState};
-use planner::repair::lineage::{LineageTracker, ReplicaCopyLineage};
 
 use crate::guards::{FOUR, ONE, THREE, TWO, collection, good, hold, shard, transfer, unhold};
 

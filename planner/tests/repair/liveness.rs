@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::repair::liveness_tracker::{
     DnsListing, LivenessTracker, PeerObservation, ProbeResult,
 };

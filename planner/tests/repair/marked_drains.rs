@@ -1,9 +1,9 @@
 //! A drain or a stop keeps the best replica of a shard with marked replicas, and does not block their repair.
 
+use planner::cluster::missing_writes::MissingData;
+use planner::cluster::view::{ClusterView, Replica};
 use planner::names::ShardId;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Replica};
-use planner::repair::missing_writes::MissingData;
 use planner::repair::refusal::Refusal;
 
 use crate::guards::{

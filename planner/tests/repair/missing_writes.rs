@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use planner::cluster::missing_writes::{
+    MissingData, ReplicaComparisonResult, WriteClockTicks, marks_for_lagging, replicas_behind,
+    replicas_with_fewer_points, update_marks, without_interrupted_writes,
+};
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::divergence::{COMPARISONS_TO_CONFIRM, DivergenceState, DivergenceTracker};
 use planner::repair::memory::ControllerMemory;
-use planner::repair::missing_writes::{
-    MissingData, ReplicaComparisonResult, WriteClockTicks, marks_for_lagging, replicas_behind,
-    replicas_with_fewer_points, update_marks, without_interrupted_writes,
-};
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::NonMemberTask;
+use planner::cluster::view::{
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
+};
 use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
 use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus};
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::NonMemberTask;
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
-};
-use planner::repair::liveness::Liveness;
 use planner::repair::liveness_tracker::{DnsListing, PeerObservation, ProbeResult};
 
 use crate::sim::{Sabotage, Sim, SimCollection, SimPeer, Task, task_of};

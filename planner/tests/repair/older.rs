@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;

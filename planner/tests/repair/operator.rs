@@ -1,11 +1,11 @@
 //! The preconditions for restarting or replacing a node on an operator's order.
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::ClusterView;
 use planner::ids::{PeerId, TaskId};
 use planner::records::{DrainOrder, DrainReason, NodeDetails};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::guard::{Replacement, may_replace, may_restart};
-use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;

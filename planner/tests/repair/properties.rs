@@ -4,21 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
+use planner::cluster::missing_writes::MissingData;
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::NonMemberTask;
+use planner::cluster::view::{
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
+};
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::{AdmissionKind, NodeDetails, NodeResources, NodeState};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::NonMemberTask;
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
-};
 use planner::repair::extra_replicas::{self, ExtraReplicaCount, ExtraReplicas};
 use planner::repair::guard;
-use planner::repair::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
 use planner::repair::memory::ControllerMemory;
-use planner::repair::missing_writes::MissingData;
 use planner::repair::plan_repairs;
 use planner::repair::remaining_work::remaining_work;
 use planner::repair::settings::ControllerSettings;

@@ -1,10 +1,10 @@
 //! The preconditions for allowing a task to quarantine its data.
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::ClusterView;
 use planner::ids::{PeerId, TaskId};
 use planner::records::{Admission, AdmissionKind};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;
@@ -37,7 +37,7 @@ fn looping() -> ClusterView {
     view
 }
 
-fn of(view: &mut ClusterView, peer: PeerId) -> &mut planner::repair::cluster_view::Peer {
+fn of(view: &mut ClusterView, peer: PeerId) -> &mut planner::cluster::view::Peer {
     view.peers.get_mut(&peer).unwrap()
 }
 

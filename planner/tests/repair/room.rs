@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use planner::cluster::view::{ClusterView, Replica};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::DrainReason;
 use planner::repair::action::RepairAction;
 use planner::repair::alarms::{RepairAlarm, RepairAlarmTracker};
-use planner::repair::cluster_view::{ClusterView, Replica};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::refusal::Refusal;
 use planner::repair::settings::ControllerSettings;

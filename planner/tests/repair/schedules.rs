@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use planner::cluster::view::Pause;
 use planner::ids::PeerId;
-use planner::repair::cluster_view::Pause;
 use planner::repair::settings::ControllerSettings;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use planner::cluster::view::Pause;
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::repair::cluster_view::Pause;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::wait_reason::WaitReason;
 use planner::repair::{RepairPlan, plan_repairs};

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::view::Pause;
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef, Zone};
 use planner::obstacle::Obstacle;
 use planner::records::{AdmissionAndDrain, AdmissionKind};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::Pause;
 use planner::repair::extra_replicas::{self, ExtraReplicas};
 use planner::repair::guard;
 use planner::repair::liveness_tracker::LivenessTracker;

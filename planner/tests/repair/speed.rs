@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use planner::repair::cluster_view::ClusterView;
+use planner::cluster::view::ClusterView;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{RepairPlan, plan_repairs};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
+use planner::cluster::view::{ClusterView, Shard, Transfer};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Shard, Transfer};
 use planner::repair::guard::may_act;
-use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::refusal::Refusal;

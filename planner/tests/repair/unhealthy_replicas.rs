@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use planner::cluster::view::ClusterView;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::guard::may_act;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::ClusterView;
 use planner::observed::Observed;
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::liveness::Liveness;
 use planner::repair::settings::ControllerSettings;
 use planner::repair::{hung_task, task_allowed_to_be_unready};
 

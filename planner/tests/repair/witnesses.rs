@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use planner::cluster::lineage::LineageTracker;
+use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::clock_gaps::WriteClockGaps;
-use planner::repair::cluster_view::{ClusterView, ReplicaState};
 use planner::repair::content::{PointDigestsByReplica, all_replicas_agree, vote, witness_groups};
-use planner::repair::lineage::LineageTracker;
 
 use crate::content::values;
 use crate::depth;

@@ -7,9 +7,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use jiff::Timestamp;
+use planner::cluster::view::ClusterView;
 use planner::ids::TaskId;
 use planner::observed::Observed;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::guard::{Replacement, may_replace, may_restart};
 use serde::{Deserialize, Serialize};
 

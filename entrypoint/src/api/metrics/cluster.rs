@@ -1,8 +1,8 @@
 //! Cluster metrics: each member's view of its peers, and the leader's view of shards, backups and the canary.
 
 use jiff::Timestamp;
+use planner::cluster::liveness::Liveness;
 use planner::records::backup::{BackupTrigger, VerificationLevel};
-use planner::repair::liveness::Liveness;
 use planner::time::Utc;
 
 use super::list as m;

@@ -8,17 +8,15 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName};
-use planner::backup::verify::plan::VerificationRecency;
+use planner::cluster::view::{ClusterView, Collection, Replica, ReplicaState, ServiceView, Shard};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupTrigger, VerificationLevel};
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Replica, ReplicaState, ServiceView, Shard,
-};
 use planner::repair::report::ClusterReport;
 use planner::time::Utc;
+use planner::verify::plan::VerificationRecency;
 
 use super::*;
 use crate::api::control_port::tests::shared_status;

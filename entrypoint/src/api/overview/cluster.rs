@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use planner::capacity::scale_out;
+use planner::cluster::view::CollectionOperation::{Resharding, Restore, SnapshotRecovery};
+use planner::cluster::view::{Collection, ReplicaState, Shard};
 use planner::ids::PeerId;
 use planner::observed::Observed;
-use planner::repair::cluster_view::CollectionOperation::{Resharding, Restore, SnapshotRecovery};
-use planner::repair::cluster_view::{Collection, ReplicaState, Shard};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -200,7 +200,7 @@ fn collection(
 
 /// Encodes each replica as `[node]`, or `[node, state]` if it is not Active. `node` is null for a removed peer.
 fn replicas(shard: &Shard, nodes: &Index) -> Vec<Value> {
-    let replica = |(peer, replica): (&PeerId, &planner::repair::cluster_view::Replica)| {
+    let replica = |(peer, replica): (&PeerId, &planner::cluster::view::Replica)| {
         let node = nodes.get(peer);
         match (&replica.state, &replica.missing_data) {
             (ReplicaState::Active, None) => json!([node]),

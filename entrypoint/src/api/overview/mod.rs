@@ -13,11 +13,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use jiff::Timestamp;
 use planner::alarms::{AlarmName, Severity};
-use planner::backup::verify::plan::VerificationRecency;
 use planner::ids::TaskId;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use planner::verdict::{ClusterAlarm, Verdict};
+use planner::verify::plan::VerificationRecency;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -1,9 +1,9 @@
 //! The node list of the overview: this task, the peers that its Qdrant lists, and tasks that have not joined yet.
 
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::Peer;
 use planner::ids::{PeerId, TaskId};
 use planner::records::{NodeDetails, NodeResources};
-use planner::repair::cluster_view::Peer;
-use planner::repair::liveness::Liveness;
 use serde::{Deserialize, Serialize};
 
 use super::entry_of;

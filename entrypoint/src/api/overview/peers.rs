@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use planner::cluster::liveness::Liveness;
 use planner::ids::{PeerId, StoreId, TaskId};
 use planner::records::FORMAT;
-use planner::repair::liveness::Liveness;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName};
+use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
+use planner::cluster::view::Pause;
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::{DrainOrder, DrainReason, NodeState};
-use planner::repair::cluster_view::Pause;
-use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::verdict::Verdict;
 use serde_json::json;
 

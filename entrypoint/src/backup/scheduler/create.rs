@@ -13,12 +13,12 @@ use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::backup::scheduler::due_retry_backup_id;
 use planner::backup::write_log::upkeep::extra_backup_id;
+use planner::cluster::view::ClusterView;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
     BackupManifest, BackupPlan, BackupScope, BackupTrigger, UploadResultRecord,
 };
-use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
 use tokio::time::Instant;

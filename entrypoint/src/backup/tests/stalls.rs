@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use planner::backup::prune::retention::RetentionSettings;
 use planner::backup::schedule::Interval;
-use planner::backup::verify::plan::VerificationIntervals;
+use planner::verify::plan::VerificationIntervals;
 use qdrant_api::Client;
 use tokio::sync::watch;
 

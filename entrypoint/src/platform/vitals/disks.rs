@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
-use planner::capacity::Usage;
+use planner::records::Usage;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 

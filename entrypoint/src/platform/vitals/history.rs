@@ -117,7 +117,7 @@ fn sample(
     vitals: &Vitals,
 ) -> LoadSample {
     let rounded = |value: Option<f64>| value.map(|it| ((it * 100.0).round() / 100.0) as f32);
-    let percent = |usage: Option<planner::capacity::Usage>| {
+    let percent = |usage: Option<planner::records::Usage>| {
         let usage = usage.filter(|it| it.total_bytes > 0);
         rounded(usage.map(|it| it.used_bytes as f64 * 100.0 / it.total_bytes as f64))
     };

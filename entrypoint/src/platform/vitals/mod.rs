@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use planner::alarms::{ActiveAlarm, AlarmName};
-use planner::capacity::{Usage, UsageHistory};
+use planner::capacity::UsageHistory;
+use planner::records::Usage;
 use serde::{Deserialize, Serialize};
 
 use self::cgroup::Cgroup;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 
-use planner::capacity::Usage;
+use planner::records::Usage;
 use serde::{Deserialize, Serialize};
 
 /// The resource usage of the Qdrant process.

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardRef};
-use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Client, ErrorKind, PointId};
 
 use self::loops::ShardComparisonLoops;

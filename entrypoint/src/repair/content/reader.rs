@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
+use planner::cluster::lineage::ReplicaCopyLineage;
+use planner::cluster::missing_writes::WriteClockTicks;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::repair::clock_gaps::WriteClockGaps;
@@ -14,8 +16,6 @@ use planner::repair::content::{
     self, PointDigestsByReplica, PointVoteTally, READS_TO_CONFIRM_DIFFERENCE, RereadOutcome,
     SuspectedDifferences,
 };
-use planner::repair::lineage::ReplicaCopyLineage;
-use planner::repair::missing_writes::WriteClockTicks;
 use qdrant_api::{Client, PointId};
 use tokio::time::Instant;
 

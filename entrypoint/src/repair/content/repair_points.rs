@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use planner::cluster::missing_writes::MissingData;
 use planner::ids::PeerId;
 use planner::observed::Observed;
 use planner::repair::content::{self, PointDigestsByReplica, PointVoteTally, RereadOutcome};
 use planner::repair::guard;
-use planner::repair::missing_writes::MissingData;
 use qdrant_api::PointId;
 
 use super::ranges::IdRange;

@@ -1,7 +1,7 @@
 //! The request and response bodies of `/v1/restores`.
 
-use planner::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::records::{RestoreJob, RestoreProgress};
+use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -1,7 +1,7 @@
 //! The reasons for rejecting a restore request, and their HTTP status codes.
 
 use axum::http::StatusCode;
-use planner::backup::restore::request::Refusal;
+use planner::restore::request::Refusal;
 
 use crate::qdrant::metadata::MetadataError;
 use crate::runtime::operations::NotAdmitted;

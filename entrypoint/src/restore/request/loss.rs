@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::names::{CollectionName, ShardId};
 use planner::records::backup::BackupManifest;
+use planner::restore::decision::OperatorRestoreDecision;
 use planner::time::Utc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};

@@ -13,24 +13,24 @@ mod until;
 use std::collections::BTreeSet;
 
 use planner::backup::folder::RecordRead;
-use planner::backup::restore::capacity::check_capacity;
-use planner::backup::restore::protection::{RestoreSupport, with_protections};
-pub use planner::backup::restore::request::RestoreRequest;
-use planner::backup::restore::request::{
-    ExistingCollections, check_requested_backup, newest_usable_backup, plan_job_collections,
-    resolve_collection,
-};
-use planner::backup::restore::rollback::{CancelRefusal, with_job_cancelled};
 use planner::backup::schedule::Interval;
-use planner::capacity::Usage;
 use planner::ids::{StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::operations::Work;
+use planner::records::Usage;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, RestoreJob, RestoreJobState};
 use planner::release::UNKNOWN_VERSION;
+use planner::restore::capacity::check_capacity;
+use planner::restore::protection::{RestoreSupport, with_protections};
+pub use planner::restore::request::RestoreRequest;
+use planner::restore::request::{
+    ExistingCollections, check_requested_backup, newest_usable_backup, plan_job_collections,
+    resolve_collection,
+};
+use planner::restore::rollback::{CancelRefusal, with_job_cancelled};
 use qdrant_api::Client;
 use tokio_util::sync::CancellationToken;
 

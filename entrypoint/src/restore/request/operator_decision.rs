@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use planner::backup::catalog::CatalogedBackup;
-use planner::backup::restore::choose::unexpectedly_missing_collections;
-use planner::backup::restore::decision::{self, OperatorRestoreDecision, RestoreChoice};
-use planner::backup::restore::request::{check_qdrant_version, newest_usable_backup};
-use planner::backup::restore::{deleted_collections, disaster_recovery};
+use planner::backup::catalog::unexpectedly_missing_collections;
 use planner::names::CollectionName;
 use planner::operations::Work;
 use planner::records::{self, FORMAT, RestoreProgress};
 use planner::release::is_older_version;
+use planner::restore::decision::{self, OperatorRestoreDecision, RestoreChoice};
+use planner::restore::request::{check_qdrant_version, newest_usable_backup};
+use planner::restore::{deleted_collections, disaster_recovery};
 use planner::time::Utc;
 
 use super::{

@@ -1,12 +1,10 @@
 //! Chooses the backup for a restore request that names another cluster's store in `from`. That store's catalog is read
 //! for each request and is not cached.
 
-use planner::backup::restore::other_store::{
-    ensure_supported_by_all_tasks, prefix_error_with_store_url,
-};
-use planner::backup::restore::request::ExistingCollections;
 use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
+use planner::restore::other_store::{ensure_supported_by_all_tasks, prefix_error_with_store_url};
+use planner::restore::request::ExistingCollections;
 
 use super::{LocalView, RequestError, RestoreRequest, RestoreRequests};
 use crate::restore::sources::OtherClusterStore;

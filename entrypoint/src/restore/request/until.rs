@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use planner::backup::catalog::BackupContents;
-use planner::backup::restore::protection::RestoreSupport;
-use planner::backup::restore::request::{
-    ExistingCollections, check_qdrant_version, resolve_collection,
-};
-use planner::backup::write_log::recovery::point_in_time_id;
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::CollectionName;
 use planner::records::backup::BackupManifest;
 use planner::release::UNKNOWN_VERSION;
+use planner::restore::fold::point_in_time_id;
+use planner::restore::protection::RestoreSupport;
+use planner::restore::request::{ExistingCollections, check_qdrant_version, resolve_collection};
 use planner::time::Utc;
 
 use super::{

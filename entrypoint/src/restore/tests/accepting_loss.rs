@@ -9,15 +9,13 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use planner::backup::restore::decision::{
-    DECISION_METADATA_KEY, OperatorRestoreDecision, RestoreChoice,
-};
-use planner::backup::restore::disaster_recovery;
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::Peer;
 use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
 use planner::records::{FORMAT, RESTORE_PROGRESS_KEY, RestoreProgress};
-use planner::repair::cluster_view::Peer;
-use planner::repair::liveness::Liveness;
+use planner::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision, RestoreChoice};
+use planner::restore::disaster_recovery;
 use qdrant_api::Client;
 use serde::Serialize;
 use serde_json::{Value, json};

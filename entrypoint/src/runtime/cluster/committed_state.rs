@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use planner::cluster::view::{Collection, Pause};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
 use planner::records::{AdmissionAndDrain, ClusterIdentity};
-use planner::repair::cluster_view::{Collection, Pause};
 
 pub(crate) type Collections = BTreeMap<CollectionName, Observed<Collection>>;
 

@@ -1,8 +1,8 @@
 //! Counts active and missing replicas for metrics and status output. Unlike the repair plan, it also counts replicas as
 //! missing if the node that should hold them does not exist.
 
+use planner::cluster::view::{ClusterView, Collection, Replica, Shard};
 use planner::ids::PeerId;
-use planner::repair::cluster_view::{ClusterView, Collection, Replica, Shard};
 
 /// Replica totals over all shards that could be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use planner::cluster::missing_writes::{self, MissingData, ReplicaComparisonResult};
+use planner::cluster::view::{ClusterView, Replica};
 use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Replica};
-use planner::repair::missing_writes::{self, MissingData, ReplicaComparisonResult};
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 

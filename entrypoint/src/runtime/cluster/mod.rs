@@ -10,12 +10,12 @@ mod transfer_progress;
 mod unchanged_cluster;
 
 use jiff::Timestamp;
+use planner::cluster::liveness::Liveness;
+use planner::cluster::view::ClusterView;
+use planner::cluster::view::Peer;
 use planner::ids::TaskId;
 use planner::names::Zone;
 use planner::records::NodeDetails;
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::cluster_view::Peer;
-use planner::repair::liveness::Liveness;
 use planner::repair::report::ClusterReport;
 
 /// Describes the local node as a [`Peer`].

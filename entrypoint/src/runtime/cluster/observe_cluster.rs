@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
+use planner::cluster::view::CollectionOperation;
+use planner::cluster::view::{
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
+};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::NodeDetails;
-use planner::repair::cluster_view::CollectionOperation;
-use planner::repair::cluster_view::{
-    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
-};
-use planner::repair::liveness::{DeathUnconfirmedReason, Liveness};
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri};
 
 use super::committed_state::{Collections, CommittedState};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use planner::cluster::view::{Collection, Replica, ReplicaState, Shard};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
-use planner::repair::cluster_view::{Collection, Replica, ReplicaState, Shard};
 use qdrant_api::{Client, SettledCollection};
 
 use super::committed_state::Collections;

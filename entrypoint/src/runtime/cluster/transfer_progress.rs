@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use planner::cluster::liveness::Liveness;
 use planner::ids::PeerId;
-use planner::repair::liveness::Liveness;
 use qdrant_api::{Client, ClusterInfo, CollectionCluster};
 
 use crate::qdrant::other_qdrant::rest_client_for_peer;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use planner::cluster::view::{Collection, Replica};
 use planner::names::CollectionName;
 use planner::observed::Observed;
-use planner::repair::cluster_view::{Collection, Replica};
 use qdrant_api::ClusterInfo;
 
 use super::committed_state::{Collections, CommittedState};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::alarms::ActiveAlarm;
-use planner::backup::verify::plan::VerificationRecency;
 use planner::names::ShardRef;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
+use planner::verify::plan::VerificationRecency;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

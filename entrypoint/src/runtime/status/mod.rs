@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::ActiveAlarm;
-use planner::backup::restore::protection::RestoreSupport;
+use planner::cluster::view::Peer as PeerSeen;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, NodeDetails, NodeReport, NodeState};
-use planner::repair::cluster_view::Peer as PeerSeen;
+use planner::restore::protection::RestoreSupport;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backups::{Backup, BackupBytes, summary};

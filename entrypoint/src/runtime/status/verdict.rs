@@ -1,6 +1,7 @@
 //! Gathers what `planner::verdict` needs from a task's status.
 
-use planner::verdict::{self, Cluster, ClusterAlarm, Situation, State, Verdict};
+use planner::records::verdict::State;
+use planner::verdict::{self, Cluster, ClusterAlarm, Situation, Verdict};
 
 use super::Status;
 

@@ -1,9 +1,9 @@
 //! The backup that an operator chooses while `ENTRYPOINT_RESTORE=wait` keeps the tasks from forming a cluster. It is
 //! stored with the lost generation, because there is no cluster metadata yet.
 
-use planner::backup::restore::decision::OperatorRestoreDecision;
 use planner::ids::GenerationId;
 use planner::records::FORMAT;
+use planner::restore::decision::OperatorRestoreDecision;
 use serde::{Deserialize, Serialize};
 
 use super::{Newest, ReadScope, StoreRecordError, StoreRecords, generation_key};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::plan::CollectionDescriptions;
+use crate::cluster::view::ClusterView;
 use crate::names::CollectionName;
 use crate::observed::Observed;
 use crate::records::{NameTakeover, RestoreJob, RestoreJobState};
-use crate::repair::cluster_view::ClusterView;
 
 /// Lists the collections that `job` may have deleted for their names as unreadable, and returns them. The backup is then
 /// incomplete in those, so a recovery takes them from the undo backup instead of counting them as deleted.

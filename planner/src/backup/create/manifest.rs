@@ -8,6 +8,7 @@
 use core::fmt;
 
 use crate::backup::create::plan::{CollectionDescriptions, is_source_lost};
+use crate::cluster::view::{ClusterView, ReplicaState};
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::observed::Observed;
 use crate::records::backup::ids::CollectionDirectoryIndex;
@@ -20,7 +21,6 @@ use crate::records::backup::{
     ManifestSnapshotEntry, PlannedCollection, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
     UploadResultRecord,
 };
-use crate::repair::cluster_view::{ClusterView, ReplicaState};
 use crate::time::Utc;
 
 const ACTIVE: &str = "Active";

@@ -22,6 +22,8 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Collection, Peer, Shard, Transfer};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
@@ -32,8 +34,6 @@ use crate::records::backup::{
     BackupPlan, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription, FORMAT,
     ManifestCollection, PlannedCollection, RESTIC_BACKUP_RECORD_FORMAT, Requester, SourceNode,
 };
-use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard, Transfer};
-use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
 /// The configuration of each collection, by name. A collection without an entry was not queried.
@@ -110,7 +110,7 @@ pub struct BackupPlanInput {
     pub closed_to_clients_for: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous_uploaders: PreviousShardUploaders,
-    /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deletions_to_record`].
+    /// Collections known to have been deleted, see [`crate::restore::deleted_collections::deletions_to_record`].
     pub deleted_collections: BTreeMap<CollectionName, BackupId>,
 }
 

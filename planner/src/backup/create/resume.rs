@@ -10,6 +10,7 @@ use derive_more::Display;
 
 use crate::backup::create::manifest::upload_result;
 use crate::backup::create::plan::{eligible_source_replicas, is_source_lost};
+use crate::cluster::view::ClusterView;
 use crate::ids::GenerationId;
 use crate::names::{CollectionName, ShardRef};
 use crate::observed::Observed;
@@ -17,7 +18,6 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
     BackupPlan, BackupTrigger, PlannedCollection, ShardUploadOutcome, UploadResultRecord,
 };
-use crate::repair::cluster_view::ClusterView;
 
 /// A backup that has not finished within this time is aborted. By then, later backups are due and its files only waste
 /// space.

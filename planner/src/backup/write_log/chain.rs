@@ -13,7 +13,7 @@ use crate::records::write_log::{IDLE, Millis, Origin, Ticks, millis};
 /// A write that an Active replica lacks after this time was never acknowledged.
 const SETTLED: Millis = 120_000;
 /// How far a stream may end before a time, and still count as reaching it.
-pub(super) const POLL_SLACK: Millis = 2_500;
+pub(crate) const POLL_SLACK: Millis = 2_500;
 
 /// What a replay starts from.
 #[derive(Clone, Copy, Debug)]

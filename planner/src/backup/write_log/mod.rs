@@ -7,7 +7,6 @@
 //! | [`chain`] | chooses one shard's base and the entries to replay on it |
 //! | `moment` | ends the shards and the description of one collection at the same time |
 //! | [`fold`] | chooses the collections of a folded backup |
-//! | [`recovery`] | decides whether disaster recovery folds, and how far it falls back |
 //! | [`upkeep`] | decides which backups are bases, when the log needs a new one, and what may be deleted |
 
 pub mod chain;
@@ -15,5 +14,4 @@ pub mod fold;
 pub mod history;
 pub mod listing;
 mod moment;
-pub mod recovery;
 pub mod upkeep;

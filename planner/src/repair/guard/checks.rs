@@ -1,9 +1,9 @@
 //! Checks shared by the guards for replicas, peers, permissions and drains.
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Collection, Peer, Replica, Shard};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{ClusterView, Collection, Peer, Replica, Shard};
-use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
 
 /// Whether the shard has an Active replica on a live peer, excluding peers that are shutting down or that ECS is

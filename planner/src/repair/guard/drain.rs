@@ -1,15 +1,15 @@
 //! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the drain
 //! must have a reason, and the replicas must fit on tasks that are equally well protected from being stopped.
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer, Shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::records::{DrainOrder, DrainReason, ScaleInProtectionState};
 use crate::repair::action::RepairReason;
-use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::fit::ensure_replicas_fit_elsewhere;
 use crate::repair::guard::orders::ensure_admission_and_drain_known;
 use crate::repair::guard::peers::{ensure_no_replicas, shards_on};
-use crate::repair::liveness::Liveness;
 use crate::repair::peer_capacity::{Headroom, PeerCapacities};
 use crate::repair::placement::smallest_capacity_shortfall;
 use crate::repair::refusal::Refusal;

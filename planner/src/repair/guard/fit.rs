@@ -2,9 +2,9 @@
 
 use core::cmp::Reverse;
 
+use crate::cluster::view::{ClusterView, Peer, Shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::drain::target_has_enough_protection;
 use crate::repair::peer_capacity::Resource;
 use crate::repair::peer_capacity::{Headroom, PeerCapacities, PeerCapacity, ReplicaFootprint};

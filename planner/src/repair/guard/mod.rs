@@ -28,9 +28,9 @@ pub(crate) use orders::{
 pub(crate) use peers::{ensure_shard_permanently_lost, shards_on};
 pub(crate) use replicas::{is_peer_gone, should_abort_transfer};
 
+use crate::cluster::view::ClusterView;
 use crate::observed::Observed;
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::refusal::Refusal;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::workload::TransferLoad;

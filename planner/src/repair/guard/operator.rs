@@ -1,13 +1,13 @@
 //! Preconditions for what an operator asks of one node.
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::{PeerId, TaskId};
 use crate::records::{DrainOrder, DrainReason};
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::checks::{collection_if_not_busy, known_shard};
 use crate::repair::guard::drain::may_drain;
 use crate::repair::guard::fit::count_replicas_to_move;
 use crate::repair::guard::{changes_allowed, replicas_left_after_drain, shards_on};
-use crate::repair::liveness::Liveness;
 use crate::repair::refusal::{Refusal, transfer_in_progress_refusal};
 use crate::repair::shard_health::desired_replicas;
 use crate::repair::workload::TransferLoad;

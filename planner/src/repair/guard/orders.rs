@@ -4,13 +4,13 @@
 use core::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, NonMemberTask, Peer};
 use crate::ids::{PeerId, TaskId};
 use crate::records::{Admission, AdmissionKind, NodeState};
-use crate::repair::cluster_view::{ClusterView, NonMemberTask, Peer};
 use crate::repair::guard::checks::has_replacement_replica_on;
 use crate::repair::guard::fit::ensure_replicas_fit_elsewhere;
 use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
-use crate::repair::liveness::Liveness;
 use crate::repair::peer_capacity::PeerCapacities;
 use crate::repair::refusal::Refusal;
 

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::checks::{
     collection_if_not_busy, has_healthy_replica, known_shard, refusal_for_live_peer,
 };
-use crate::repair::liveness::Liveness;
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_in_progress_refusal;
 use crate::repair::settings::ControllerSettings;

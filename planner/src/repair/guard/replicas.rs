@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::PeerId;
-use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::{
     ClusterView, Collection, ExtraReplicaCount, Peer, Replica, Shard, Transfer,
 };
+use crate::ids::PeerId;
+use crate::names::{CollectionName, ShardRef};
 use crate::repair::guard::checks::{
     collection_if_not_busy, has_healthy_replica, has_replacement_replica_on, known_shard,
     refusal_for_live_peer, replicas_left_after_drain,
 };
 use crate::repair::guard::drain::target_has_enough_protection;
 use crate::repair::guard::peers::remaining_rejoin_wait;
-use crate::repair::liveness::Liveness;
 use crate::repair::peer_capacity::{Headroom, PeerCapacity, ReplicaFootprint};
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_in_progress_refusal;

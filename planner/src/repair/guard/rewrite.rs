@@ -2,11 +2,11 @@
 
 use super::changes_allowed;
 use super::checks::{collection_if_not_busy, known_shard};
+use crate::cluster::lineage::ReplicaCopyLineage;
+use crate::cluster::view::{ClusterView, Peer, Replica};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::cluster_view::{ClusterView, Peer, Replica};
 use crate::repair::content::{PointDigestsByReplica, vote};
-use crate::repair::lineage::ReplicaCopyLineage;
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_in_progress_refusal;
 

@@ -1,8 +1,8 @@
 //! Step: abort transfers that will never finish.
 
+use crate::cluster::view::Peer;
 use crate::names::ShardRef;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::Peer;
 use crate::repair::guard::{is_peer_gone, should_abort_transfer};
 use crate::repair::plan_builder::PlanBuilder;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::view::ClusterView;
 use crate::ids::TaskId;
 use crate::names::Zone;
 use crate::records::{Admission, AdmissionKind};
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{
     awaits_admission, count_peers_with_data_or_ready, may_quarantine, requests_quarantine,
 };

@@ -10,11 +10,11 @@
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::cluster::view::{Collection, Shard};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::repair::action::{RepairAction, RepairReason};
 use crate::repair::cluster_counts::{PeerLoad, ReplicaDistribution};
-use crate::repair::cluster_view::{Collection, Shard};
 use crate::repair::peer_capacity::{Headroom, ReplicaFootprint};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, desired_replicas, replicas_per_zone};

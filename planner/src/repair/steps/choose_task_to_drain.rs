@@ -4,11 +4,11 @@
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
 use crate::names::Zone;
 use crate::records::{DrainOrder, DrainReason};
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::{blocks_deployment, drain_on_request, reason_to_cancel_drain};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::wait_reason::WaitReason;

@@ -5,13 +5,13 @@
 
 use core::cmp::Reverse;
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::Shard;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::records::DrainOrder;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::Shard;
 use crate::repair::guard::replicas_left_after_drain;
-use crate::repair::liveness::Liveness;
 use crate::repair::peer_capacity::{Headroom, ReplicaFootprint};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::refusal::Refusal;

@@ -2,9 +2,9 @@
 
 use core::time::Duration;
 
+use crate::cluster::view::{Peer, Shard};
 use crate::names::ShardRef;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::{Peer, Shard};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, replicas_per_zone};
 use crate::repair::steps::spread_over_zones::holders_by_zone_crowding;

@@ -1,10 +1,10 @@
 //! Step: remove the replicas and peers of tasks that are shutting down. Time is short, so only a shard's last complete
 //! replica is moved; the others are dropped. The controller's own peer comes last.
 
+use crate::cluster::view::ClusterView;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{has_healthy_replica, has_replacement_replica_on};
 use crate::repair::peer_capacity::Headroom;
 use crate::repair::plan_builder::PlanBuilder;

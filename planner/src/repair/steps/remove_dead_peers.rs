@@ -5,10 +5,10 @@
 
 use core::time::Duration;
 
+use crate::cluster::view::Peer;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::Peer;
 use crate::repair::guard::{ensure_shard_permanently_lost, has_healthy_replica};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::refusal::Refusal;

@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
+use crate::cluster::view::{Collection, Shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::{Collection, Shard};
 use crate::repair::peer_capacity::Headroom;
 use crate::repair::placement::{ReplicaTarget, candidate_sources};
 use crate::repair::plan_builder::PlanBuilder;

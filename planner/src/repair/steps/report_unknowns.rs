@@ -1,7 +1,7 @@
 //! Reports unreadable collections, unresponsive peers and other unknowns in every iteration. It never acts.
 
+use crate::cluster::liveness::Liveness;
 use crate::observed::Observed;
-use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::wait_reason::WaitReason;
 

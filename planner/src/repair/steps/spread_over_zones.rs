@@ -3,10 +3,10 @@
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::cluster::view::Shard;
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::repair::action::{RepairAction, RepairReason};
-use crate::repair::cluster_view::Shard;
 use crate::repair::peer_capacity::Headroom;
 use crate::repair::placement::smallest_capacity_shortfall;
 use crate::repair::plan_builder::PlanBuilder;

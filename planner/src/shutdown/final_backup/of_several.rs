@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::ids::{PeerId, TaskId};
+use crate::membership::evidence::other_members;
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::NodeReport;
 use crate::settings::Settings;
-use crate::shutdown::hand_over::{capped_heartbeat_interval, is_out_of_cluster, other_members};
+use crate::shutdown::hand_over::{capped_heartbeat_interval, is_out_of_cluster};
 
 /// The final backup proceeds without an unreachable peer after this many `short_wait` periods, since that peer may have
 /// had a shorter stop timeout. A member that is still serving after the same time is assumed not to be stopping.

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use planner::backup::restore::disaster_recovery::initial_progress;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
-use planner::backup::write_log::recovery::fold_order;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::{BackupTrigger, RESTIC_BACKUP_RECORD_FORMAT, ShardKey};
 use planner::records::write_log::{
     Block, Event, FORMAT, Millis, ObjectHeader, Origin, Poll, millis, second,
 };
+use planner::restore::disaster_recovery::initial_progress;
+use planner::restore::fold::fold_order;
 
 use crate::sample::{self, at, generation, name};
 

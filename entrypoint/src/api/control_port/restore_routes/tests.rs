@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use axum::Router;
 use axum::routing::get;
-use planner::backup::restore::decision::DECISION_METADATA_KEY;
 use planner::ids::PeerId;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
+use planner::restore::decision::DECISION_METADATA_KEY;
 use qdrant_api::Client;
 use serde_json::json;
 

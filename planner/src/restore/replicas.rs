@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::disaster_recovery::ReplicaHolders;
+use crate::cluster::view::{ClusterView, Collection, Peer};
 use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
-use crate::repair::cluster_view::{ClusterView, Collection, Peer};
 use crate::repair::moves_await_shard_sizes;
 
 /// How many collections are restored at a time.

@@ -1,16 +1,15 @@
-//! The cluster state that the controller observed in one iteration: the input of [`crate::repair::plan_repairs`].
+//! The cluster state that the controller observed in one iteration.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::lineage::CopyLineagesByShard;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::observed::Observed;
 use crate::records::{AdmissionAndDrain, NodeDetails, NodeState, ScaleInProtectionState};
-use crate::repair::action::RepairAction;
-use crate::repair::lineage::CopyLineagesByShard;
-use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::{MissingData, ReplicaComparisonResult};
 
 /// The cluster state observed in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -313,51 +312,7 @@ impl ClusterView {
         }
     }
 
-    /// Applies the expected effect of `action`, so that further actions are checked as if it had already started.
-    pub fn apply_planned(&mut self, action: &RepairAction) {
-        match action {
-            RepairAction::DropReplica { shard, peer } => {
-                let collection = self.collection_mut(&shard.collection);
-                if let Some(replica_set) = collection.and_then(|c| c.shards.get_mut(&shard.shard)) {
-                    replica_set.replicas.remove(peer);
-                }
-            }
-            RepairAction::Replicate { shard, from, to } => {
-                self.assume_transfer(shard, *from, *to, true)
-            }
-            RepairAction::MoveReplica { shard, from, to } => {
-                self.assume_transfer(shard, *from, *to, false);
-            }
-            _ => {}
-        }
-    }
-
-    fn assume_transfer(&mut self, name: &ShardRef, from: PeerId, to: PeerId, keeps_source: bool) {
-        let Some(collection) = self.collection_mut(&name.collection) else {
-            return;
-        };
-        collection.transfers.push(Transfer {
-            shard: name.shard,
-            from,
-            to,
-            keeps_source,
-            is_snapshot: false,
-            stalled_for: Duration::ZERO,
-        });
-        let Some(shard) = collection.shards.get_mut(&name.shard) else {
-            return;
-        };
-        let recovering = Replica {
-            state: ReplicaState::Other("Partial".to_owned()),
-            disk_bytes: None,
-            estimated_memory_bytes: None,
-            inactive_for: Duration::ZERO,
-            missing_data: None,
-        };
-        shard.replicas.insert(to, recovering);
-    }
-
-    fn collection_mut(&mut self, name: &CollectionName) -> Option<&mut Collection> {
+    pub(crate) fn collection_mut(&mut self, name: &CollectionName) -> Option<&mut Collection> {
         let Observed::Known(all) = &mut self.collections else {
             return None;
         };
@@ -487,7 +442,7 @@ impl ExtraReplicaCount {
     }
 
     /// Records the shard's health and the result of a comparison, if one ran.
-    pub(super) fn record_comparison(
+    pub(crate) fn record_comparison(
         &mut self,
         complete: bool,
         found: Option<&ReplicaComparisonResult>,

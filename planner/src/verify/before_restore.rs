@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::backup::verify::plan::{VerifiableBackup, VerifiableFile, Verification};
 use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
+use crate::records::verification::Verification;
+use crate::verify::plan::{VerifiableBackup, VerifiableFile};
 
 /// The first file of `backup` that Qdrant version `running` has not test-restored yet. `capacity` is the largest file size
 /// that any task can restore, and `tried` holds recent attempts that ended without a result.

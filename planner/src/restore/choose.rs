@@ -7,7 +7,7 @@
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup, newest_full_backup};
+use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup, unexplained_missing};
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
@@ -297,15 +297,6 @@ pub fn check_qdrant_can_restore(
     }
 }
 
-/// The collections that are in earlier backups but missing from the newest full backup, with no recorded deletion. No
-/// newer backup is chosen automatically until an operator restores them or accepts their loss.
-pub fn unexpectedly_missing_collections(backups: &[CatalogedBackup]) -> BTreeSet<CollectionName> {
-    let newest = newest_full_backup(backups);
-    newest.map_or_else(BTreeSet::new, |(id, contents)| {
-        unexplained_missing(backups, id, contents)
-    })
-}
-
 /// The collections from [`unexplained_missing`] that may still be restorable. Only these justify waiting for an
 /// operator.
 fn restorable_missing(
@@ -316,23 +307,6 @@ fn restorable_missing(
     let mut missing = unexplained_missing(backups, id, contents);
     missing.retain(|name| may_be_good_somewhere(backups, name));
     missing
-}
-
-/// The collections that are in earlier backups but missing from backup `id`, with no recorded deletion.
-fn unexplained_missing(
-    backups: &[CatalogedBackup],
-    id: BackupId,
-    contents: &BackupContents,
-) -> BTreeSet<CollectionName> {
-    let earlier = backups.iter().filter(|backup| backup.id < id);
-    let earlier = earlier
-        .filter_map(CatalogedBackup::contents)
-        .filter(|listed| listed.covers_all_collections);
-    let had = earlier.flat_map(|listed| listed.collections.keys());
-    had.filter(|name| !contents.collections.contains_key(*name))
-        .filter(|name| !contents.deleted_collections.contains_key(*name))
-        .cloned()
-        .collect()
 }
 
 impl fmt::Display for SkipReason {

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use derive_more::Display;
 
+use crate::cluster::view::{ClusterView, Collection};
 use crate::ids::{GenerationId, PeerId};
 use crate::names::{CollectionName, ShardId};
 use crate::observed::Observed;
@@ -19,7 +20,6 @@ use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use crate::records::{CollectionProgress, FORMAT, RestoreProgress};
-use crate::repair::cluster_view::{ClusterView, Collection};
 
 /// How many times a backup may be found corrupt before the restore falls back to an older one.
 pub const MAX_CORRUPT_BACKUP_ATTEMPTS: u32 = 2;

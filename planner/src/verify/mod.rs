@@ -2,7 +2,6 @@
 
 pub mod before_restore;
 pub mod capacity;
-pub(crate) mod findings;
 pub mod plan;
 pub mod samples;
 pub mod scheduler;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
-use crate::backup::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use crate::ids::{GenerationId, PeerId};
 use crate::names::CollectionName;
 use crate::records::backup::ManifestCollection;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
+use crate::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 
 /// The deletions to record in the backup being planned, each with the first backup after the deletion.
 ///

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use super::before_restore::next_required_test_restore;
 use super::plan::{
-    VerifiableBackup, Verification, VerificationIntervals, VerificationProgress,
-    VerificationRecency, due_verification, verification_ages,
+    VerifiableBackup, VerificationIntervals, VerificationRecency, due_verification,
+    verification_ages,
 };
 use super::suspects::SuspectBackups;
 use super::test_restores::TestRestoreHistory;
 use crate::records::backup::ids::BackupId;
+use crate::records::verification::{Verification, VerificationProgress};
 use crate::time::Utc;
 
 /// A verification is abandoned if the assigned task has not started it within this time.

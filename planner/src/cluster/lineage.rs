@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::view::{ClusterView, Collection, ReplicaState, Shard};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::cluster_view::{ClusterView, Collection, ReplicaState, Shard};
 
 /// The replicas of one shard that may have the same damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

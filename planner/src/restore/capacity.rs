@@ -1,8 +1,8 @@
 //! Decides whether a manual restore fits on the tasks' disks.
 
-use crate::capacity::Usage;
 use crate::names::CollectionName;
 use crate::records::RestoreJob;
+use crate::records::Usage;
 use crate::records::backup::BackupManifest;
 use crate::repair::peer_capacity::Headroom;
 use crate::repair::shortage::DisplayBytes;

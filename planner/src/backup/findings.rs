@@ -28,7 +28,7 @@ impl<'a> FileVerificationHistory<'a> {
         Self(all.collect())
     }
 
-    pub(super) fn all(self) -> impl Iterator<Item = (&'a VerificationRecord, bool)> {
+    pub(crate) fn all(self) -> impl Iterator<Item = (&'a VerificationRecord, bool)> {
         self.0.into_iter()
     }
 
@@ -52,7 +52,7 @@ impl<'a> FileVerificationHistory<'a> {
     }
 
     /// The times of the checksum (`l0`) failures that are not followed by a strictly later successful read.
-    pub(super) fn unresolved_read_failure_times(&self) -> impl Iterator<Item = Utc> {
+    pub(crate) fn unresolved_read_failure_times(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
         let failures = self.0.iter().filter(move |(record, failed)| {
             *failed && record.level == VerificationLevel::L0 && Some(record.finished_at) >= good
@@ -62,7 +62,7 @@ impl<'a> FileVerificationHistory<'a> {
 
     /// The earliest timestamp that a new verification record must have to override the file's current result. `failed`
     /// is the new outcome. Returns `None` if that matches the current result.
-    pub(super) fn earliest_overriding_time(&self, failed: bool) -> Option<Utc> {
+    pub(crate) fn earliest_overriding_time(&self, failed: bool) -> Option<Utc> {
         let present = match (self.unresolved_read_failure_times().max(), failed) {
             (Some(failure), false) => Some(failure),
             (None, true) => self.last_good_read(),

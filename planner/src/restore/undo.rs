@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::disaster_recovery::lost_collections_among;
 use crate::backup::request::BackupRequest;
+use crate::cluster::view::ClusterView;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::RestoreJob;
 use crate::records::backup::{BackupManifest, BackupScope, Requester};
-use crate::repair::cluster_view::ClusterView;
 use crate::time::Utc;
 
 /// How many backups may fail before the restore does. One fails whenever a source task dies.

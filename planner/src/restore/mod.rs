@@ -6,6 +6,7 @@ pub mod decision;
 pub mod deleted_collections;
 pub mod disaster_recovery;
 pub mod fallback;
+pub mod fold;
 pub mod job;
 mod names;
 pub mod other_store;

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use super::job::CollectionDeletionRefusal;
 use super::request::{Refusal, RestoreRequest};
+use crate::cluster::liveness::Liveness;
+use crate::cluster::view::ClusterView;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{
     JobCollectionState, NameTakeover, NodeDetails, RestoreJob, RestoreJobState, UndoBackup,
 };
-use crate::repair::cluster_view::ClusterView;
-use crate::repair::liveness::Liveness;
 
 /// What a task can do for a manual restore. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

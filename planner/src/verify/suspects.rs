@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::verify::plan::VerifiableBackup;
 use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
+use crate::verify::plan::VerifiableBackup;
 
 const SUSPECT: &str = "pack files in the backup repository are missing or corrupt (restic/doubted/ in the store lists \
     them), and the backups are being read again to determine which are affected; restore the pack files to \

@@ -6,17 +6,17 @@
 
 use derive_more::Display;
 
-use crate::backup::restore::disaster_recovery::{
-    CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
-};
-use crate::backup::restore::protection::has_names_to_close;
-use crate::backup::restore::replicas::COLLECTIONS_PER_BATCH;
-use crate::backup::restore::rollback::with_job_aborted;
+use crate::cluster::view::ClusterView;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState, UndoBackup};
-use crate::repair::cluster_view::ClusterView;
+use crate::restore::disaster_recovery::{
+    CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
+};
+use crate::restore::protection::has_names_to_close;
+use crate::restore::replicas::COLLECTIONS_PER_BATCH;
+use crate::restore::rollback::with_job_aborted;
 use crate::time::Utc;
 
 /// The next step of a manual restore.

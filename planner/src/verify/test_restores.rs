@@ -6,13 +6,12 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::backup::verify::capacity::required_resources;
-use crate::backup::verify::plan::{
-    VerifiableBackup, VerifiableFile, Verification, VerificationIntervals,
-};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::{VerificationLevel, VerificationRecord};
+use crate::records::verification::Verification;
 use crate::time::{SECONDS_PER_DAY, Utc};
+use crate::verify::capacity::required_resources;
+use crate::verify::plan::{VerifiableBackup, VerifiableFile, VerificationIntervals};
 
 /// The minimum time after a shard's last successful test restore, or its first backup, before the next test restore is
 /// overdue.

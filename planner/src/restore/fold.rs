@@ -3,17 +3,17 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::chain::POLL_SLACK;
-use super::history::History;
 use crate::backup::catalog::{BackupContents, CatalogedBackup, newest_full_backup};
-use crate::backup::restore::choose::choose_after_total_loss;
 use crate::backup::schedule::Interval;
+use crate::backup::write_log::chain::POLL_SLACK;
+use crate::backup::write_log::history::History;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::BackupTrigger;
 use crate::records::backup::ids::BackupId;
 use crate::records::write_log::{Millis, millis};
+use crate::restore::choose::choose_after_total_loss;
 use crate::time::Utc;
 
 /// After this many folds have failed, recovery uses backups alone.
