@@ -94,6 +94,45 @@ async fn an_update_with_a_missing_id_reaches_the_points_of_a_batch_in_flight(lab
     }
 }
 
+async fn a_filter_does_not_overtake_the_queue_of_a_transfer(lab: Lab) {
+    let peers = with_points(&lab).await;
+    let write = async |path: &str, body| {
+        let path = format!("/collections/c/points/{path}?wait=true");
+        promptly(peers[SOURCE].post(&path, body)).await.result();
+    };
+    for (kind, early, late) in [("snapshot", 0, 1), ("wal_delta", 2, 3)] {
+        let mut recoveries = peers[TARGET].tap.hold(method("Recover"));
+        let mut proposals = (peers[LEADER].tap).hold(|call| call.contains(b"RecoveryToPartial"));
+        let mut waits = peers[TARGET].tap.hold(method("WaitForShardState"));
+        request(&peers, "replicate_shard", kind).await;
+        let mut loaded = None;
+        if kind == "snapshot" {
+            let recovery = recoveries.next().await;
+            loaded = Some((recovery.forward().await, recovery));
+            let index = json!({"field_name": "other", "field_schema": "integer"});
+            (peers[SOURCE].put("/collections/c/index", index).await).result();
+        }
+        write("payload/clear", json!({"points": [early]})).await;
+        if let Some((reply, recovery)) = loaded {
+            recovery.reply(reply);
+        }
+        let proposal = proposals.next().await;
+        write("payload/clear", json!({"points": [late]})).await;
+        drop(proposals);
+        proposal.pass().await;
+        let wait = waits.next().await;
+        for peer in &peers[SOURCE..] {
+            peer.until_replica(0, 3, "Partial", 30).await;
+        }
+        let had_a_payload = json!({"key": "n", "range": {"lte": late}});
+        write("delete", json!({"filter": {"must": [had_a_payload]}})).await;
+        drop(waits);
+        wait.pass().await;
+        peers[SOURCE].until_no_transfer().await;
+        assert_replicated(&peers).await;
+    }
+}
+
 async fn a_source_starts_with_the_position_of_its_transfer(lab: Lab) {
     let peers = cluster::<3>(&lab).await;
     place(&peers, &[2]).await;
@@ -312,6 +351,7 @@ async fn a_restarted_transfer_ends_the_download_of_the_earlier_one(lab: Lab) {
 super::proofs!("write-fence": [
     a_started_or_restarted_transfer_refuses_earlier_batches,
     an_update_with_a_missing_id_reaches_the_points_of_a_batch_in_flight,
+    a_filter_does_not_overtake_the_queue_of_a_transfer,
     a_source_starts_with_the_position_of_its_transfer,
     a_source_continues_with_the_position_of_a_promotion,
     a_write_that_a_promotion_overtakes_reaches_the_new_key,
