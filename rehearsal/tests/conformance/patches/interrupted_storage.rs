@@ -142,7 +142,20 @@ async fn a_snapshot_does_not_flush_half_an_update(lab: Lab) {
 }
 
 async fn points_survive_the_deletion_of_the_last_indexed_vector(lab: Lab) {
+    delete_the_last_indexed_vector(loaded(&lab).await).await;
+}
+
+/// With this flag, an indexed segment lists its points in other files.
+async fn points_with_ids_on_disk_survive_the_deletion_of_the_last_indexed_vector(lab: Lab) {
     let mut node = loaded(&lab).await;
+    node.kill();
+    let flag = "QDRANT__FEATURE_FLAGS__SERVERLESS_COMPATIBLE";
+    node.spec = node.spec.clone().env(flag, "true");
+    start_again(&mut node).await;
+    delete_the_last_indexed_vector(node).await;
+}
+
+async fn delete_the_last_indexed_vector(mut node: Node) {
     write(&node, LOADED..LOADED + MANY).await;
     until_optimized(&node).await;
     flush_for_the_last_time(&node).await;
@@ -192,6 +205,7 @@ super::proofs!(
         a_snapshot_does_not_flush_half_an_update,
         a_page_without_its_bitmask_is_completed,
         points_survive_the_deletion_of_the_last_indexed_vector,
+        points_with_ids_on_disk_survive_the_deletion_of_the_last_indexed_vector,
     ],
     "fixes-of-1-19-1": [a_stale_summary_of_free_blocks_is_replaced],
     "fixes-of-1-20-1": [points_that_moved_in_both_directions_survive_a_crash],
