@@ -18,6 +18,7 @@ use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
+use planner::records::backup::missing::MissingShardOrCollection;
 use planner::records::backup::{
     BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
     RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, UploadResultRecord,
@@ -131,20 +132,27 @@ impl BackupRun<'_> {
             |why: NoPlanReason| anyhow::Error::msg(why).context(format!("backup {backup}")),
         )?;
         // Check for missing shards before the uploads start, so that no upload is wasted.
-        let required = |name| self.must_be_complete && !restore.given_up.contains(name);
-        for collection in plan.collections.iter().filter(|it| required(&it.name)) {
-            if let Some(missing) = collection
-                .missing_data
-                .iter()
-                .find(|missing| could_retry_include_missing(&seen.view, &collection.name, missing))
+        for collection in &plan.collections {
+            let (name, missing) = (&collection.name, &collection.missing_data);
+            if let Some(missing) = self.avoidable_gap(name, missing, &seen.view, &restore.given_up)
             {
-                bail!(
-                    "collection {} cannot be backed up completely: {missing}",
-                    collection.name
-                );
+                bail!("collection {name} cannot be backed up completely: {missing}");
             }
         }
         Ok(plan)
+    }
+
+    /// What another attempt could include of a collection, if the backup must be complete. A restore has deleted the
+    /// collections in `given_up`.
+    fn avoidable_gap<'m>(
+        &self,
+        name: &CollectionName,
+        missing: &'m [MissingShardOrCollection],
+        view: &ClusterView,
+        given_up: &BTreeSet<CollectionName>,
+    ) -> Option<&'m MissingShardOrCollection> {
+        let is_required = self.must_be_complete && !given_up.contains(name);
+        (missing.iter()).find(|it| is_required && could_retry_include_missing(view, name, it))
     }
 
     /// Checks the repository for lost files for at most `timeout`, so that the backup does not depend on any. Fails
@@ -203,17 +211,11 @@ impl BackupRun<'_> {
             NoManifestReason::CollectionsUnreadable(why) => ManifestWriteError::Transient(why),
             why => ManifestWriteError::Permanent(why.to_string()),
         })?;
-        let required = |name| self.must_be_complete && !restore.given_up.contains(name);
-        for collection in manifest.collections.iter().filter(|it| required(&it.name)) {
-            if let Some(missing) = collection
-                .missing_data
-                .iter()
-                .find(|missing| could_retry_include_missing(view, &collection.name, missing))
-            {
-                return Err(ManifestWriteError::Permanent(format!(
-                    "collection {} is incomplete: {missing}",
-                    collection.name
-                )));
+        for collection in &manifest.collections {
+            let (name, missing) = (&collection.name, &collection.missing_data);
+            if let Some(missing) = self.avoidable_gap(name, missing, view, &restore.given_up) {
+                let why = format!("collection {name} is incomplete: {missing}");
+                return Err(ManifestWriteError::Permanent(why));
             }
         }
         let settings = ClusterSettings::collect_current(self.storage_dir, view);

@@ -4,7 +4,7 @@ use core::net::IpAddr;
 
 use crate::ids::TaskId;
 use crate::observation::{Observation, Probe};
-use crate::records::{AdmissionKind, DataLabel};
+use crate::records::{AdmissionAndDrain, AdmissionKind, DataLabel, NodeReport};
 
 /// Finds a confirmed leader of this generation that does not list this peer and reports every shard as fully
 /// replicated.
@@ -14,28 +14,11 @@ pub(crate) fn leader_not_needing_our_data(
     label: &DataLabel,
 ) -> Option<IpAddr> {
     let us = observation.disk.peer_id?;
-    observation
-        .probes
-        .iter()
-        .find_map(|(address, probe)| match probe {
-            Probe::Reported {
-                report,
-                cluster_identity: Some(cluster_identity),
-                ..
-            } if report.service == service
-                && cluster_identity.service == service
-                && cluster_identity.generation == label.generation
-                && report.generation.as_ref() == Some(&label.generation)
-                && report.is_leader
-                && report.is_membership_verified
-                && report.is_fully_replicated
-                && !report.raft_peers.is_empty()
-                && !report.raft_peers.contains(&us) =>
-            {
-                Some(*address)
-            }
-            _ => None,
-        })
+    confirmed_leader(service, observation, label, |report, _| {
+        report.is_fully_replicated
+            && !report.raft_peers.is_empty()
+            && !report.raft_peers.contains(&us)
+    })
 }
 
 /// Finds a confirmed leader of this generation whose cluster metadata permits `task` to quarantine its data.
@@ -45,7 +28,18 @@ pub(crate) fn quarantine_permitted_by(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
-    let generation = &label.generation;
+    confirmed_leader(service, observation, label, |_, orders| {
+        let grant = orders.and_then(|orders| orders.admission.as_ref());
+        grant.is_some_and(|grant| grant.kind == AdmissionKind::Quarantine && grant.task == *task)
+    })
+}
+
+fn confirmed_leader(
+    service: &str,
+    observation: &Observation,
+    label: &DataLabel,
+    consents: impl Fn(&NodeReport, Option<&AdmissionAndDrain>) -> bool,
+) -> Option<IpAddr> {
     observation
         .probes
         .iter()
@@ -53,16 +47,14 @@ pub(crate) fn quarantine_permitted_by(
             Probe::Reported {
                 report,
                 cluster_identity: Some(cluster_identity),
-                orders: Some(orders),
+                orders,
             } if report.service == service
                 && cluster_identity.service == service
-                && cluster_identity.generation == *generation
-                && report.generation.as_ref() == Some(generation)
+                && cluster_identity.generation == label.generation
+                && report.generation.as_ref() == Some(&label.generation)
                 && report.is_leader
                 && report.is_membership_verified
-                && orders.admission.as_ref().is_some_and(|grant| {
-                    grant.kind == AdmissionKind::Quarantine && grant.task == *task
-                }) =>
+                && consents(report, orders.as_ref()) =>
             {
                 Some(*address)
             }

@@ -248,10 +248,19 @@ pub(crate) fn is_survivor(formed: &ClusterIdentity, observation: &Observation) -
 
 /// The node reports of all reachable tasks.
 pub(crate) fn node_reports(observation: &Observation) -> impl Iterator<Item = &NodeReport> {
-    observation.probes.values().filter_map(|probe| match probe {
-        Probe::Reported { report, .. } => Some(report.as_ref()),
-        _ => None,
-    })
+    reports_by_address(observation).map(|(_, report)| report)
+}
+
+pub(crate) fn reports_by_address(
+    observation: &Observation,
+) -> impl Iterator<Item = (&IpAddr, &NodeReport)> {
+    observation
+        .probes
+        .iter()
+        .filter_map(|(address, probe)| match probe {
+            Probe::Reported { report, .. } => Some((address, report.as_ref())),
+            _ => None,
+        })
 }
 
 /// Returns the clean-shutdown record of `lost`, unless the current observation casts doubt on it.
@@ -290,17 +299,9 @@ pub(crate) fn other_members<'a>(
         .label
         .as_ref()
         .map(|label| &label.generation);
-    observation
-        .probes
-        .values()
-        .filter_map(move |probe| match probe {
-            Probe::Reported { report, .. }
-                if report.service == settings.service
-                    && report.state == NodeState::Member
-                    && report.generation.as_ref() == generation =>
-            {
-                Some(report.as_ref())
-            }
-            _ => None,
-        })
+    node_reports(observation).filter(move |report| {
+        report.service == settings.service
+            && report.state == NodeState::Member
+            && report.generation.as_ref() == generation
+    })
 }

@@ -8,10 +8,11 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::destruction::leader_consent::leader_not_needing_our_data;
 use crate::ids::PeerId;
+use crate::membership::evidence::node_reports;
 use crate::membership::fence::{fence, stop_and_wipe_if_empty};
 use crate::membership::memory::{MembershipState, QdrantMustNotRun, advance_capped};
 use crate::membership::quarantine;
-use crate::observation::{Observation, Probe, QdrantProcess};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeReport, NodeState};
 use crate::settings::Settings;
@@ -226,11 +227,7 @@ pub(crate) fn raft_membership_reports<'a>(
     label: &DataLabel,
     us: PeerId,
 ) -> RaftMembershipReports<'a> {
-    let reports = observation.probes.values().filter_map(|probe| match probe {
-        Probe::Reported { report, .. } => Some(report.as_ref()),
-        _ => None,
-    });
-    let (with_us_in_raft, without_us_in_raft) = reports
+    let (with_us_in_raft, without_us_in_raft) = node_reports(observation)
         .filter(|report| {
             report.service == settings.service
                 && report.generation.as_ref() == Some(&label.generation)

@@ -20,6 +20,7 @@ use axum::serve::ListenerExt as _;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::files;
 use crate::store::{Prefix, S3Store, Store};
 
 const KEYS_PER_PAGE: usize = 1000;
@@ -42,7 +43,7 @@ impl SlowBucket {
     /// Serves the files that are in `root` now.
     pub(crate) fn serve(root: &Path, latency: Duration) -> Self {
         let contents = Arc::new(Contents {
-            objects: read_files(root, root),
+            objects: read_files(root),
             latency,
             requests: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
@@ -89,18 +90,12 @@ impl SlowBucket {
     }
 }
 
-fn read_files(root: &Path, folder: &Path) -> BTreeMap<String, Bytes> {
-    let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.extend(read_files(root, &path));
-        } else {
-            let key = path.strip_prefix(root).unwrap().to_str().unwrap();
-            files.insert(key.to_owned(), std::fs::read(&path).unwrap().into());
-        }
-    }
-    files
+fn read_files(root: &Path) -> BTreeMap<String, Bytes> {
+    let read = |path: &Path| {
+        let key = path.strip_prefix(root).unwrap().to_str().unwrap();
+        (key.to_owned(), std::fs::read(path).unwrap().into())
+    };
+    files(root).iter().map(|path| read(path)).collect()
 }
 
 impl Contents {

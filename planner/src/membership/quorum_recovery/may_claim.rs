@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::ids::{GenerationId, PeerId, TaskId, Token};
-use crate::membership::evidence::our_store;
+use crate::membership::evidence::{our_store, reports_by_address};
 use crate::membership::may_bootstrap;
 use crate::membership::memory::MembershipState;
-use crate::membership::quorum_recovery::survivors::{
-    SurvivorView, generation_to_rejoin, reports_by_address,
-};
+use crate::membership::quorum_recovery::survivors::{SurvivorView, generation_to_rejoin};
 use crate::observation::{Dns, Observation, QdrantProcess, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;

@@ -1,12 +1,11 @@
 //! Identifies the survivors of a quorum loss from this task's point of view, and ranks them.
 
 use core::cmp::Reverse;
-use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence::{self, our_store};
-use crate::observation::{Observation, Probe, QdrantProcess};
+use crate::membership::evidence::{self, our_store, reports_by_address};
+use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, OwnRecoveryClaim, Stage};
@@ -296,16 +295,4 @@ pub(crate) fn generation_to_rejoin<'a>(
         && label.pending_rejoin.is_none()
         && evidence::is_survivor(formed, observation))
     .then_some(formed)
-}
-
-pub(crate) fn reports_by_address(
-    observation: &Observation,
-) -> impl Iterator<Item = (&IpAddr, &NodeReport)> {
-    observation
-        .probes
-        .iter()
-        .filter_map(|(address, probe)| match probe {
-            Probe::Reported { report, .. } => Some((address, report.as_ref())),
-            _ => None,
-        })
 }

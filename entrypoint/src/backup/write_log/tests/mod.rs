@@ -3,7 +3,7 @@
 mod reading;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use super::wal::WalFile;
 use crate::backup::tests::sample;
 use crate::backup::{BackupStore, OPEN};
 use crate::store::DirectoryStore;
+use crate::store::testing::files;
 
 fn entry(tick: u64, bytes: usize) -> Vec<u8> {
     let mut entry = minicbor::Encoder::new(Vec::new());
@@ -210,18 +211,6 @@ async fn write(builder: &mut FoldBuilder) -> anyhow::Result<BackupManifest> {
         selection: None,
     };
     Ok(builder.write(&order).await?.unwrap())
-}
-
-fn files(directory: &Path) -> Vec<PathBuf> {
-    let inside = |path: PathBuf| {
-        if path.is_dir() {
-            files(&path)
-        } else {
-            vec![path]
-        }
-    };
-    let entries = fs::read_dir(directory).unwrap();
-    entries.flat_map(|it| inside(it.unwrap().path())).collect()
 }
 
 #[tokio::test]
