@@ -49,6 +49,8 @@ enum Kind {
     DeletePayload,
     ClearPayload,
     DeletePoints,
+    /// A deletion that selects points only where the writes of its burst are missing.
+    OutdatedDeletion,
     Batch,
     Settings,
     CreateIndex,
@@ -65,6 +67,8 @@ enum Kind {
     Backup,
     Stream,
     Transfer,
+    /// A transfer whose source queues the writes, with a burst of them.
+    QueuingTransfer,
     DropReplica,
     Crash,
     Restore,
@@ -97,12 +101,13 @@ const OTHER_REQUESTS: [(Kind, usize); 11] = [
     (Kind::CreateCollection, 4),
     (Kind::DeleteCollection, 2),
 ];
-const OTHER_STEPS: [(Kind, usize); 7] = [
+const OTHER_STEPS: [(Kind, usize); 8] = [
     (Kind::Promote, 3),
     (Kind::Check, 14),
     (Kind::Backup, 2),
     (Kind::Stream, 6),
     (Kind::Transfer, 2),
+    (Kind::QueuingTransfer, 2),
     (Kind::DropReplica, 1),
     (Kind::Crash, 3),
 ];
@@ -121,7 +126,25 @@ const BESIDE_A_TRANSFER: [(Kind, usize); 9] = [
     (Kind::DeleteIndex, 1),
     (Kind::Settings, 1),
 ];
-const REQUESTS_BESIDE_A_TRANSFER: usize = 10;
+const REQUESTS_BESIDE_A_TRANSFER: u64 = 10;
+/// Writes whose results depend on their order. A transfer's target gets the earlier ones from the source's queue, and
+/// the later ones directly. None of them creates a point, which would hide its loss.
+const BEHIND_A_QUEUE: [(Kind, usize); 3] = [
+    (Kind::SetPayload, 1),
+    (Kind::OverwritePayload, 1),
+    (Kind::OutdatedDeletion, 4),
+];
+/// Enough to last until the target has become Partial.
+const REQUESTS_BEHIND_A_QUEUE: u64 = 80;
+
+/// The next steps, which all go to one collection.
+struct Burst {
+    collection: String,
+    /// In reverse order.
+    kinds: Vec<Kind>,
+    /// The state when it began.
+    before: Model,
+}
 
 pub(crate) struct Generator {
     dice: Dice,
@@ -131,8 +154,7 @@ pub(crate) struct Generator {
     weights: Vec<(Kind, usize)>,
     habits: Habits,
     promotions: u64,
-    /// The collection that the next requests go to, and their number.
-    aim: Option<(String, usize)>,
+    burst: Option<Burst>,
 }
 
 impl Generator {
@@ -163,7 +185,7 @@ impl Generator {
                 writes_nulls: dice.percent(60),
             },
             promotions: 0,
-            aim: None,
+            burst: None,
             dice,
         }
     }
@@ -214,6 +236,10 @@ impl Generator {
                 replica: replica()?,
                 method: dice.one(["stream_records", "snapshot", "wal_delta"]).into(),
             },
+            Kind::QueuingTransfer => Step::Transfer {
+                replica: replica()?,
+                method: dice.one(["snapshot", "snapshot", "wal_delta"]).into(),
+            },
             Kind::DropReplica => Step::DropReplica(replica()?),
             Kind::Crash => Step::Crash {
                 node: dice.percent(85).then_some(node),
@@ -256,8 +282,8 @@ impl Generator {
                 careless,
             ))),
             _ => {
-                let collection = match &self.aim {
-                    Some((collection, _)) => collection.clone(),
+                let collection = match &self.burst {
+                    Some(burst) => burst.collection.clone(),
                     None => dice.any(schema.collections.keys())?.clone(),
                 };
                 let aliases = schema
@@ -341,8 +367,33 @@ impl Generator {
             habits: self.habits,
             careless,
         };
-        let writes: Vec<_> = (kinds.into_iter().filter_map(|kind| writer.write(kind?))).collect();
+        let before = (self.burst.as_ref()).and_then(|it| it.before.points.get(targets.first()?));
+        let write = |kind| match kind? {
+            Kind::OutdatedDeletion => writer.outdated_deletion(before?),
+            kind => writer.write(kind),
+        };
+        let writes: Vec<_> = kinds.into_iter().filter_map(write).collect();
         (!writes.is_empty()).then_some(Writes { keys, wait, writes })
+    }
+
+    /// What follows a step of this kind that puts `replica` behind.
+    fn burst_after(&mut self, kind: Kind, replica: &Replica) -> Option<Burst> {
+        let (dice, mut kinds) = (&mut self.dice, Vec::new());
+        let (mix, count): (&[_], _) = if kind == Kind::QueuingTransfer {
+            // Later writes would cover a difference up.
+            kinds.push(Kind::Check);
+            (&BEHIND_A_QUEUE, REQUESTS_BEHIND_A_QUEUE)
+        } else if dice.percent(70) {
+            (&BESIDE_A_TRANSFER, REQUESTS_BESIDE_A_TRANSFER)
+        } else {
+            return None;
+        };
+        kinds.extend((0..count).filter_map(|_| dice.weighted(mix)));
+        Some(Burst {
+            collection: replica.collection.clone(),
+            kinds,
+            before: self.model.clone(),
+        })
     }
 }
 
@@ -352,19 +403,17 @@ impl Iterator for Generator {
     fn next(&mut self) -> Option<Step> {
         // An upsert is possible in every state, so this ends.
         loop {
-            let kind = match self.aim {
-                Some(_) => self.dice.weighted(&BESIDE_A_TRANSFER)?,
-                None => self.dice.weighted(&self.weights)?,
+            let kind = match self.burst.as_mut().and_then(|burst| burst.kinds.pop()) {
+                Some(kind) => kind,
+                None => {
+                    self.burst = None;
+                    self.dice.weighted(&self.weights)?
+                }
             };
             let step = self.step(kind);
-            self.aim = match (&step, self.aim.take()) {
-                (Some(Step::Transfer { replica, .. } | Step::DropReplica(replica)), _) => {
-                    let aim = (replica.collection.clone(), REQUESTS_BESIDE_A_TRANSFER);
-                    self.dice.percent(70).then_some(aim)
-                }
-                (_, Some((collection, left))) if left > 1 => Some((collection, left - 1)),
-                _ => None,
-            };
+            if let Some(Step::Transfer { replica, .. } | Step::DropReplica(replica)) = &step {
+                self.burst = self.burst_after(kind, replica);
+            }
             if step.is_some() {
                 return step;
             }

@@ -92,6 +92,20 @@ impl Writer<'_> {
         Some(Write::Edit(selector, edit))
     }
 
+    /// Deletes by a filter that selects no point now, but some of `former`. `None` if a few draws find no such filter.
+    pub(super) fn outdated_deletion(&mut self, former: &Points) -> Option<Write> {
+        (0..10).find_map(|_| {
+            let condition = self.filter(1);
+            let holds =
+                |points: &Points, id| points.get(&id).is_some_and(|it| condition.matches(id, it));
+            let mut ids = Vec::from_iter(self.points.keys().copied());
+            ids.retain(|id| holds(former, *id) && !holds(self.points, *id));
+            let filter =
+                (!ids.is_empty()).then(|| Filter::All(vec![Filter::HasId(ids), condition]))?;
+            Some(Write::Edit(Selector::Filter(filter), Edit::Delete))
+        })
+    }
+
     /// Moves the points with one keyword. `first_id` starts a few ids that no other write uses.
     pub(super) fn promotion(&mut self, from: String, to: String, first_id: Id) -> Promotion {
         let keyword = fields::value(self.dice, "keyword");
