@@ -99,6 +99,7 @@ impl World {
         }
         match path {
             "/cluster" => self.cluster(),
+            "/cluster/metadata/keys" => self.keys.keys().cloned().collect(),
             "/collections" => {
                 let names = (0..COLLECTIONS).map(|n| json!({ "name": format!("c{n}") }));
                 json!({ "collections": names.collect::<Vec<_>>() })

@@ -1,9 +1,15 @@
-//! What may start or go on under a pause, in a dry run, and beside a restore.
+//! What may start or go on under a pause, in a dry run, and beside a restore, and which records of operations are kept.
 //!
 //! Repair and membership are not here: they plan again from the whole cluster view, which has the pause. During a
 //! disaster recovery, the leader also suspends its backups, verifications and canary.
 
-use crate::records::{RestoreJob, RestoreJobState};
+use core::cmp::Reverse;
+
+use crate::ids::Token;
+use crate::records::{Operation, OperationKind, RestoreJob, RestoreJobState};
+
+/// How many operations keep their records after they have ended.
+pub const MOST_KEPT: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
@@ -61,4 +67,16 @@ impl Work {
             _ => Self::EndRestore,
         }
     }
+}
+
+/// The records to delete once the operation `last` has ended, whatever the clocks say. That of the latest restore stays,
+/// because it guards that job against a late write.
+pub fn records_to_delete(mut all: Vec<Operation>, last: &Token) -> Vec<Operation> {
+    all.retain(Operation::has_ended);
+    all.sort_by_key(|it| (it.id != *last, Reverse(it.ended_at)));
+    let latest_restore = (all.iter()).position(|it| matches!(it.kind, OperationKind::Restore(_)));
+    let old = all.into_iter().enumerate().skip(MOST_KEPT);
+    old.filter(|(nth, _)| Some(*nth) != latest_restore)
+        .map(|(_, operation)| operation)
+        .collect()
 }

@@ -42,6 +42,8 @@ mod making;
 mod names;
 #[path = "backup/newer.rs"]
 mod newer;
+#[path = "backup/operations.rs"]
+mod operations;
 #[path = "backup/other_store.rs"]
 mod other_store;
 #[path = "backup/planning.rs"]

@@ -8,7 +8,7 @@ use planner::records::backup::{
 };
 use planner::records::{
     AdmissionAndDrain, Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
-    HeartbeatRecord, NodeReport, RestoreJob, RestoreProgress, StoreIdentity,
+    HeartbeatRecord, NodeReport, Operation, RestoreJob, RestoreProgress, StoreIdentity,
 };
 use planner::restore::decision::OperatorRestoreDecision;
 use serde::Serialize;
@@ -221,4 +221,19 @@ fn records_of_a_backup() {
         "format": 1, "set": SET, "cluster": "store", "at": AT, "task": "a", "why": "nobody needs it",
     }));
     keeps::<Pin>(&json!({"format": 1, "set": SET, "at": AT, "by": "ops", "why": "an audit"}));
+}
+
+#[test]
+fn records_of_operations() {
+    for (kind, phase) in [
+        (json!({"backup": "all"}), "waiting"),
+        (json!({"backup": {"one": "notes"}}), "running"),
+        (json!({"restore": ["notes"]}), "finished"),
+        (json!({"restore": ["notes"]}), "failed"),
+    ] {
+        keeps::<Operation>(&json!({
+            "format": 1, "id": "word", "kind": kind, "requested_by": "ann", "requested_at": AT,
+            "phase": phase, "ended_at": AT, "backup": SET, "outcome": "it is late",
+        }));
+    }
 }

@@ -97,6 +97,15 @@ impl Peer {
         self.node
             .read(|inner| inner.model.metadata.get(key).cloned())
     }
+
+    /// The values of the keys that begin with `prefix`, without a request.
+    pub fn metadata_under(&self, prefix: &str) -> Vec<Value> {
+        self.node.read(|inner| {
+            let all = inner.model.metadata.iter();
+            let under = all.filter(|(key, _)| key.starts_with(prefix));
+            under.map(|(_, value)| value.clone()).collect()
+        })
+    }
 }
 
 /// Lets `server` answer a request. A response whose body breaks off becomes a 502.

@@ -1,13 +1,13 @@
-//! Requests for a manual backup, stored as one record in Qdrant's cluster metadata. The leader accepts a request, and its
-//! backup scheduler picks it up. A request that cannot succeed is rejected immediately.
+//! The queue of requests for a manual backup. The leader accepts a request as the record of an operation, and its backup
+//! scheduler picks it up. A request that cannot succeed is rejected immediately.
 
 use axum::http::StatusCode;
-use planner::backup::request::{BLOCKS_OTHER_REQUESTS_FOR, BackupRequest, age};
+use planner::backup::request::{BackupRequest, MOST_QUEUED, queue};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::operations::Work;
-use planner::records::FORMAT;
 use planner::records::backup::{BackupScope, Requester};
+use planner::records::{FORMAT, Operation, OperationPhase};
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,12 @@ use utoipa::ToSchema;
 use super::now;
 use crate::config::{BackupInterval, Config};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
-use crate::qdrant::probe_commit;
+use crate::runtime::operation_records;
 use crate::runtime::operations::{self, NotAdmitted, Turn};
 
-/// The cluster metadata key that holds the pending request.
-const KEY: MetadataKey<BackupRequestRecord> = MetadataKey::for_operator_request("entrypoint.take");
+/// Earlier releases know only this key. Their tasks write a request there, and their leaders start the one that it shows.
+const RELEASED_KEY: MetadataKey<BackupRequestRecord> =
+    MetadataKey::for_operator_request("entrypoint.take");
 /// The maximum length of the requester's name (`owner`), which is copied into the backup's records.
 const LONGEST_NAME: usize = 200;
 
@@ -38,7 +39,7 @@ pub(crate) struct BackupRequestBody {
     pub requester: String,
 }
 
-/// A backup request as stored in the cluster metadata.
+/// A backup request that has not started yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupRequestRecord)]
 #[serde(deny_unknown_fields)]
@@ -60,12 +61,12 @@ pub(crate) struct BackupRequestRecord {
     pub requested_at: Utc,
 }
 
-/// What the cluster metadata holds under the key for backup requests.
+/// The request whose turn it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StoredRequest {
     Absent,
     Pending(BackupRequest),
-    /// The stored value is invalid. Holds the reason.
+    /// The released key is invalid. Holds the reason.
     Invalid(String),
 }
 
@@ -82,12 +83,8 @@ pub(crate) enum RequestError {
     NothingToBackUp,
     #[error("collection {0} does not exist")]
     CollectionNotFound(CollectionName),
-    #[error("{by} already requested {} at {at}, and that backup has not started yet", describe_scope(.scope))]
-    AnotherRequestPending {
-        by: String,
-        scope: BackupScope,
-        at: Utc,
-    },
+    #[error("{MOST_QUEUED} requested backups have not ended yet; try again later")]
+    QueueIsFull,
     /// The request key holds an invalid value, which must not be overwritten.
     #[error("{0}")]
     StoredRequestInvalid(String),
@@ -97,7 +94,16 @@ pub(crate) enum RequestError {
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// Reading or writing the backup request failed.
     #[error("cannot access the cluster metadata")]
-    MetadataAccessFailed(#[from] MetadataError),
+    MetadataAccessFailed(#[source] MetadataError),
+}
+
+impl From<MetadataError> for RequestError {
+    fn from(error: MetadataError) -> Self {
+        match error {
+            MetadataError::Invalid { .. } => Self::StoredRequestInvalid(error.to_string()),
+            _ => Self::MetadataAccessFailed(error),
+        }
+    }
 }
 
 impl RequestError {
@@ -108,7 +114,7 @@ impl RequestError {
             Self::BackupsDisabled
             | Self::NotAdmitted(NotAdmitted::Refused(_))
             | Self::NothingToBackUp
-            | Self::AnotherRequestPending { .. }
+            | Self::QueueIsFull
             | Self::StoredRequestInvalid(_) => StatusCode::CONFLICT,
             Self::InvalidSystemTime
             | Self::NotAdmitted(NotAdmitted::Unknown(_))
@@ -143,7 +149,7 @@ impl BackupRequests {
     /// Validates a request and stores it in the cluster metadata.
     ///
     /// # Errors
-    /// Fails if no backup could result, another request is pending, or the write cannot be confirmed.
+    /// Fails if no backup could result, the queue is full, or the write cannot be confirmed.
     pub(crate) async fn submit(
         &self,
         request: BackupRequestBody,
@@ -177,62 +183,100 @@ impl BackupRequests {
             scope,
             requested_at,
         };
-        store(&self.qdrant, &record, turn).await?;
+        let _turn = turn.take().await;
+        if Queue::read(&self.qdrant).await?.requests.len() >= MOST_QUEUED {
+            return Err(RequestError::QueueIsFull);
+        }
+        operation_records::write(&self.qdrant, record.clone().into()).await?;
+        // The next leader may be of an earlier release.
+        next(&self.qdrant).await?;
         Ok(record)
     }
 
+    /// The first request that has not started yet.
     pub(crate) async fn read_pending(&self) -> Result<Option<BackupRequestRecord>, RequestError> {
-        match read(&self.qdrant).await? {
-            StoredRequest::Absent => Ok(None),
-            StoredRequest::Pending(request) => Ok(Some(request.into())),
-            StoredRequest::Invalid(why) => Err(RequestError::StoredRequestInvalid(why)),
+        Ok(Queue::read(&self.qdrant).await?.first_waiting())
+    }
+}
+
+struct Queue {
+    requests: Vec<(BackupRequest, OperationPhase)>,
+    /// What the released key holds.
+    released: Option<BackupRequestRecord>,
+    /// The same, if a task of an earlier release has written it, and it has no record yet.
+    unrecorded: Option<Operation>,
+}
+
+impl Queue {
+    async fn read(client: &Client) -> Result<Self, MetadataError> {
+        let released = RELEASED_KEY.read(client).await?;
+        let mut all = operation_records::read_all(client).await?;
+        let unrecorded = (released.clone().map(Operation::from))
+            .filter(|released| all.iter().all(|it| it.id != released.id));
+        all.extend(unrecorded.clone());
+        Ok(Self {
+            requests: queue(all),
+            released,
+            unrecorded,
+        })
+    }
+
+    fn first_waiting(&self) -> Option<BackupRequestRecord> {
+        let mut all = self.requests.iter();
+        let (request, _) = all.find(|(_, phase)| *phase == OperationPhase::Waiting)?;
+        Some(request.clone().into())
+    }
+}
+
+/// Reads the queue on the leader. Takes over a request from the released key, and shows the first waiting one there.
+pub(super) async fn next(client: &Client) -> Result<StoredRequest, MetadataError> {
+    let queue = match Queue::read(client).await {
+        Err(invalid @ MetadataError::Invalid { .. }) => {
+            return Ok(StoredRequest::Invalid(invalid.to_string()));
+        }
+        read => read?,
+    };
+    let first_waiting = queue.first_waiting();
+    if let Some(unrecorded) = queue.unrecorded {
+        operation_records::write(client, unrecorded).await?;
+    }
+    match &first_waiting {
+        _ if first_waiting == queue.released => {}
+        Some(request) => RELEASED_KEY.write(client, request).await?,
+        None => RELEASED_KEY.delete(client).await?,
+    }
+    Ok(match queue.requests.into_iter().next() {
+        Some((request, _)) => StoredRequest::Pending(request),
+        None => StoredRequest::Absent,
+    })
+}
+
+/// Ends a request without a backup.
+pub(super) async fn fail(
+    client: &Client,
+    request: &BackupRequest,
+    why: &str,
+) -> Result<(), MetadataError> {
+    let failed = Operation {
+        phase: OperationPhase::Failed,
+        outcome: format!("the backup request was dropped: {why}"),
+        ..request.clone().into()
+    };
+    operation_records::write(client, failed).await
+}
+
+/// Ends the requests that are meant, unless their backups have begun.
+pub(crate) async fn withdraw(
+    client: &Client,
+    is_meant: impl Fn(&Token) -> bool,
+    why: &str,
+) -> Result<(), MetadataError> {
+    for (request, phase) in queue(operation_records::read_all(client).await?) {
+        if phase == OperationPhase::Waiting && is_meant(&request.requester.request_token) {
+            fail(client, &request, why).await?;
         }
     }
-}
-
-/// Stores the entrypoint's own request, unless it is pending already or must wait for another one.
-pub(crate) async fn submit_when_free(
-    client: &Client,
-    request: BackupRequest,
-    turn: &Turn,
-) -> Result<(), RequestError> {
-    match store(client, &request.into(), turn).await {
-        Err(RequestError::AnotherRequestPending { .. }) => Ok(()),
-        stored => stored,
-    }
-}
-
-async fn store(
-    client: &Client,
-    record: &BackupRequestRecord,
-    turn: &Turn,
-) -> Result<(), RequestError> {
-    let _turn = turn.take().await;
-    // An earlier request whose write timed out may still be on its way.
-    let probed = probe_commit(client).await;
-    probed.map_err(|error| MetadataError::from(Box::new(error)))?;
-    may_replace(read(client).await?, record.requested_at)?;
-    Ok(KEY.write(client, record).await?)
-}
-
-fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), RequestError> {
-    match stored {
-        StoredRequest::Pending(request)
-            if age(request.requested_at, now) < BLOCKS_OTHER_REQUESTS_FOR =>
-        {
-            Err(pending(request))
-        }
-        StoredRequest::Invalid(why) => Err(RequestError::StoredRequestInvalid(why)),
-        StoredRequest::Absent | StoredRequest::Pending(_) => Ok(()),
-    }
-}
-
-fn pending(request: BackupRequest) -> RequestError {
-    RequestError::AnotherRequestPending {
-        by: request.requester.name,
-        scope: request.scope,
-        at: request.requested_at,
-    }
+    Ok(())
 }
 
 impl From<BackupRequest> for BackupRequestRecord {
@@ -247,123 +291,109 @@ impl From<BackupRequest> for BackupRequestRecord {
     }
 }
 
-/// Reads the request key from the local Qdrant.
-pub(super) async fn read(client: &Client) -> Result<StoredRequest, MetadataError> {
-    on_record(KEY.read(client).await)
-}
-
-/// Deletes the pending request from the cluster metadata, but only if its token is the one that is meant.
-pub(crate) async fn remove(
-    client: &Client,
-    is_meant: impl FnOnce(&Token) -> bool,
-) -> Result<(), MetadataError> {
-    match read(client).await? {
-        StoredRequest::Pending(stored) if is_meant(&stored.requester.request_token) => {}
-        _ => return Ok(()),
-    }
-    KEY.delete(client).await
-}
-
-fn on_record(
-    read: Result<Option<BackupRequestRecord>, MetadataError>,
-) -> Result<StoredRequest, MetadataError> {
-    match read {
-        Ok(None) => Ok(StoredRequest::Absent),
-        Ok(Some(BackupRequestRecord {
-            token,
-            requester,
-            scope,
-            requested_at,
-            ..
-        })) => Ok(StoredRequest::Pending(BackupRequest {
+impl From<BackupRequestRecord> for Operation {
+    fn from(record: BackupRequestRecord) -> Self {
+        Self::from(BackupRequest {
             requester: Requester {
-                request_token: token,
-                name: requester,
+                request_token: record.token,
+                name: record.requester,
             },
-            scope,
-            requested_at,
-        })),
-        Err(invalid @ MetadataError::Invalid { .. }) => {
-            Ok(StoredRequest::Invalid(invalid.to_string()))
-        }
-        Err(error) => Err(error),
+            scope: record.scope,
+            requested_at: record.requested_at,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
+    use planner::operations::MOST_KEPT;
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::control_port::tests::{config, qdrant};
 
-    fn parsed(value: Value) -> StoredRequest {
-        on_record(KEY.parse(Some(value))).unwrap()
-    }
-
-    fn record() -> Value {
-        json!({"format": 1, "token": "word", "by": "on call", "scope": {"one": "notes"},
+    fn released(token: &str) -> Value {
+        json!({"format": 1, "token": token, "by": "on call", "scope": {"one": "notes"},
             "at": "2026-02-28T09:20:07Z"})
     }
 
-    fn request() -> BackupRequest {
-        match parsed(record()) {
+    async fn first(client: &Client) -> BackupRequest {
+        match next(client).await.unwrap() {
             StoredRequest::Pending(request) => request,
             other => panic!("{other:?}"),
         }
     }
 
-    #[test]
-    fn request_record_round_trips() {
-        let request = request();
-        assert_eq!(request.requester.name, "on call");
-        assert_eq!(request.scope, BackupScope::OneCollection("notes".into()));
-        let again = serde_json::to_value(BackupRequestRecord::from(request)).unwrap();
-        assert_eq!(again, record());
-        assert_eq!(parsed(json!(null)), StoredRequest::Absent);
+    async fn submit(client: &Client) -> Result<BackupRequestRecord, RequestError> {
+        let config = config(&[("ENTRYPOINT_BACKUP_INTERVAL", "15m")]);
+        let body = BackupRequestBody {
+            collection: None,
+            requester: "ann".to_owned(),
+        };
+        let requests = BackupRequests::new(&config, client.clone());
+        requests.submit(body, &Turn::default()).await
     }
 
-    #[test]
-    fn newer_or_invalid_record_is_rejected_and_not_replaced() {
-        let newer = json!({"format": 2, "who": "knows"});
-        let mut more = record();
-        more["urgent"] = json!(true);
-        let mut zero = record();
-        zero["format"] = json!(0);
+    #[tokio::test]
+    async fn an_earlier_release_adds_to_the_queue_and_sees_its_first_request() {
+        let (client, keys) = qdrant().await;
+        let shown = || keys.lock().unwrap().get(RELEASED_KEY.name).cloned();
+        let ours = submit(&client).await.unwrap();
+        assert_eq!(shown(), Some(json!(ours)));
+        (keys.lock().unwrap()).insert(RELEASED_KEY.name.into(), released("word"));
+        let theirs = first(&client).await;
+        assert_eq!(theirs.scope, BackupScope::OneCollection("notes".into()));
+        assert_eq!(shown(), Some(released("word")));
+        let token = &theirs.requester.request_token;
+        let record = operation_records::read(&client, token).await.unwrap();
+        assert_eq!(record, Some(theirs.clone().into()));
+
+        withdraw(&client, |it| it == token, "a test").await.unwrap();
+        let second = first(&client).await;
+        assert_eq!(shown(), Some(json!(ours)));
+        fail(&client, &second, "a test").await.unwrap();
+        assert_eq!(next(&client).await.unwrap(), StoredRequest::Absent);
+        assert_eq!(shown(), None);
+    }
+
+    #[tokio::test]
+    async fn the_queue_and_the_ended_records_are_bounded() {
+        let (client, _) = qdrant().await;
+        for _ in 0..2 {
+            for _ in 0..MOST_QUEUED {
+                submit(&client).await.unwrap();
+            }
+            let refused = submit(&client).await.unwrap_err();
+            assert!(matches!(refused, RequestError::QueueIsFull), "{refused}");
+            withdraw(&client, |_| true, "a test").await.unwrap();
+        }
+        let kept = operation_records::read_all(&client).await.unwrap();
+        assert_eq!(kept.len(), MOST_KEPT);
+    }
+
+    #[tokio::test]
+    async fn a_newer_or_invalid_request_is_reported_and_not_replaced() {
+        let (mut more, mut zero) = (released("word"), released("word"));
+        (more["urgent"], zero["format"]) = (json!(true), json!(0));
         for (value, expected) in [
-            (newer, "format 2"),
+            (json!({"format": 2, "who": "knows"}), "format 2"),
             (more, "urgent"),
             (zero, "format 0"),
             (json!("yes"), "no format"),
             (json!({}), "no format"),
         ] {
-            let StoredRequest::Invalid(why) = parsed(value.clone()) else {
+            let (client, keys) = qdrant().await;
+            (keys.lock().unwrap()).insert(RELEASED_KEY.name.into(), value.clone());
+            let StoredRequest::Invalid(why) = next(&client).await.unwrap() else {
                 panic!("{value} was accepted");
             };
-            assert!(why.contains(expected) && why.contains(KEY.name), "{why}");
-            let at = request().requested_at;
-            let refused = may_replace(parsed(value), at).unwrap_err();
+            assert!(
+                why.contains(expected) && why.contains(RELEASED_KEY.name),
+                "{why}"
+            );
+            let refused = submit(&client).await.unwrap_err();
             assert_eq!(refused.http_status(), StatusCode::CONFLICT);
+            assert_eq!(keys.lock().unwrap()[RELEASED_KEY.name], value);
         }
-    }
-
-    #[test]
-    fn pending_request_blocks_others_for_15_minutes() {
-        let at = request().requested_at;
-        let stored = || StoredRequest::Pending(request());
-        let later = |seconds| at.plus(Duration::from_secs(seconds));
-        for now in [at, later(899), at.minus(Duration::from_secs(899))] {
-            let refused = may_replace(stored(), now).unwrap_err();
-            assert_eq!(refused.http_status(), StatusCode::CONFLICT);
-            let message = refused.to_string();
-            for part in ["on call", "collection notes", "2026-02-28T09:20:07Z"] {
-                assert!(message.contains(part), "{message}");
-            }
-        }
-        for now in [later(900), at.minus(Duration::from_secs(900))] {
-            assert!(may_replace(stored(), now).is_ok());
-        }
-        assert!(may_replace(StoredRequest::Absent, at).is_ok());
     }
 }

@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use axum::http::{Method, StatusCode};
-use planner::records::{
-    CollectionProgress, JobCollectionState, RestoreJob, RestoreJobState, RestoreProgress,
-};
+use planner::records::{CollectionProgress, Operation, OperationPhase, RestoreProgress};
 
 use super::control_port::{
     ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, has_status, parse_json_response,
@@ -84,20 +82,22 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
 
 /// Returns whether the report has this restore's record, and the status according to the report.
 fn status_of(report: &RestoreReport, taken: &AcceptedRequest) -> (bool, Status) {
-    match (
-        taken,
-        &report.records.latest_manual_restore,
-        &report.records.disaster_recovery,
-    ) {
-        (AcceptedRequest::ManualRestore(ours), Some(job), _) if job.token == ours.token => {
-            (true, job_status(job))
+    match (taken, &report.records.disaster_recovery) {
+        (AcceptedRequest::ManualRestore(ours), _) => {
+            // An earlier release reports only the latest job.
+            let latest = report.records.latest_manual_restore.as_ref();
+            let mut all = (report.operations.iter().cloned()).chain(latest.map(Operation::from));
+            match all.find(|it| it.id == ours.token) {
+                Some(operation) => (true, operation_status(operation)),
+                None => (false, missing()),
+            }
         }
-        (AcceptedRequest::OperatorDecision(decision), _, Some(record)) => (
+        (AcceptedRequest::OperatorDecision(decision), Some(record)) => (
             // A backup that is chosen before a cluster forms is restored by a later generation.
             record.generation.number >= decision.generation.number,
             recovery_status(record),
         ),
-        _ => (false, missing()),
+        (AcceptedRequest::OperatorDecision(_), None) => (false, missing()),
     }
 }
 
@@ -106,22 +106,13 @@ fn missing() -> Status {
     (String::new(), Some(Err(gone)))
 }
 
-fn job_status(job: &RestoreJob) -> Status {
-    let done = job
-        .collections
-        .values()
-        .filter(|piece| matches!(piece.state, JobCollectionState::Done { .. }))
-        .count();
-    let line = format!(
-        "{done} of {} collections are restored",
-        job.collections.len()
-    );
-    match &job.state {
-        RestoreJobState::Running | RestoreJobState::AssigningAliases => (line, None),
-        RestoreJobState::RollingBack(why) => (format!("Rolling back the restore: {why}"), None),
-        RestoreJobState::Finished => (line, Some(Ok(()))),
-        RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),
-    }
+fn operation_status(operation: Operation) -> Status {
+    let result = match operation.phase {
+        OperationPhase::Waiting | OperationPhase::Running => None,
+        OperationPhase::Finished => Some(Ok(())),
+        OperationPhase::Failed => Some(Err(anyhow!("{}", operation.outcome))),
+    };
+    (operation.outcome, result)
 }
 
 fn recovery_status(record: &RestoreProgress) -> Status {

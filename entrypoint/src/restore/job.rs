@@ -21,6 +21,9 @@ use crate::events;
 
 impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
+        if let Some(ended) = restore.recorded_end().await? {
+            return restore.write_record(&ended).await;
+        }
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
             JobStep::Fold(until) => restore.fold_until(until).await,

@@ -10,6 +10,7 @@
 //! | [`stored_choice`] | adopts the backup that an operator chose before the cluster formed |
 //! | [`job`] | the steps of a manual restore |
 //! | [`job_names`] | its steps that delete replaced collections and assign aliases |
+//! | [`job_end`] | the record of how it has ended |
 //! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
@@ -40,6 +41,7 @@ mod driver;
 mod fold;
 mod foreign_data;
 mod job;
+mod job_end;
 mod job_names;
 mod job_source;
 mod load_replicas;
@@ -63,7 +65,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use planner::operations::Work;
-use planner::records::RESTORE_JOB_METADATA_KEY;
+use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 use tokio::time::Instant;
@@ -172,15 +174,12 @@ impl Restorer {
                     Err(why) => return Err(why),
                 };
                 let job = metadata::MANUAL_RESTORE_JOB.parse(baseline.value.clone())?;
-                let job = job
-                    .filter(|job| !job.has_ended())
-                    .map(|job| (baseline, job));
-                self.job_running = job.is_some();
-                if job.is_none() {
-                    self.idle.record_no_operator_request();
+                self.job_running = job.as_ref().is_some_and(|job| !job.has_ended());
+                if !self.job_running {
+                    self.rest_after(job).await;
                     return Ok(Step::Idle);
                 }
-                job
+                job.map(|job| (baseline, job))
             }
         };
         let work = job
@@ -212,6 +211,19 @@ impl Restorer {
             },
         }
         Ok(Step::Progressed)
+    }
+
+    /// Stops polling until the next commit, once the end of the latest job is recorded.
+    async fn rest_after(&mut self, job: Option<RestoreJob>) {
+        let recorded = match job {
+            Some(job) => job_end::record(&self.context.client, &job).await,
+            None => Ok(()),
+        };
+        match recorded {
+            Ok(()) => self.idle.record_no_operator_request(),
+            // The job's own key still shows its end, and the next request records it before it replaces that.
+            Err(why) => tracing::debug!("Cannot record the end of the restore yet: {why}"),
+        }
     }
 
     /// Clears the restore's activity text and alarm from the task's status.

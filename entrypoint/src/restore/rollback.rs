@@ -19,7 +19,7 @@ impl Restore<'_, RestoreJob> {
 
     /// Deletes the job's collections. Then turns to the undo backup if that has what the job has deleted, or ends the job.
     pub(super) async fn roll_back(&self, names: &[CollectionName], why: &str) -> StepResult<()> {
-        self.withdraw_undo_backup().await?;
+        self.withdraw_undo_backup(why).await?;
         let mut deleted = Vec::new();
         for name in names {
             let old = self.record.gives_up_its_name_for(name);

@@ -5,16 +5,16 @@ use planner::backup::create::resume::MAX_BACKUP_DURATION;
 use planner::backup::folder::RecordRead;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::{RestoreJob, UndoBackup};
+use planner::records::{Operation, RestoreJob, UndoBackup};
 use planner::restore::undo;
 use tokio::time::Instant;
 
 use super::STALL_TIMEOUT;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
-use crate::backup::inventory::backup_for_request;
 use crate::backup::{now, request};
 use crate::events;
+use crate::runtime::operation_records;
 
 /// The result of one attempt: a backup that has all collections, or the reason why there is none.
 type Attempt = Result<BackupId, String>;
@@ -40,14 +40,15 @@ impl Restore<'_, RestoreJob> {
         .await
     }
 
-    /// Withdraws the request for an undo backup that has not started, when the job is rolled back.
-    pub(super) async fn withdraw_undo_backup(&self) -> StepResult<()> {
+    /// Withdraws the request for an undo backup that has not started.
+    pub(super) async fn withdraw_undo_backup(&self, why: &str) -> StepResult<()> {
         let job = &self.record;
         if job.undo_backup != Some(UndoBackup::Pending) {
             return Ok(());
         }
-        let removed = request::remove(&self.context.client, |it| undo::is_request_of(job, it));
-        removed.await.map_err(|error| transient(&error))
+        let client = &self.context.client;
+        let withdrawn = request::withdraw(client, |it| undo::is_request_of(job, it), why);
+        withdrawn.await.map_err(|error| transient(&error))
     }
 
     async fn record_undo_backup(
@@ -71,11 +72,11 @@ impl Restore<'_, RestoreJob> {
         Ok(())
     }
 
-    /// Requests a backup unless this attempt already has one, and waits until it ends.
+    /// Requests a backup unless this attempt already has its record, and waits until that ends.
     async fn back_up(&self, names: &[CollectionName], attempt: u32) -> StepResult<Attempt> {
         let (context, began) = (self.context, Instant::now());
-        let store = context.source_stores.own_store();
-        let mut backup = None;
+        let now = now().context("system time is out of range")?;
+        let wanted = Operation::from(undo::backup_request(&self.record, names, attempt, now));
         // The scheduler may have to finish another backup first.
         while began.elapsed() < 2 * MAX_BACKUP_DURATION {
             self.ensure_same_term_and_record().await?;
@@ -86,39 +87,47 @@ impl Restore<'_, RestoreJob> {
                 .backups
                 .wait_reason
                 .clone();
-            // Clients cannot write meanwhile, so do not queue behind a long backup.
-            if self.record.keeps_names && backup.is_none() && began.elapsed() > STALL_TIMEOUT {
-                return Ok(Err(format!("the backup did not start in time ({waits})")));
+            let record = operation_records::read(&context.client, &wanted.id).await;
+            match record.map_err(|error| transient(&error))? {
+                None => {
+                    let queued = operation_records::write(&context.client, wanted.clone()).await;
+                    queued.map_err(|error| transient(&error))?;
+                }
+                Some(record) if record.has_ended() => return self.attempt(record, names).await,
+                // Clients cannot write meanwhile, so do not queue behind a long backup.
+                Some(Operation { backup: None, .. })
+                    if self.record.keeps_names && began.elapsed() > STALL_TIMEOUT =>
+                {
+                    let why = format!("the backup did not start in time ({waits})");
+                    self.withdraw_undo_backup(&why).await?;
+                    return Ok(Err(why));
+                }
+                Some(_) => {}
             }
             let activity = format!("Backing up the collections to replace; {waits}");
             context.publish_activity(activity.trim_end_matches("; "));
-            if backup.is_none() {
-                let now = now().context("system time is out of range")?;
-                let wanted = undo::backup_request(&self.record, names, attempt, now);
-                let token = &wanted.requester.request_token;
-                backup = backup_for_request(store, token, self.record.requested_at).await?;
-                if backup.is_none() {
-                    let queued =
-                        request::submit_when_free(&context.client, wanted, &context.turn()).await;
-                    queued.map_err(|error| transient(&error))?;
-                }
-            }
-            if let Some(backup) = backup {
-                if let Some(why) = store.deletion_reason(backup).await? {
-                    return Ok(Err(format!("backup {backup} was abandoned: {why}")));
-                }
-                match store.read_manifest(backup).await {
-                    RecordRead::Valid(manifest) => {
-                        let checked = undo::check_backup(&manifest, names);
-                        return Ok(checked.map(|()| backup).map_err(String::from));
-                    }
-                    RecordRead::Invalid(why) => return Ok(Err(why.to_string())),
-                    RecordRead::Unreadable(why) => return Err(StepError::Transient(why)),
-                    RecordRead::Absent => {}
-                }
-            }
             context.wait_for_next_reconcile().await?;
         }
         Ok(Err("the backup did not finish in time".to_owned()))
+    }
+
+    /// A backup that has failed for another collection is good enough.
+    async fn attempt(&self, ended: Operation, names: &[CollectionName]) -> StepResult<Attempt> {
+        let store = self.context.source_stores.own_store();
+        let Some(backup) = ended.backup else {
+            return Ok(Err(ended.outcome));
+        };
+        if let Some(why) = store.deletion_reason(backup).await? {
+            return Ok(Err(format!("backup {backup} was abandoned: {why}")));
+        }
+        match store.read_manifest(backup).await {
+            RecordRead::Valid(manifest) => {
+                let checked = undo::check_backup(&manifest, names);
+                Ok(checked.map(|()| backup).map_err(String::from))
+            }
+            RecordRead::Invalid(why) => Ok(Err(why.to_string())),
+            RecordRead::Unreadable(why) => Err(StepError::Transient(why)),
+            RecordRead::Absent => Ok(Err(format!("backup {backup} has no manifest"))),
+        }
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod due;
 pub(crate) mod leader;
+pub(crate) mod operation_records;
 pub(crate) mod operations;
 pub(crate) mod pause;
 pub(crate) mod signals;

@@ -2,17 +2,17 @@
 
 use anyhow::{Context, Result, ensure};
 use planner::backup::folder::RecordRead;
+use planner::ids::Token;
 use planner::records::backup::BackupManifest;
-use planner::records::{RestoreJob, RestoreJobState};
-use tokio::time::{sleep, timeout};
+use planner::records::{self, RestoreJob, RestoreJobState};
 
-use super::case::{COPY, Case, HANG, OUTAGE, Operation, SECOND_COPY};
-use super::cluster::{Cluster, LONGEST_WAIT};
+use super::case::{COPY, Case, Fault, HANG, OUTAGE, Operation, SECOND_COPY};
+use super::cluster::Cluster;
 use super::data::Version::{self, BackedUp, Live, Restored};
 use super::data::{ALIAS, NOTES, OTHER};
 use super::reconcile;
 use crate::backup::check_files::check;
-use crate::backup::inventory::backup_for_request;
+use crate::backup::inventory::state_of_backup;
 use crate::backup::request::BackupRequestRecord;
 
 /// What operators were told.
@@ -53,28 +53,32 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
         case.told.lock().unwrap().clone(),
         cluster.network.jobs.lock().unwrap().clone(),
     );
+    let records = Cluster::operations(cluster.leader().context("there is no leader")?);
+    let end_of = |id: &Token| {
+        let record = records.iter().find(|it| it.id == *id && it.has_ended());
+        record.context("an accepted request has no recorded end")
+    };
     for accepted in &told.restores {
-        let last = written.iter().rfind(|it| it.token == accepted.token);
+        let phase = end_of(&accepted.token)?.phase;
+        let own = written.iter().filter(|it| it.token == accepted.token);
+        let mut ends = own.filter(|it| it.has_ended());
         ensure!(
-            last.is_some_and(RestoreJob::has_ended),
-            "an accepted restore has not ended"
+            ends.all(|job| records::Operation::from(job).phase == phase),
+            "a restore has also ended otherwise than its record says"
         );
     }
     for accepted in &told.backups {
-        let store = &cluster.tasks[0].store;
-        let backup = backup_for_request(store, &accepted.token, accepted.requested_at).await?;
-        let backup = backup.context("an accepted backup has not begun")?;
-        // After a change of leader, the cluster looks idle until the new leader has adopted the plan.
-        let ends = async {
-            while !matches!(store.read_manifest(backup).await, RecordRead::Valid(_))
-                && store.deletion_reason(backup).await?.is_none()
-            {
-                sleep(reconcile::INTERVAL).await;
-            }
-            anyhow::Ok(())
-        };
-        let ended = timeout(LONGEST_WAIT, ends).await;
-        ended.ok().context("an accepted backup has not ended")??;
+        let record = end_of(&accepted.token)?;
+        let backup = record.backup.context("an accepted backup has not begun")?;
+        let (phase, outcome) = state_of_backup(&cluster.tasks[0].store, backup).await;
+        ensure!(
+            phase == record.phase,
+            "a backup is recorded as {:?}, but: {outcome}",
+            record.phase
+        );
+    }
+    if let (Operation::Backup, Some((Fault::SecondBackup, _))) = (case.operation, case.fault) {
+        ensure!(told.backups.len() == 2, "a second backup is refused");
     }
     // A request whose answer was lost may have been carried out, so the record counts and not the answer.
     let has_finished = |is_second: bool| {

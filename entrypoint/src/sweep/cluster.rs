@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use axum::http::{Method, Request};
 use planner::ids::{GenerationId, PeerId};
 use planner::records::{
-    CLUSTER_IDENTITY_KEY, DataLabel, RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY, RestoreJob,
+    CLUSTER_IDENTITY_KEY, DataLabel, OPERATION_KEY_PREFIX, Operation, RESTORE_JOB_METADATA_KEY,
+    RESTORE_PROGRESS_KEY, RestoreJob,
 };
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::NodeClosedToClients;
@@ -28,7 +30,7 @@ const TASKS: [u8; 3] = [1, 2, 3];
 /// When a load balancer gives up.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than any timeout that a single fault can run into.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(400);
+const LONGEST_WAIT: Duration = Duration::from_secs(400);
 const FINAL_BACKUP_TIME: Duration = Duration::from_secs(30);
 
 pub(super) struct Cluster {
@@ -140,18 +142,31 @@ impl Cluster {
         Some(serde_json::from_value(job).unwrap())
     }
 
+    pub(super) fn operations(task: &Task) -> Vec<Operation> {
+        let all = task.qdrant.metadata_under(OPERATION_KEY_PREFIX);
+        serde_json::from_value(all.into()).unwrap()
+    }
+
     pub(super) fn is_backing_up(&self) -> bool {
         self.tasks.iter().any(|task| {
             task.qdrant.metadata("entrypoint.take").is_some()
+                || !Self::operations(task).iter().all(Operation::has_ended)
                 || task.state.borrow().status.backups.running.is_some()
                 || task.state.borrow().signals.backup.postpones_optional_moves
         })
     }
 
     fn is_idle(&self) -> bool {
-        let is_restoring =
-            |task| self.is_recovering(task) || Self::job(task).is_some_and(|job| !job.has_ended());
-        self.leader().is_some() && !self.is_backing_up() && !self.tasks.iter().any(is_restoring)
+        let is_restoring = |task| {
+            let is_recorded =
+                |job: &RestoreJob| Self::operations(task).iter().any(|it| it.id == job.token);
+            self.is_recovering(task)
+                || Self::job(task).is_some_and(|job| !job.has_ended() || !is_recorded(&job))
+        };
+        self.leader().is_some()
+            && self.network.late_requests.load(Ordering::Relaxed) == 0
+            && !self.is_backing_up()
+            && !self.tasks.iter().any(is_restoring)
     }
 
     /// Waits until no operation runs or is queued.

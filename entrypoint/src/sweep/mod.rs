@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use planner::records::RESTORE_JOB_METADATA_KEY;
 use planner::records::backup::ids::BackupId;
 use tempfile::TempDir;
 
@@ -108,7 +109,7 @@ fn cases(operation: Operation, calls: &[Call]) -> Vec<(Fault, &Call)> {
 }
 
 /// Whether the call records the operation's request, or changes what a live name means.
-fn is_decisive(operation: Operation, call: &Call) -> bool {
+fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
     let is_request = call.changes_before == 1;
     let changes_a_name = [
         " DELETE /collections/notes",
@@ -122,6 +123,10 @@ fn is_decisive(operation: Operation, call: &Call) -> bool {
             Operation::Backup => is_request,
             Operation::KeepName => is_request || changes_a_name,
             Operation::Replace => changes_a_name,
+            // The late write of a job would close the name again.
+            Operation::RestoreDeleted => {
+                fault == Fault::HangLeader && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
+            }
             _ => false,
         }
 }
@@ -138,7 +143,7 @@ fn sweep(operation: Operation) {
         let name = format!("{fault:?} at {call}");
         let is_selected = match &filter {
             Some(text) => name.contains(text),
-            None => nth % STRIDE == 0 || is_decisive(operation, call),
+            None => nth % STRIDE == 0 || is_decisive(operation, fault, call),
         };
         if is_selected {
             count += 1;

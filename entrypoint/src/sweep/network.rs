@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use axum::extract::ConnectInfo;
 use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures::future::{BoxFuture, pending};
-use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
+use planner::records::{OPERATION_KEY_PREFIX, RESTORE_JOB_METADATA_KEY, RestoreJob};
 use qdrant_api::wire::{self, Wire};
 use tokio::sync::watch;
 
@@ -40,6 +41,8 @@ pub(super) struct Network {
     pub script: Arc<Script>,
     /// The task whose Qdrant is frozen. It answers its requests when it thaws.
     pub hung: watch::Sender<Option<u8>>,
+    /// The number of requests that a frozen Qdrant has received and not answered yet.
+    pub late_requests: AtomicUsize,
     /// Every record of a manual restore that was written.
     pub jobs: Mutex<Vec<RestoreJob>>,
     servers: Mutex<BTreeMap<(u8, u16), Router>>,
@@ -71,13 +74,6 @@ impl Network {
         *self.hung.borrow() == Some(task)
     }
 
-    async fn wait_while_hung(&self, task: u8) {
-        if self.is_hung(task) {
-            let mut hung = self.hung.subscribe();
-            hung.wait_for(|it| *it != Some(task)).await.unwrap();
-        }
-    }
-
     async fn send(
         self: Arc<Self>,
         from: Sender,
@@ -96,6 +92,11 @@ impl Network {
         };
         let effect = caller.and_then(|caller| {
             let (method, path) = (request.method(), request.uri().path());
+            // The id of an operation is random.
+            let path = match path.split_once(OPERATION_KEY_PREFIX) {
+                Some((keys, _)) => &format!("{keys}{OPERATION_KEY_PREFIX}ID"),
+                None => path,
+            };
             let text = format!("{caller} to {}:{} {method} {path}", to.0, to.1);
             self.script.on_call(text, is_change(&request))
         });
@@ -113,14 +114,19 @@ impl Network {
         (effect != Some(Effect::LoseAnswer)).then_some(response)
     }
 
-    async fn deliver(
-        self: Arc<Self>,
-        to: (u8, u16),
-        mut request: Request<Bytes>,
-    ) -> Response<Bytes> {
-        if to.1 != CONTROL {
-            self.wait_while_hung(to.0).await;
+    async fn deliver(self: Arc<Self>, to: (u8, u16), request: Request<Bytes>) -> Response<Bytes> {
+        if to.1 == CONTROL || !self.is_hung(to.0) {
+            return self.answer(to, request).await;
         }
+        self.late_requests.fetch_add(1, Ordering::Relaxed);
+        let mut hung = self.hung.subscribe();
+        hung.wait_for(|it| *it != Some(to.0)).await.unwrap();
+        let response = self.answer(to, request).await;
+        self.late_requests.fetch_sub(1, Ordering::Relaxed);
+        response
+    }
+
+    async fn answer(&self, to: (u8, u16), mut request: Request<Bytes>) -> Response<Bytes> {
         let Some(server) = self.servers.lock().unwrap().get(&to).cloned() else {
             return unavailable();
         };

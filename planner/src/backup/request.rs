@@ -2,25 +2,26 @@
 //!
 //! A request results in exactly one backup, however many controllers see it. The request's token is stored in the plan,
 //! and the backup ID is derived from the request and the existing backups, so two controllers that plan concurrently
-//! plan the same backup. Scheduled backups take priority: a manual backup waits for one that is due. Its ID is later
-//! than all existing IDs, because IDs must sort in the order in which the backups were taken.
+//! plan the same backup. Requests queue, and are decided only while no backup runs or is due. A manual backup's ID is
+//! later than all existing IDs, because IDs must sort in the order in which the backups were taken.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 
 use derive_more::Display;
 
-use crate::backup::schedule::{self, HoldReason, Interval};
+use crate::backup::schedule::{HoldReason, Interval};
 use crate::ids::Token;
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupScope, Requester};
+use crate::records::{FORMAT, Operation, OperationKind, OperationPhase};
 use crate::time::Utc;
 
 /// A backup request older than this is dropped, because the requester is unlikely to be waiting anymore.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
-/// A new backup request cannot replace a pending one that is younger than this. Only one request can be pending.
-pub const BLOCKS_OTHER_REQUESTS_FOR: Duration = Duration::from_secs(15 * 60);
+/// A full queue refuses an operator's request, but not that of a restore.
+pub const MOST_QUEUED: usize = 20;
 
 /// A request for a manual backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,52 @@ pub struct BackupRequest {
     pub requested_at: Utc,
 }
 
+impl From<BackupRequest> for Operation {
+    fn from(request: BackupRequest) -> Self {
+        Self {
+            format: FORMAT,
+            id: request.requester.request_token,
+            kind: OperationKind::Backup(request.scope),
+            requested_by: request.requester.name,
+            requested_at: request.requested_at,
+            phase: OperationPhase::Waiting,
+            ended_at: None,
+            backup: None,
+            outcome: "Waiting for the backup to start".to_owned(),
+        }
+    }
+}
+
+/// The requests whose backups have not ended, each with its phase. One that has begun comes first, and then an undo
+/// backup, because its restore may have closed collections to clients.
+pub fn queue(operations: Vec<Operation>) -> Vec<(BackupRequest, OperationPhase)> {
+    let request = |operation: Operation| {
+        let OperationKind::Backup(scope) = operation.kind else {
+            return None;
+        };
+        let request = BackupRequest {
+            requester: Requester {
+                request_token: operation.id,
+                name: operation.requested_by,
+            },
+            scope,
+            requested_at: operation.requested_at,
+        };
+        Some((request, operation.phase))
+    };
+    let open = operations.into_iter().filter(|it| !it.has_ended());
+    let mut queue: Vec<_> = open.filter_map(request).collect();
+    queue.sort_by_key(|(request, phase)| {
+        (
+            *phase == OperationPhase::Waiting,
+            !request.requester.is_restore(),
+            request.requested_at,
+            request.requester.request_token.clone(),
+        )
+    });
+    queue
+}
+
 /// The state that the controller uses to decide how to handle a backup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestDecisionInput {
@@ -41,10 +88,6 @@ pub struct RequestDecisionInput {
     pub interval: Interval,
     /// The backups in the store.
     pub backups: Observed<StoredBackups>,
-    /// The running backup, with the token of its request if it is a manual backup.
-    pub running_backup: Option<(BackupId, Option<Token>)>,
-    /// Whether a scheduled backup is due, or `None` if the schedule was not checked.
-    pub schedule_verdict: Option<schedule::ScheduleVerdict>,
     pub hold_reason: Option<HoldReason>,
 }
 
@@ -63,19 +106,14 @@ pub enum RequestDecision {
     /// Plan the backup with this ID now.
     StartBackup(BackupId),
     KeepPending(RequestWaitReason),
-    /// Remove the request: its backup has already been started.
+    /// The request ends as this backup does.
     AlreadyStarted(BackupId),
-    /// Remove the request without taking a backup.
+    /// The request fails without a backup.
     Dropped(RequestDropReason),
 }
 
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RequestWaitReason {
-    #[display("backup {_0} is in progress")]
-    BackupRunning(BackupId),
-    /// A scheduled backup is due, or the schedule has not been checked.
-    #[display("the scheduled backup runs first")]
-    ScheduledBackupFirst,
     /// The backups in the store could not be read. Holds the error message.
     #[display("cannot read the backups in the store: {_0}")]
     BackupsUnreadable(String),
@@ -101,20 +139,15 @@ pub enum RequestDropReason {
     },
 }
 
-/// The age of a request. If a wrong clock dated the request in the future, returns the absolute difference, so that it
-/// does not block new requests forever.
+/// The age of a request. If a wrong clock dated the request in the future, returns the absolute difference, so that no
+/// wait for it lasts forever.
 pub fn age(at: Utc, now: Utc) -> Duration {
     now.since(at).max(at.since(now))
 }
 
-/// Decides whether a backup request starts a backup now, stays pending or is removed.
+/// Decides whether a backup request starts a backup now, stays pending or ends.
 pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> RequestDecision {
     let token = &request.requester.request_token;
-    if let Some((backup, Some(made_for))) = &input.running_backup
-        && made_for == token
-    {
-        return RequestDecision::AlreadyStarted(*backup);
-    }
     let backups = input.backups.known();
     if let Some(backup) = backups.and_then(|backups| backups.by_request_token.get(token)) {
         return RequestDecision::AlreadyStarted(*backup);
@@ -127,9 +160,6 @@ pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> 
     if by > EXPIRES_AFTER {
         return RequestDecision::Dropped(RequestDropReason::DatedInFuture { by });
     }
-    if let Some((backup, _)) = input.running_backup {
-        return RequestDecision::KeepPending(RequestWaitReason::BackupRunning(backup));
-    }
     if let Some(hold) = input.hold_reason {
         return RequestDecision::KeepPending(RequestWaitReason::BackupsOnHold(hold));
     }
@@ -139,13 +169,6 @@ pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> 
             return RequestDecision::KeepPending(RequestWaitReason::BackupsUnreadable(why.clone()));
         }
     };
-    // A due scheduled backup runs first, because its ID is earlier than any ID that a manual backup could get now.
-    if matches!(
-        input.schedule_verdict,
-        None | Some(schedule::ScheduleVerdict::Due(_))
-    ) {
-        return RequestDecision::KeepPending(RequestWaitReason::ScheduledBackupFirst);
-    }
     let backup = requested_backup_id(request.requested_at, backups.latest_used_id, input.interval);
     match backup.time() > input.now {
         true => RequestDecision::KeepPending(RequestWaitReason::BackupIdInFuture(backup)),

@@ -10,7 +10,10 @@ use crate::cluster::view::ClusterView;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
-use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState, UndoBackup};
+use crate::records::{
+    JobCollectionState, NameTakeover, Operation, OperationPhase, RestoreJob, RestoreJobState,
+    UndoBackup,
+};
 use crate::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
 };
@@ -112,6 +115,16 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
         }
     }
     job
+}
+
+/// Returns the job as it has ended, if the late write of a deposed leader has taken it back to an earlier step.
+pub fn with_recorded_end(job: &RestoreJob, record: &Operation) -> Option<RestoreJob> {
+    let state = match record.phase {
+        OperationPhase::Finished => RestoreJobState::Finished,
+        OperationPhase::Failed => RestoreJobState::Failed(record.outcome.clone()),
+        OperationPhase::Waiting | OperationPhase::Running => return None,
+    };
+    (record.id == job.token && !job.has_ended()).then(|| with_job_state(job, state))
 }
 
 /// Returns the restore job after its backup was found corrupt. The job is rolled back after [`MAX_CORRUPT_BACKUP_ATTEMPTS`] failures.

@@ -7,9 +7,7 @@ use planner::backup::request::{
     BackupRequest, RequestDecision, RequestDecisionInput, RequestDropReason, RequestWaitReason,
     StoredBackups, age, decide_request,
 };
-use planner::backup::schedule::{
-    self, BackupSchedule, HoldReason, Interval, NotDueReason, ScheduledBackups,
-};
+use planner::backup::schedule::{self, BackupSchedule, HoldReason, Interval, ScheduledBackups};
 use planner::observed::Observed;
 use planner::records::backup::read::read;
 use planner::records::backup::refusal::RecordFault;
@@ -39,11 +37,6 @@ fn quiet(now: &str) -> RequestDecisionInput {
         now: at(now),
         interval: Interval::default(),
         backups: known(Some(SLOT), &[]),
-        running_backup: None,
-        schedule_verdict: Some(schedule::ScheduleVerdict::NotDue {
-            until: at("2026-02-28T09:30:00Z"),
-            why: NotDueReason::AlreadyStarted,
-        }),
         hold_reason: None,
     }
 }
@@ -106,27 +99,19 @@ fn a_request_that_has_its_backup_never_gets_another() {
         &[("other", SLOT), ("word", "20260228T092007Z")],
     );
     assert_eq!(decide_request(&request(), &input), taken);
-    // The request still maps to its backup after it has expired, or while the store is unreadable.
+    // The request still maps to its backup after it has expired.
     input.now = at("2026-02-28T11:20:09Z");
-    assert_eq!(decide_request(&request(), &input), taken);
-    input.backups = Observed::Unknown("the volume".to_owned());
-    input.running_backup = Some((backup_id("20260228T092007Z"), Some("word".into())));
     assert_eq!(decide_request(&request(), &input), taken);
 }
 
 #[test]
-fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
+fn request_waits_for_a_hold_or_an_unreadable_store() {
     let base = quiet("2026-02-28T09:20:09Z");
     let decide_with = |change: &dyn Fn(&mut RequestDecisionInput)| {
         let mut input = base.clone();
         change(&mut input);
         decide_request(&request(), &input)
     };
-    let other = backup_id("20260228T092001Z");
-    for token in [None, Some("other".into())] {
-        let decision = decide_with(&|input| input.running_backup = Some((other, token.clone())));
-        assert_eq!(decision, waits(RequestWaitReason::BackupRunning(other)));
-    }
     for hold in [HoldReason::PausedOrDisabled, HoldReason::NoCollections] {
         let decision = decide_with(&|input| input.hold_reason = Some(hold));
         assert_eq!(decision, waits(RequestWaitReason::BackupsOnHold(hold)));
@@ -136,10 +121,6 @@ fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
         decision,
         waits(RequestWaitReason::BackupsUnreadable("hangs".to_owned()))
     );
-    for clock in [None, Some(schedule::ScheduleVerdict::Due(backup_id(SLOT)))] {
-        let decision = decide_with(&|input| input.schedule_verdict = clock.clone());
-        assert_eq!(decision, waits(RequestWaitReason::ScheduledBackupFirst));
-    }
 }
 
 #[test]
@@ -157,7 +138,6 @@ fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     );
     // An expired request is dropped even if other conditions would make it wait.
     let mut busy = quiet("2026-02-28T10:20:08Z");
-    busy.running_backup = Some((backup_id(SLOT), None));
     busy.backups = Observed::Unknown("hangs".to_owned());
     busy.hold_reason = Some(HoldReason::PausedOrDisabled);
     assert_eq!(

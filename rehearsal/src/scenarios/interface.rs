@@ -126,7 +126,7 @@ impl Fields {
         };
         for key in serde_json::from_value::<Vec<String>>(result("/cluster/metadata/keys").await?)? {
             self.add(
-                &format!("metadata {key} "),
+                &format!("metadata {} ", masked(&key)),
                 &result(&format!("/cluster/metadata/keys/{key}")).await?,
             );
         }

@@ -33,6 +33,7 @@ mod rebalance_zones;
 mod records_swept;
 mod recoveries;
 mod released;
+mod released_operations;
 mod repairing;
 mod rescue;
 mod restore_beside;
@@ -187,6 +188,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &smoke_test::SCENARIO,
     &two_versions::SCENARIO,
     &released::SCENARIO,
+    &released_operations::SCENARIO,
     &interface::SCENARIO,
     &scale_to_zero::SCENARIO,
     &thousand::SCENARIO,

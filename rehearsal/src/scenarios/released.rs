@@ -53,7 +53,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-fn setup(setup: &mut Setup) {
+pub(super) fn setup(setup: &mut Setup) {
     super::rolling::setup(setup, 100, 117);
     setup.released = true;
     setup.longest = Duration::from_secs(900);
@@ -67,7 +67,7 @@ fn setup(setup: &mut Setup) {
 }
 
 /// Revision 1 of the task definition always runs the version under test.
-const THIS: u32 = 1;
+pub(super) const THIS: u32 = 1;
 /// The first release does not have this variable, and refuses to start with it.
 const FORMAT_VARIABLE: &str = "ENTRYPOINT_BACKUP_FORMAT";
 
@@ -216,7 +216,12 @@ async fn command(world: &World, names: Names, arguments: &[&str]) -> Result<Stri
     }
 }
 
-async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Result<(), Failure> {
+pub(super) async fn rolled(
+    world: &World,
+    points: &Points,
+    revision: u32,
+    what: &str,
+) -> Result<(), Failure> {
     let begun = world.rolls(what)?;
     world.ecs.roll_out(revision);
     world.rolled(begun, world.size()).await?;

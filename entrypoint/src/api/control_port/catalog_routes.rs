@@ -28,6 +28,7 @@ use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
 use crate::backup::request::{self, BackupRequestBody, BackupRequestRecord};
 use crate::events;
 use crate::log::error_chain;
+use crate::runtime::operation_records;
 
 const MAX_TOKEN_BYTES: usize = 64;
 
@@ -292,7 +293,7 @@ pub(super) async fn verify(
 #[utoipa::path(post, path = "/v1/backups", request_body = BackupRequestBody, responses(
     (status = 202, description = "The request is recorded", body = BackupRequestRecord),
     (status = 404, description = "The collection does not exist"),
-    (status = 409, description = "Backups are disabled or paused, there is no collection, or another request is pending"),
+    (status = 409, description = "Backups are disabled or paused, there is no collection, or the queue is full"),
     (status = 503, description = "The cluster metadata is unavailable"),
 ))]
 pub(super) async fn request_backup(
@@ -324,7 +325,7 @@ pub(super) async fn request_backup(
     }
 }
 
-/// Shows the backup request that has not started yet.
+/// Shows the first backup request that has not started yet.
 #[utoipa::path(get, path = "/v1/backups", responses(
     (status = 200, description = "The request, or null", body = Option<BackupRequestRecord>),
     (status = 409, description = "The stored request is invalid"),
@@ -373,15 +374,19 @@ pub(super) async fn request_progress(
     }
     let token = Token(token);
     // A follower may not have applied the request yet, so only the leader concludes that it was removed.
-    let is_removed = is_leader(&shared) && {
+    let is_not_queued = is_leader(&shared) && {
         let pending = shared.backups.backup_requests.read_pending().await;
         pending.is_ok_and(|pending| pending.is_none_or(|pending| pending.token != token))
     };
-    let mut progress = shared
-        .backups
-        .inventory
-        .request_progress(&token, at, is_removed)
-        .await;
+    let mut progress = match operation_records::read(&shared.qdrant, &token).await {
+        // The leader may be of an earlier release, which updates no record.
+        Ok(Some(record)) if record.has_ended() || is_leader(&shared) => record.into(),
+        read => {
+            let is_removed = is_not_queued && read.is_ok();
+            let inventory = &shared.backups.inventory;
+            inventory.request_progress(&token, at, is_removed).await
+        }
+    };
     progress.append_wait_reason(&shared.shared_state.borrow().status.backups.wait_reason);
     Ok(Json(progress))
 }

@@ -276,7 +276,7 @@ pub(super) async fn cancel(
     }
 }
 
-/// Shows disaster recovery and the latest manual restore.
+/// Shows disaster recovery, the latest manual restore, and the records of requested backups and restores.
 #[utoipa::path(get, path = "/v1/restores", operation_id = "restore_progress", params(ForwardQuery), responses(
     (status = 200, description = "The records and the progress", body = RestoreReport),
     (status = 409, description = "The restore record is invalid"),
@@ -292,8 +292,14 @@ pub(super) async fn progress(
     {
         return Json(report).into_response();
     }
-    let records = match shared.backups.restore_requests.progress().await {
-        Ok(records) => records,
+    let requests = &shared.backups.restore_requests;
+    let read = async {
+        let records = requests.progress().await?;
+        let operations = requests.operations(records.latest_manual_restore.as_ref());
+        Ok((operations.await?, records))
+    };
+    let (operations, records) = match read.await {
+        Ok(read) => read,
         Err(error) => return refused(&Membership::of(&shared), &error),
     };
     let recovering = records
@@ -313,6 +319,7 @@ pub(super) async fn progress(
         activity: restore.activity,
         bytes: bytes.map(|(done, total)| RestoredBytes { done, total }),
         from_leader: is_leader(&shared),
+        operations,
     })
     .into_response()
 }

@@ -20,7 +20,7 @@ use crate::platform::discovery;
 use crate::runtime::status::Status;
 use crate::store::DirectoryStore;
 use planner::observed::Observed;
-use planner::records::{NodeReport, NodeState as TaskState};
+use planner::records::{NodeReport, NodeState as TaskState, OPERATION_KEY_PREFIX};
 
 pub(crate) fn shared_status() -> SharedState {
     let address = [127, 0, 0, 1].into();
@@ -406,10 +406,15 @@ pub(crate) fn leader() -> Value {
     })
 }
 
-/// A mock Qdrant with cluster metadata and one collection, `notes`.
-pub(crate) async fn qdrant() -> (Client, Keys) {
-    let keys = Keys::default();
-    let result = |value: Value| Json(json!({"result": value, "status": "ok", "time": 0.0}));
+pub(crate) fn result(value: Value) -> Json<Value> {
+    Json(json!({"result": value, "status": "ok", "time": 0.0}))
+}
+
+/// Serves a mock Qdrant: a single peer with these keys in its cluster metadata, and `routes`.
+pub(crate) async fn serve_qdrant(keys: Keys, routes: Router<Keys>) -> Client {
+    let list = |State(keys): State<Keys>| async move {
+        result(keys.lock().unwrap().keys().cloned().collect())
+    };
     let read = move |State(keys): State<Keys>, Path(key): Path<String>| async move {
         let value = keys.lock().unwrap().get(&key).cloned();
         result(value.unwrap_or_default())
@@ -422,27 +427,31 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
         keys.lock().unwrap().remove(&key);
         result(json!(true))
     };
-    let notes = move || async move { result(json!({"collections": [{"name": "notes"}]})) };
-    let telemetry = move || async move { result(json!({"collections": {"collections": []}})) };
-    let aliases = move || async move { result(json!({"aliases": []})) };
-    let router = Router::new()
-        .route("/collections", get_route(notes))
-        .route(
-            "/cluster",
-            get_route(move || async move { result(leader()) }),
-        )
-        .route("/telemetry", get_route(telemetry))
-        .route("/aliases", get_route(aliases))
+    let router = routes
+        .route("/cluster", get_route(|| async { result(leader()) }))
+        .route("/cluster/metadata/keys", get_route(list))
         .route(
             "/cluster/metadata/keys/{key}",
             get_route(read).put(write).delete(delete),
         )
-        .with_state(keys.clone());
+        .with_state(keys);
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
-    let client = Client::new(at, None, Duration::from_secs(5)).unwrap();
-    (client, keys)
+    Client::new(at, None, Duration::from_secs(5)).unwrap()
+}
+
+/// A mock Qdrant with one collection, `notes`.
+pub(crate) async fn qdrant() -> (Client, Keys) {
+    let notes = || async { result(json!({"collections": [{"name": "notes"}]})) };
+    let telemetry = || async { result(json!({"collections": {"collections": []}})) };
+    let aliases = || async { result(json!({"aliases": []})) };
+    let routes = Router::new()
+        .route("/collections", get_route(notes))
+        .route("/telemetry", get_route(telemetry))
+        .route("/aliases", get_route(aliases));
+    let keys = Keys::default();
+    (serve_qdrant(keys.clone(), routes).await, keys)
 }
 
 pub(super) async fn post(url: String, key: &str, body: &str) -> (u16, String) {
@@ -450,11 +459,17 @@ pub(super) async fn post(url: String, key: &str, body: &str) -> (u16, String) {
     sent(request.header("content-type", "application/json"), body).await
 }
 
+fn operations(keys: &Keys) -> usize {
+    let keys = keys.lock().unwrap();
+    let is_operation = |key: &&String| key.starts_with(OPERATION_KEY_PREFIX);
+    keys.keys().filter(is_operation).count()
+}
+
 const ALL: &str = r#"{"owner":"on call"}"#;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
+async fn a_backup_request_is_recorded_and_a_second_one_queues() {
     let (client, keys) = qdrant().await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
     let (base, _board) = serve_with(shared_status(), &["key"], TIMEOUT, client, &env).await;
@@ -476,20 +491,13 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
         assert_eq!(found, code, "{bad}: {text}");
         assert!(text.contains(expected), "{bad}: {text}");
     }
-    assert!(!keys.lock().unwrap().contains_key("entrypoint.take"));
+    assert_eq!(operations(&keys), 0);
     let one = r#"{"owner":"on call","collection":"notes"}"#;
     let (code, text) = post(url(), "key", one).await;
     assert_eq!(code, 202, "{text}");
-    let record: crate::backup::request::BackupRequestRecord = serde_json::from_str(&text).unwrap();
     assert_eq!(get(url(), header).await, (200, text));
-    let stored = keys.lock().unwrap().get("entrypoint.take").cloned();
-    assert_eq!(stored.unwrap(), serde_json::to_value(&record).unwrap());
-    let (code, text) = post(url(), "key", ALL).await;
-    assert_eq!(code, 409);
-    let since = record.requested_at.to_string();
-    for part in ["on call", "collection notes", &since] {
-        assert!(text.contains(part), "{text}");
-    }
+    assert_eq!(post(url(), "key", ALL).await.0, 202);
+    assert_eq!(operations(&keys), 2);
 }
 
 #[tokio::test]
@@ -507,10 +515,7 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
         assert_eq!(code, expected, "{text}");
         assert!(text.contains(says), "{text}");
-        assert_eq!(
-            keys.lock().unwrap().contains_key("entrypoint.take"),
-            code == 202
-        );
+        assert_eq!(operations(&keys), usize::from(code == 202));
     }
     let (client, keys) = qdrant().await;
     let until = jiff::Timestamp::now() + Duration::from_secs(60);

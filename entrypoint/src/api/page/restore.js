@@ -19,7 +19,8 @@ const deletionText = ({ name, points }) => [
 /** @param {Restores} restores */
 function acceptRestores(restores) {
   const now = Date.now();
-  if (now < ownRestore.trustedUntil && restores.job?.token !== ownRestore.token) return;
+  const known = [restores.job?.token, ...(restores.operations ?? []).map(({ id }) => id)];
+  if (now < ownRestore.trustedUntil && !known.includes(ownRestore.token)) return;
   if (restores.from_leader) leaderTrustedUntil = now + TRUST_MS;
   else if (now < leaderTrustedUntil) return;
   state.restores = restores;
@@ -38,8 +39,13 @@ function acceptRestores(restores) {
   for (const { id, kind, running } of operations) {
     if (!running || !['restore', 'recovery'].includes(kind) || current.some((operation) => operation?.id === id))
       continue;
-    const lines = ['The cluster no longer has the record of this restore. See the changes and events.'];
-    showOperation({ id, kind, tone: 'warn', title: 'Result unknown', lines });
+    const record = restores.operations?.find((operation) => `restore ${operation.id}` === id);
+    const lines = [
+      record?.outcome ?? 'The cluster no longer has the record of this restore. See the changes and events.',
+    ];
+    if (!record) showOperation({ id, kind, tone: 'warn', title: 'Result unknown', lines });
+    else if (record.phase === 'finished') showOperation({ id, kind, tone: 'ok', title: 'Restore finished', lines });
+    else showOperation({ id, kind, tone: 'bad', title: 'Restore failed', lines });
   }
 }
 

@@ -265,6 +265,7 @@ interface Restores {
   activity?: string;
   bytes?: ByteCount | null;
   from_leader?: boolean;
+  operations?: { id: string; phase: string; outcome: string }[];
 }
 
 interface Recovery {

@@ -8,18 +8,15 @@ mod list;
 mod request_progress;
 mod verification;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use planner::backup::prune::retention::RetentionSettings;
-use planner::ids::Token;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 pub(crate) use self::collections::{CollectionBackup, mark_drops};
 pub(crate) use self::details::BackupDetails;
 pub(crate) use self::list::{CatalogResponse, ListedBackup};
-pub(crate) use self::request_progress::{RequestProgress, RequestState, backup_for_request};
+pub(crate) use self::request_progress::{RequestProgress, RequestState, state_of_backup};
 pub(crate) use self::verification::{Verdict, VerificationStreamLine, Verified};
 use super::{BackupStore, retention_settings};
 use crate::config::Config;
@@ -32,8 +29,6 @@ pub(crate) struct Inventory {
     retention: Option<Arc<RetentionSettings>>,
     listing: Arc<Mutex<()>>,
     verifying: Arc<Mutex<()>>,
-    /// The requests that are neither pending nor have a backup, each with the time when that was first seen.
-    missing_requests: Arc<Mutex<VecDeque<(Token, Instant)>>>,
 }
 
 impl Inventory {
@@ -43,7 +38,6 @@ impl Inventory {
             retention: retention_settings(config).map(Arc::new),
             listing: Arc::default(),
             verifying: Arc::default(),
-            missing_requests: Arc::default(),
         }
     }
 

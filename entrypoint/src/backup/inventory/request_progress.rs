@@ -4,25 +4,23 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use planner::backup::folder::RecordRead;
+use planner::backup::request::age;
 use planner::ids::Token;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupPlan};
+use planner::records::{Operation, OperationPhase};
 use planner::time::Utc;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::Inventory;
-use crate::backup::BackupStore;
 use crate::backup::run::incomplete_collection_messages;
+use crate::backup::{BackupStore, now};
 
-/// How long a new backup plan may stay invisible due to NFS caching, after its backup request has been removed.
+/// How long the backup of a request without a record may stay invisible, due to NFS caching.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
-const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
-                               or `set.given_up` in the leader's log for the reason";
-
-/// The maximum number of missing requests that a task remembers.
-const MAX_MISSING: usize = 64;
+const REQUEST_UNKNOWN: &str = "the backup request has neither a record nor a backup; an earlier release logs the reason \
+                               as `set.request_dropped` or `set.given_up`";
 
 /// The response of `GET /v1/backup-requests/{token}`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -59,56 +57,74 @@ impl RequestProgress {
     }
 }
 
+impl From<OperationPhase> for RequestState {
+    fn from(phase: OperationPhase) -> Self {
+        match phase {
+            OperationPhase::Waiting => Self::Waiting,
+            OperationPhase::Running => Self::Running,
+            OperationPhase::Finished => Self::Finished,
+            OperationPhase::Failed => Self::Failed,
+        }
+    }
+}
+
+impl From<Operation> for RequestProgress {
+    fn from(record: Operation) -> Self {
+        Self {
+            state: record.phase.into(),
+            backup: record.backup,
+            status_message: record.outcome,
+        }
+    }
+}
+
 impl Inventory {
-    /// The progress of the request with this token and time. `is_removed` says that the request is no longer in the
-    /// cluster metadata. Read that before the call: a request is removed only after its backup's plan is stored.
+    /// The progress of a request whose record is unreadable or gone, or that a leader of an earlier release has handled.
+    /// `is_removed` says that the cluster metadata does not have it. Read that before the call.
     pub(crate) async fn request_progress(
         &self,
         token: &Token,
         at: Utc,
         is_removed: bool,
     ) -> RequestProgress {
-        let mut missing = self.missing_requests.lock().await;
-        let known = missing.iter().position(|(other, _)| other == token);
+        let is_overdue = now().is_some_and(|now| age(at, now) > VISIBILITY_DELAY);
         let found = backup_for_request(&self.store, token, at).await;
-        let since = known.and_then(|index| missing.remove(index));
-        let (state, backup, status_message) = match found {
-            Ok(Some(backup)) => match outcome(&self.store, backup).await {
-                Some(Ok(status_message)) => (RequestState::Finished, Some(backup), status_message),
-                Some(Err(why)) => (RequestState::Failed, Some(backup), format!("{why:#}")),
-                None => (
-                    RequestState::Running,
-                    Some(backup),
-                    format!("Backup {backup} is in progress"),
-                ),
-            },
-            Ok(None) => {
-                let since = since.map_or_else(Instant::now, |(_, since)| since);
-                if is_removed {
-                    missing.push_front((token.clone(), since));
-                    missing.truncate(MAX_MISSING);
-                }
-                match is_removed && since.elapsed() > VISIBILITY_DELAY {
-                    true => (RequestState::Failed, None, REQUEST_DROPPED.to_owned()),
-                    false => (
-                        RequestState::Waiting,
-                        None,
-                        "Waiting for the backup to start".to_owned(),
-                    ),
-                }
+        let (phase, status_message) = match &found {
+            Ok(Some(backup)) => state_of_backup(&self.store, *backup).await,
+            Ok(None) if is_removed && is_overdue => {
+                (OperationPhase::Failed, REQUEST_UNKNOWN.to_owned())
             }
-            Err(why) => (RequestState::Waiting, None, format!("{why:#}")),
+            Ok(None) => (
+                OperationPhase::Waiting,
+                "Waiting for the backup to start".to_owned(),
+            ),
+            Err(why) => (OperationPhase::Waiting, format!("{why:#}")),
         };
         RequestProgress {
-            state,
-            backup,
+            state: phase.into(),
+            backup: found.unwrap_or_default(),
             status_message,
         }
     }
 }
 
+/// The phase of a backup that has a plan, and its result or progress.
+pub(crate) async fn state_of_backup(
+    backup_store: &BackupStore,
+    backup: BackupId,
+) -> (OperationPhase, String) {
+    match outcome(backup_store, backup).await {
+        Some(Ok(summary)) => (OperationPhase::Finished, summary),
+        Some(Err(why)) => (OperationPhase::Failed, format!("{why:#}")),
+        None => (
+            OperationPhase::Running,
+            format!("Backup {backup} is in progress"),
+        ),
+    }
+}
+
 /// Finds the backup that was planned for this request. The backup's timestamp is never earlier than the request's.
-pub(crate) async fn backup_for_request(
+async fn backup_for_request(
     backup_store: &BackupStore,
     token: &Token,
     at: Utc,

@@ -148,8 +148,6 @@ impl BackupScheduler {
                     upload_results: Vec::new(),
                     is_announced: true,
                 });
-                // The next iteration removes a request. A task that has lost the lead meanwhile has none, and leaves
-                // the request to the new leader, which may have listed the store before this plan was in it.
                 if request.is_none()
                     && let Some((failed, _)) = self.to_repeat.take()
                     && self

@@ -22,7 +22,6 @@ use planner::backup::scheduler::{
     BackupCandidates, BackupProblems, RequestedBackup, SchedulerStep, newest_complete,
 };
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
-use planner::observed::Observed;
 use planner::operations::Work;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
@@ -199,34 +198,26 @@ impl BackupScheduler {
         let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
         if !state.idle.is_unchanged(&self.shared_state) || prunes {
             paused = operations::is_refused(&self.client, Work::Backup).await?;
-            stored_request = request::read(&self.client).await?;
+            stored_request = request::next(&self.client).await?;
             if !paused && matches!(stored_request, StoredRequest::Absent) {
                 state.idle.record_no_operator_request();
             }
         }
         let cluster = self.cluster_context(&mut state.qdrant).await?;
         if let Some(running_backup) = self.running_backup.take() {
-            let plan = &running_backup.plan;
-            let token = plan
-                .requester
-                .as_ref()
-                .map(|asked| asked.request_token.clone());
-            let input = RequestDecisionInput {
-                now,
-                interval: self.settings.retention.backup_interval,
-                backups: Observed::Unknown("a backup is in progress".to_owned()),
-                running_backup: Some((plan.backup, token)),
-                schedule_verdict: None,
-                hold_reason: None,
-            };
-            // Discard the reason why the request must wait: the running backup's own wait reason is more useful.
-            let _ = self.handle_request(stored_request, &input).await;
+            let (backup, requester) = (
+                running_backup.plan.backup,
+                running_backup.plan.requester.clone(),
+            );
             let (running_backup, ended) = self
                 .advance_running_backup(&cluster, running_backup, now)
                 .await;
             match ended {
                 Ok(true) => state.catalog.invalidate(),
                 _ => self.running_backup = Some(running_backup),
+            }
+            if let Some(requester) = requester {
+                self.record_backup(&requester.request_token, backup).await?;
             }
             return ended.map(drop);
         }
@@ -265,13 +256,12 @@ impl BackupScheduler {
         let scheduled = self.check_schedule(state, hold_reason, now);
         let catalog = &state.catalog;
         let mut manual = None;
+        // A due scheduled backup runs first, because its ID is earlier than any that a manual backup could get now.
         if let ScheduleVerdict::NotDue { .. } = scheduled {
             let input = RequestDecisionInput {
                 now,
                 interval: self.settings.retention.backup_interval,
                 backups: catalog.request_decision_input(),
-                running_backup: None,
-                schedule_verdict: Some(scheduled.clone()),
                 hold_reason: off,
             };
             manual = self.handle_request(stored_request, &input).await?;

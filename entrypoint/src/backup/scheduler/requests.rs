@@ -1,14 +1,18 @@
-//! Starts, keeps or drops an operator's pending backup request.
+//! Starts, keeps or drops the first backup request, and records how its backup goes.
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::request::{
     BackupRequest, RequestDecision, RequestDecisionInput, decide_request,
 };
+use planner::ids::Token;
+use planner::records::Operation;
 use planner::records::backup::ids::BackupId;
 
 use super::BackupScheduler;
+use crate::backup::inventory::state_of_backup;
 use crate::backup::request::{self, StoredRequest};
 use crate::events;
+use crate::runtime::operation_records;
 
 impl BackupScheduler {
     /// Handles a pending request, and returns the backup to plan for it. An error explains why the request must wait.
@@ -28,8 +32,9 @@ impl BackupScheduler {
                 let by = &request.requester.name;
                 Err(anyhow!("the backup requested by {by} is waiting: {why:#}"))
             }
-            RequestDecision::AlreadyStarted(_) => {
-                self.remove_request(&request).await.map(|()| None)
+            RequestDecision::AlreadyStarted(backup) => {
+                let token = &request.requester.request_token;
+                self.record_backup(token, backup).await.map(|()| None)
             }
             RequestDecision::Dropped(why) => {
                 self.drop_request(&request, &why.to_string()).await?;
@@ -38,13 +43,27 @@ impl BackupScheduler {
         }
     }
 
-    /// Removes a request from the cluster metadata. If that fails, the token in the plan prevents a second backup.
-    async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
-        Ok(request::remove(&self.client, |it| *it == request.requester.request_token).await?)
+    /// Copies the state of `backup` into the record of its request. Until that has ended, the request stays in the queue,
+    /// and the token in the plan prevents a second backup.
+    pub(super) async fn record_backup(&self, token: &Token, backup: BackupId) -> Result<()> {
+        let Some(before) = operation_records::read(&self.client, token).await? else {
+            return Ok(());
+        };
+        let (phase, outcome) = state_of_backup(&self.backup_store, backup).await;
+        let after = Operation {
+            phase,
+            outcome,
+            backup: Some(backup),
+            ..before.clone()
+        };
+        if after != before && !before.has_ended() {
+            operation_records::write(&self.client, after).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn drop_request(&self, request: &BackupRequest, why: &str) -> Result<()> {
-        self.remove_request(request).await?;
+        request::fail(&self.client, request, why).await?;
         let (by, what) = (
             &request.requester.name,
             request::describe_scope(&request.scope),

@@ -1,6 +1,6 @@
 //! The request and response bodies of `/v1/restores`.
 
-use planner::records::{RestoreJob, RestoreProgress};
+use planner::records::{Operation, RestoreJob, RestoreProgress};
 use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -98,6 +98,10 @@ pub(crate) struct RestoreReport {
     /// Whether the leader answered. If not, the records may be stale and the other fields are empty.
     #[serde(default)]
     pub from_leader: bool,
+    /// The requested backups and restores that have not ended, and the last twenty that have, newest first.
+    #[serde(default)]
+    #[schema(value_type = Vec<Object>)]
+    pub operations: Vec<Operation>,
 }
 
 /// The progress of the running restore, over all replicas. The total is an estimate.

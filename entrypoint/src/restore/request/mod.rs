@@ -10,6 +10,7 @@ mod operator_decision;
 mod source_backup;
 mod until;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use planner::backup::folder::RecordRead;
@@ -21,7 +22,7 @@ use planner::operations::Work;
 use planner::records::Usage;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::{FORMAT, RestoreJob, RestoreJobState};
+use planner::records::{FORMAT, Operation, RestoreJob, RestoreJobState};
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
 use planner::restore::protection::{RestoreSupport, with_protections};
@@ -40,14 +41,15 @@ pub use self::error::RequestError;
 use self::error::{bad, conflict};
 pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 pub(crate) use self::until::parse_time;
-use super::announced_reach;
 use super::sources::RestoreSources;
+use super::{announced_reach, job_end};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, now};
 use crate::config::{Config, RepairMode};
 use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
+use crate::runtime::operation_records;
 use crate::runtime::operations::{self, Turn};
 
 const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from the store yet";
@@ -118,7 +120,8 @@ impl RestoreRequests {
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<(AcceptedRequest, Option<BackupManifest>), RequestError> {
-        let requested_by = self.admit(request, Work::Restore).await?;
+        let requested_by = validate(request)?;
+        self.admit(request, Work::Restore).await?;
         let requested_at = now().ok_or_else(|| {
             RequestError::StateUnreadable("system time is out of range".to_owned())
         })?;
@@ -186,6 +189,9 @@ impl RestoreRequests {
             let _turn = here.turn.take().await;
             self.catch_up().await?;
             self.admit(request, Work::BeginRestore).await?;
+            if let Some(former) = self.job().await? {
+                job_end::record(&self.qdrant, &former).await?;
+            }
             if job.until.is_some() {
                 announced_reach::record(&self.qdrant, &job, &manifest).await?;
             }
@@ -199,17 +205,14 @@ impl RestoreRequests {
         Ok((AcceptedRequest::ManualRestore(job), Some(manifest)))
     }
 
-    /// Checks that the request is valid and that nothing refuses `work`, and returns its owner.
-    async fn admit(&self, request: &RestoreRequest, work: Work) -> Result<String, RequestError> {
-        let requested_by = owner(&request.requested_by)?;
-        request.validate()?;
+    /// Checks that nothing refuses `work`.
+    async fn admit(&self, request: &RestoreRequest, work: Work) -> Result<(), RequestError> {
         let mode = if request.dry_run {
             RepairMode::Execute
         } else {
             self.mode
         };
-        operations::admit(&self.qdrant, work, Some(mode)).await?;
-        Ok(requested_by)
+        Ok(operations::admit(&self.qdrant, work, Some(mode)).await?)
     }
 
     async fn existing(&self, support: RestoreSupport) -> Result<ExistingCollections, RequestError> {
@@ -276,6 +279,18 @@ impl RestoreRequests {
                 .await?,
             latest_manual_restore: self.job().await?,
         })
+    }
+
+    /// The requested backups and restores that have a record, and `job`, newest first.
+    pub(crate) async fn operations(
+        &self,
+        job: Option<&RestoreJob>,
+    ) -> Result<Vec<Operation>, RequestError> {
+        let mut all = operation_records::read_all(&self.qdrant).await?;
+        let unrecorded = job.filter(|job| all.iter().all(|it| it.id != job.token));
+        all.extend(unrecorded.map(Operation::from));
+        all.sort_by_key(|it| Reverse(it.requested_at));
+        Ok(all)
     }
 
     async fn job(&self) -> Result<Option<RestoreJob>, RequestError> {
@@ -357,6 +372,13 @@ impl RestoreRequests {
             RecordRead::Unreadable(why) => Err(RequestError::StateUnreadable(why)),
         }
     }
+}
+
+/// Checks that the request is valid, and returns its owner.
+fn validate(request: &RestoreRequest) -> Result<String, RequestError> {
+    let requested_by = owner(&request.requested_by)?;
+    request.validate()?;
+    Ok(requested_by)
 }
 
 fn owner(name: &str) -> Result<String, RequestError> {

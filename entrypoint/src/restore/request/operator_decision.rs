@@ -15,6 +15,7 @@ use planner::time::Utc;
 
 use super::{
     AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests, conflict, loss,
+    validate,
 };
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::now;
@@ -30,7 +31,8 @@ impl RestoreRequests {
         here: &LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<AcceptedRequest, RequestError> {
-        let by = self.admit(&request, Work::ChooseBackup).await?;
+        let by = validate(&request)?;
+        self.admit(&request, Work::ChooseBackup).await?;
         let has_more = request.collection.is_some() || request.until.is_some();
         if has_more || request.replace_existing || request.accept_loss {
             return conflict(

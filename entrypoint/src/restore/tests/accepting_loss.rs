@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -21,7 +20,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::api::control_port::tests::{config, shared_status};
+use crate::api::control_port::tests::{Keys, config, result, serve_qdrant, shared_status};
 use crate::backup::tests::sample::{self, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::log::error_chain;
@@ -38,26 +37,13 @@ use crate::store::{CreateOutcome, Op};
 
 /// The point count of each collection; `None` if counting fails.
 type Counts = &'static [(&'static str, Option<u64>)];
-type Keys = Arc<Mutex<BTreeMap<String, Value>>>;
 
 const EMPTY: Counts = &[("notes", Some(0))];
 const UNCOUNTED: Counts = &[("notes", None)];
 const HAS_DATA: Counts = &[("broken", None), ("notes", Some(1))];
 
-fn result(value: Value) -> Json<Value> {
-    Json(json!({"result": value, "status": "ok", "time": 0.0}))
-}
-
 /// A mock Qdrant that is the Raft leader.
 pub(crate) async fn qdrant(counts: Counts, keys: Keys) -> Client {
-    let cluster = || async {
-        result(json!({
-            "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
-            "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
-            "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
-            "message_send_failures": {},
-        }))
-    };
     let list = move || async move {
         let names = counts.iter().map(|(name, _)| json!({"name": name}));
         let names: Vec<Value> = names.collect();
@@ -68,31 +54,12 @@ pub(crate) async fn qdrant(counts: Counts, keys: Keys) -> Client {
         let points = points.map(|points| result(json!({"count": points})));
         points.ok_or(StatusCode::INTERNAL_SERVER_ERROR)
     };
-    let read = |State(keys): State<Keys>, Path(key): Path<String>| async move {
-        let value = keys.lock().unwrap().get(&key).cloned();
-        result(value.unwrap_or_default())
-    };
-    let write = |State(keys): State<Keys>, Path(key): Path<String>, Json(value): Json<Value>| async move {
-        keys.lock().unwrap().insert(key, value);
-        result(json!(true))
-    };
-    let delete = |State(keys): State<Keys>, Path(key): Path<String>| async move {
-        keys.lock().unwrap().remove(&key);
-        result(json!(true))
-    };
-    let key = get(read).put(write).delete(delete);
     let version = || async { result(json!({"app": {"version": "1.19.0"}})) };
     let router = Router::new()
         .route("/telemetry", get(version))
-        .route("/cluster", get(cluster))
-        .route("/cluster/metadata/keys/{key}", key)
         .route("/collections", get(list))
-        .route("/collections/{name}/points/count", post(count))
-        .with_state(keys);
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let base = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    Client::new(base, None, LONG).unwrap()
+        .route("/collections/{name}/points/count", post(count));
+    serve_qdrant(keys, router).await.with_timeout(LONG)
 }
 
 /// The leader of a cluster that has not finished forming, so the automatic choice of a backup waits.

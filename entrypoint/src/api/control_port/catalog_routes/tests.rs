@@ -334,23 +334,17 @@ async fn a_request_is_followed_to_its_backup() {
 }
 
 #[tokio::test]
-async fn a_request_counts_as_dropped_only_after_it_was_missing_for_a_minute() {
+async fn a_request_without_a_record_counts_as_dropped_only_after_a_minute() {
     let task = Task::without_qdrant(1).await;
-    let at = BACKUP.parse::<BackupId>().unwrap().time();
-    let state = async |token: &str, is_removed| {
-        let token = Token(token.to_owned());
-        task.inventory
-            .request_progress(&token, at, is_removed)
-            .await
-            .state
+    let (token, now) = (Token("other".to_owned()), crate::backup::now().unwrap());
+    let state = async |seconds, is_removed| {
+        let at = now.minus(Duration::from_secs(seconds));
+        let progress = task.inventory.request_progress(&token, at, is_removed);
+        progress.await.state
     };
-    assert_eq!(state("removed", true).await, RequestState::Waiting);
-    assert_eq!(state("pending", false).await, RequestState::Waiting);
-    tokio::time::pause();
-    tokio::time::advance(Duration::from_secs(61)).await;
-    tokio::time::resume();
-    assert_eq!(state("removed", true).await, RequestState::Failed);
-    assert_eq!(state("pending", true).await, RequestState::Waiting);
+    assert_eq!(state(0, true).await, RequestState::Waiting);
+    assert_eq!(state(61, false).await, RequestState::Waiting);
+    assert_eq!(state(61, true).await, RequestState::Failed);
 }
 
 #[tokio::test]

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use axum::Router;
-use axum::routing::get;
 use planner::ids::PeerId;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
 use planner::restore::decision::DECISION_METADATA_KEY;
@@ -12,7 +11,7 @@ use serde_json::json;
 
 use super::*;
 use crate::api::control_port::catalog_routes::tests::{BACKUP, Task};
-use crate::api::control_port::tests::{Keys, leader};
+use crate::api::control_port::tests::{Keys, result, serve_qdrant};
 use crate::runtime::status::{Peer, Raft};
 
 const START: &str = "POST /v1/restores";
@@ -20,23 +19,8 @@ const START: &str = "POST /v1/restores";
 /// A mock Qdrant with cluster metadata and the collection `notes`, which has 120 points.
 async fn qdrant() -> (Client, Keys) {
     let keys = Keys::default();
-    let result = |value: Value| Json(json!({"result": value, "status": "ok", "time": 0.0}));
     let fixed =
         move |value: Value| axum::routing::any(move || std::future::ready(result(value.clone())));
-    type Key = axum::extract::Path<String>;
-    let read = move |State(keys): State<Keys>, key: Key| async move {
-        result(
-            keys.lock()
-                .unwrap()
-                .get(&key.0)
-                .cloned()
-                .unwrap_or_default(),
-        )
-    };
-    let write = move |State(keys): State<Keys>, key: Key, Json(value): Json<Value>| async move {
-        keys.lock().unwrap().insert(key.0, value);
-        result(json!(true))
-    };
     let telemetry =
         json!({"collections": {"collections": [{"id": "notes", "config": {"uuid": "u"}}]}});
     let router = Router::new()
@@ -48,18 +32,9 @@ async fn qdrant() -> (Client, Keys) {
             "/collections/notes/points/count",
             fixed(json!({"count": 120})),
         )
-        .route("/cluster", fixed(leader()))
         .route("/telemetry", fixed(telemetry))
-        .route("/aliases", fixed(json!({"aliases": []})))
-        .route("/cluster/metadata/keys/{key}", get(read).put(write))
-        .with_state(keys.clone());
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap().try_into().unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    (
-        Client::new(at, None, std::time::Duration::from_secs(5)).unwrap(),
-        keys,
-    )
+        .route("/aliases", fixed(json!({"aliases": []})));
+    (serve_qdrant(keys.clone(), router).await, keys)
 }
 
 /// Records a disaster recovery that has not restored `notes` yet.
@@ -136,6 +111,30 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
             format!("ann requested a restore from backup {BACKUP}: notes (replacing it)"),
         ]
     );
+}
+
+#[tokio::test]
+async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
+    let (qdrant, keys) = qdrant().await;
+    let task = Task::start(qdrant, 1).await;
+    let start = async |name: &str| {
+        let request = json!({"owner": "ann", "set": BACKUP, "collection": "notes", "as": name});
+        let (code, started) = task.send(START, request).await;
+        assert_eq!(code, 202, "{started}");
+        started["job"].clone()
+    };
+    let mut first = start("one").await;
+    first["state"] = json!({"failed": "no room"});
+    (keys.lock().unwrap()).insert(RESTORE_JOB_METADATA_KEY.to_owned(), first.clone());
+    let second = start("two").await;
+    let report = task.get("/v1/restores").await;
+    let record = |job: &Value| {
+        let mut all = report["operations"].as_array().unwrap().iter();
+        all.find(|it| it["id"] == job["token"]).unwrap()
+    };
+    assert_eq!(record(&first)["phase"], "failed");
+    assert_eq!(record(&first)["outcome"], "no room");
+    assert_eq!(record(&second)["phase"], "running");
 }
 
 #[tokio::test]

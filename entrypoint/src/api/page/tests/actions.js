@@ -126,6 +126,11 @@ async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
   assertEqual(sent.splice(0), [expected, expected]);
   reportRestores({ job: job('a', 'name', 'finished') });
   await see('Restore finished');
+  const finished = { id: 'a', phase: 'finished', outcome: '1 of 1 collections are restored' };
+  reportRestores({ job: job('next', 'name', 'running'), operations: [finished] });
+  await see('Restore in progress');
+  reportRestores({ operations: [{ id: 'next', phase: 'failed', outcome: 'no room for it' }, finished] });
+  await see('no room for it');
 }
 
 async function replacingNeedsTheNameAndAnUnchangedPlan() {
