@@ -325,6 +325,7 @@ impl BackupCatalog {
         }
         Observed::Known(request::StoredBackups {
             latest_used_id: self.backups.iter().map(|seen| seen.id).max(),
+            latest_end: self.backups.iter().filter_map(CatalogedBackup::ended).max(),
             by_request_token: self
                 .details
                 .iter()

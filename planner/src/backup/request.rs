@@ -20,6 +20,8 @@ use crate::time::Utc;
 
 /// A backup request older than this is dropped, because the requester is unlikely to be waiting anymore.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
+/// A backup that has ended further in the future was timed by a wrong clock, and is not waited for.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// A full queue refuses an operator's request, but not that of a restore.
 pub const MOST_QUEUED: usize = 20;
 
@@ -96,6 +98,8 @@ pub struct RequestDecisionInput {
 pub struct StoredBackups {
     /// The latest backup ID in use, including the IDs of invalid backups and those of other clusters.
     pub latest_used_id: Option<BackupId>,
+    /// When the last finished backup ended.
+    pub latest_end: Option<Utc>,
     /// The backup created for each request, by request token.
     pub by_request_token: BTreeMap<Token, BackupId>,
 }
@@ -169,14 +173,17 @@ pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> 
             return RequestDecision::KeepPending(RequestWaitReason::BackupsUnreadable(why.clone()));
         }
     };
-    let backup = requested_backup_id(request.requested_at, backups.latest_used_id, input.interval);
+    // An ID is read as the time of its data, so a request that has waited for a backup is dated after that.
+    let latest_end = (backups.latest_end).filter(|end| end.since(input.now) <= MAX_CLOCK_SKEW);
+    let at = latest_end.map_or(request.requested_at, |end| end.max(request.requested_at));
+    let backup = requested_backup_id(at, backups.latest_used_id, input.interval);
     match backup.time() > input.now {
         true => RequestDecision::KeepPending(RequestWaitReason::BackupIdInFuture(backup)),
         false => RequestDecision::StartBackup(backup),
     }
 }
 
-/// The ID for an unscheduled backup: the second in which it was requested, or the first second after all existing IDs
+/// The ID for an unscheduled backup: the second `at`, or the first second after all existing IDs
 /// if that is later. Seconds that are reserved for scheduled backups are skipped.
 pub fn requested_backup_id(at: Utc, latest: Option<BackupId>, interval: Interval) -> BackupId {
     let after = |latest: BackupId| latest.time().plus(Duration::from_secs(1));

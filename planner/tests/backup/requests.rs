@@ -45,6 +45,7 @@ fn known(latest: Option<&str>, asked: &[(&str, &str)]) -> Observed<StoredBackups
     let asked = asked.iter();
     Observed::Known(StoredBackups {
         latest_used_id: latest.map(backup_id),
+        latest_end: None,
         by_request_token: asked
             .map(|(token, id)| ((*token).into(), backup_id(id)))
             .collect(),
@@ -88,6 +89,24 @@ fn backup_id_is_later_than_all_others_and_never_a_scheduled_time() {
         "20260228T094001Z",
     )));
     assert_eq!(decision(asked, &far.to_string()), early);
+}
+
+#[test]
+fn a_backup_that_has_waited_for_another_is_dated_after_its_end() {
+    let after = |end: &str| {
+        let mut input = quiet("2026-02-28T09:25:00Z");
+        input.backups = Observed::Known(StoredBackups {
+            latest_end: Some(at(end)),
+            ..StoredBackups::default()
+        });
+        decide_request(&request(), &input)
+    };
+    let start = |id| RequestDecision::StartBackup(backup_id(id));
+    assert_eq!(after("2026-02-28T09:20:00Z"), start("20260228T092007Z"));
+    assert_eq!(after("2026-02-28T09:24:58Z"), start("20260228T092458Z"));
+    let ahead = RequestWaitReason::BackupIdInFuture(backup_id("20260228T092502Z"));
+    assert_eq!(after("2026-02-28T09:25:02Z"), waits(ahead));
+    assert_eq!(after("2027-02-28T09:25:00Z"), start("20260228T092007Z"));
 }
 
 #[test]
