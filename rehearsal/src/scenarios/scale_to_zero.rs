@@ -40,6 +40,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |world| {
                 setup_back(world);
                 world.policy.agent = agent::Mode::Absent;
+                // The last replica can be on a task whose last peer has stopped without leaving Raft.
+                world.allowed.events.push("generation.ended_unsaid");
             },
             run: |world| Box::pin(run(world, STAGGER)),
         },
