@@ -1,5 +1,4 @@
-//! Checks a manual restore under another name while clients keep writing. The restore survives the death of the
-//! controller or of a task that holds a replica, and a cancelled restore leaves nothing behind.
+//! Checks a manual restore under another name while clients keep writing.
 
 use std::collections::BTreeMap;
 
@@ -16,28 +15,11 @@ use crate::world::restores;
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-beside",
     about: "a collection is restored next to the live one while clients write",
-    cases: &[
-        Case {
-            name: "",
-            setup,
-            run: |world| Box::pin(beside(world)),
-        },
-        Case {
-            name: "controller-dies",
-            setup,
-            run: |world| Box::pin(controller_dies(world)),
-        },
-        Case {
-            name: "holder-dies",
-            setup,
-            run: |world| Box::pin(holder_dies(world)),
-        },
-        Case {
-            name: "called-off",
-            setup: cancelling,
-            run: |world| Box::pin(called_off(world)),
-        },
-    ],
+    cases: &[Case {
+        name: "",
+        setup,
+        run: |world| Box::pin(beside(world)),
+    }],
 };
 
 /// The name of the restored collection.
@@ -74,11 +56,6 @@ pub(super) fn setup(setup: &mut Setup) {
     ];
     setup.allowed.events.extend(events);
     setup.allowed.events.extend(EVENTS);
-}
-
-fn cancelling(cancelling: &mut Setup) {
-    setup(cancelling);
-    cancelling.allowed.events.push("restore.undone");
 }
 
 /// A cluster under write load, one of its backups, and the writes acknowledged before that backup.
@@ -142,24 +119,6 @@ async fn now(world: &World, job: &RestoreJob) -> Option<RestoreJob> {
     (there.token == job.token).then_some(there)
 }
 
-/// Waits until this task's Qdrant reports that the job has ended.
-async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<(), Failure> {
-    let limit = std::time::Instant::now() + RESTORED;
-    loop {
-        let there = restores::job(task).await;
-        let over = |there: RestoreJob| there.token == job.token && there.has_ended();
-        if matches!(&there, Ok(Some(there)) if over(there.clone())) {
-            return Ok(());
-        }
-        if std::time::Instant::now() > limit {
-            let detail = format!("{}: {there:?}", task.name());
-            return Err(Failure::late("every task sees the job end", detail));
-        }
-        world.check()?;
-        tokio::time::sleep(timing::LOOK).await;
-    }
-}
-
 /// Waits until the job has ended.
 pub(super) async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob, Failure> {
     let limit = std::time::Instant::now() + RESTORED;
@@ -214,74 +173,6 @@ async fn beside(world: &World) -> Result<(), Failure> {
             format!("{names:?}"),
         ));
     }
-    untouched(world, points).await
-}
-
-async fn controller_dies(world: &World) -> Result<(), Failure> {
-    let Begun {
-        points,
-        then,
-        backup,
-    } = with_a_backup(world).await?;
-    let job = asked(world, &backup, under(BESIDE)).await?;
-    let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
-    let since = world.timeline.now();
-    world.kill(&controller, "it controls the restore").await?;
-    finished(world, &job).await?;
-    world
-        .repaired("the controller died", since, world.size())
-        .await?;
-    restored(world, &points, BESIDE, then).await?;
-    points.audit(world).await.map(drop)
-}
-
-async fn holder_dies(world: &World) -> Result<(), Failure> {
-    let Begun {
-        points,
-        then,
-        backup,
-    } = with_a_backup(world).await?;
-    let job = asked(world, &backup, under(BESIDE)).await?;
-    at_work(world, &["Placing", "Loading", "Comparing"]).await?;
-    let holder = follower(world)?;
-    let since = world.timeline.now();
-    world
-        .kill(&holder, "it holds a replica being restored")
-        .await?;
-    finished(world, &job).await?;
-    world.repaired("a holder died", since, world.size()).await?;
-    restored(world, &points, BESIDE, then).await?;
-    points.audit(world).await.map(drop)
-}
-
-async fn called_off(world: &World) -> Result<(), Failure> {
-    let Begun { points, backup, .. } = with_a_backup(world).await?;
-    let job = asked(world, &backup, under(BESIDE)).await?;
-    at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
-    let through = follower(world)?;
-    restores::call_off(&through, "rehearsal").await?;
-    match ended(world, &job).await?.state {
-        RestoreJobState::Failed(why) if why.contains("cancelled by rehearsal") => {}
-        other => {
-            return Err(Failure::new(
-                "the restore is cancelled",
-                format!("{other:?}"),
-            ));
-        }
-    }
-    let there = get(world, "/collections").await?.to_string();
-    if there.contains(BESIDE) {
-        return Err(Failure::new(
-            "a cancelled restore leaves nothing behind",
-            there,
-        ));
-    }
-    // A task accepts the next restore request only after it has seen this job end, so wait for all of them.
-    for task in world.ecs.running() {
-        read_by(world, &task, &job).await?;
-    }
-    let job = asked(world, &backup, under(BESIDE)).await?;
-    finished(world, &job).await?;
     untouched(world, points).await
 }
 

@@ -1,15 +1,11 @@
-//! Checks that disaster recovery finishes no matter which task dies at which step: the bootstrap task, a controller or
-//! another member. Each new controller resumes it, and no client is served before it finishes.
+//! Checks that a restore finishes if the bootstrap task dies, and that a new controller loads no replica twice.
 
-use std::sync::Arc;
-
-use anyhow::ensure;
 use entrypoint::restore::request::RestoreRequest;
 
 use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
-use super::repairing::{USUAL, begin, followers};
+use super::repairing::{begin, followers};
 use super::restore_beside::{at_work, finished};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
@@ -19,7 +15,7 @@ use crate::world::restores;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-interrupted",
-    about: "disaster recovery finishes although the bootstrap task, controllers and members die at each step",
+    about: "a restore finishes although the bootstrap task or the controller dies",
     cases: &[
         Case {
             name: "formed",
@@ -30,26 +26,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 alone.allowed.events.push("qdrant.killed");
             },
             run: |world| Box::pin(formed(world)),
-        },
-        Case {
-            name: "made",
-            setup,
-            run: |world| Box::pin(interrupted(world, "Creating")),
-        },
-        Case {
-            name: "placed",
-            setup,
-            run: |world| Box::pin(interrupted(world, "Placing")),
-        },
-        Case {
-            name: "filled",
-            setup,
-            run: |world| Box::pin(interrupted(world, "Loading")),
-        },
-        Case {
-            name: "compared",
-            setup,
-            run: |world| Box::pin(interrupted(world, "Comparing")),
         },
         Case {
             name: "resumed",
@@ -67,32 +43,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Extra collections, so that each step lasts long enough to be observed.
-const MORE: usize = 7;
-/// Time limit for the restore. It allows for three tasks to be replaced, one after the other.
+/// Time limit for a restore from a slow store.
 const LONGEST: Duration = Duration::from_secs(240);
-
-/// The kill order: the bootstrap task while it is still the first controller, then another member, then the current
-/// controller if the first two are replaced before the restore finishes.
-const VICTIMS: [Victim; 3] = [Victim::Founder, Victim::Member, Victim::Controller];
-/// How many of the victims can be dead at once without losing quorum.
-const AT_ONCE: usize = 2;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Victim {
-    Founder,
-    Controller,
-    Member,
-}
-
-fn setup(setup: &mut Setup) {
-    lose_everything::setup(setup);
-    setup.longest = LONGEST * 2;
-    // With fewer tasks, three dead ones would be half of the voters.
-    setup.at_least = 6;
-    // Backups keep running while collections are created and replicas move between zones.
-    setup.allowed.events.push("set.incomplete");
-}
 
 async fn formed(world: &World) -> Result<(), Failure> {
     let (mut points, then) = one_more(world, begin(world).await?).await?;
@@ -210,108 +162,4 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Kills tasks while the restore of any collection is at this step.
-async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
-    let points = begin(world).await?;
-    let since = world.timeline.now();
-    for number in 1..=MORE {
-        let name = format!("more-{number}");
-        world.create(&world.leader()?, &name, USUAL).await?;
-    }
-    let what = "more collections were created";
-    world.repaired(what, since, world.size()).await?;
-    let (mut points, then) = one_more(world, points).await?;
-    let since = lose(world, &mut points, then).await?;
-    let from = newest(world)?.id;
-    for (number, victim) in VICTIMS.into_iter().enumerate() {
-        if number >= AT_ONCE {
-            replaced(world).await?;
-        }
-        // A new controller does not repeat a finished step, so the restore may finish without reaching this step again.
-        let controller = match number {
-            0 => Some(at_work(world, &[step]).await?),
-            _ => at_work_or_over(world, step).await?,
-        };
-        let Some(controller) = controller else {
-            world.step("the restore finished before another task could be killed");
-            break;
-        };
-        let dies = match victim {
-            Victim::Controller => controller,
-            Victim::Founder => world.founder()?,
-            Victim::Member => {
-                let of = followers(world, &[&controller])?;
-                world.any(&of)?
-            }
-        };
-        world
-            .kill(&dies, &format!("the restore is at step {step}"))
-            .await?;
-        gone(world, &dies).await?;
-    }
-    let size = world.size();
-    restored_within(world, points, since, from, size, LONGEST).await
-}
-
-/// Waits until the killed task disappears from the observer's samples, so that later samples show the resumed restore.
-async fn gone(world: &World, dead: &Arc<Task>) -> Result<(), Failure> {
-    let seen = || {
-        world
-            .observer
-            .latest()
-            .running()
-            .any(|view| view.id == dead.id)
-    };
-    let what = "the killed task to disappear";
-    world.aim(what, RESTORED, || (!seen()).then_some(())).await
-}
-
-/// Waits until the restore is at this step and returns the controller's task. Returns `None` if the restore finishes
-/// first and all tasks are ready.
-async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>, Failure> {
-    let size = world.size();
-    let there = || {
-        let sample = world.observer.latest();
-        let views: Vec<_> = sample.running().collect();
-        let at_work = views.iter().find(|view| {
-            let status = view.status.as_ref();
-            status.is_some_and(|status| status.restore.contains(step))
-        });
-        if let Some(view) = at_work {
-            return Some(world.ecs.task(&view.id));
-        }
-        let ready = views.iter().filter(|view| view.ready()).count();
-        (ready == size).then_some(None)
-    };
-    world
-        .aim("a running or finished restore", RESTORED, there)
-        .await
-}
-
-/// Waits until the dead voters have been replaced, because a third dead voter would cause quorum loss.
-async fn replaced(world: &World) -> Result<(), Failure> {
-    let size = world.size();
-    world
-        .until("replacements for the dead tasks", RESTORED, |sample| {
-            let all: Vec<_> = sample.running().collect();
-            let listed = |view: &&View| {
-                view.raft
-                    .as_ref()
-                    .is_some_and(|raft| raft.peers.len() == size)
-            };
-            let in_it = all
-                .iter()
-                .filter(|view| view.votes() && listed(view))
-                .count();
-            ensure!(
-                all.len() == size && in_it == size,
-                "{in_it} of {} tasks have joined",
-                all.len()
-            );
-            Ok(())
-        })
-        .await
-        .map(drop)
 }

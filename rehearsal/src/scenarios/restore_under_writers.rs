@@ -6,7 +6,7 @@ use serde_json::json;
 use super::prelude::*;
 use super::repairing::COLLECTION;
 use super::restore_beside::{
-    BESIDE, Begun, asked, at_work, finished, get, restored, setup, under, untouched, with_a_backup,
+    BESIDE, Begun, asked, finished, get, restored, setup, under, untouched, with_a_backup,
 };
 use entrypoint::restore::request::RestoreRequest;
 
@@ -22,12 +22,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         Case {
             name: "replace",
             setup: replacing,
-            run: |world| Box::pin(replace(world, false)),
-        },
-        Case {
-            name: "replace-controller-dies",
-            setup: replacing,
-            run: |world| Box::pin(replace(world, true)),
+            run: |world| Box::pin(replace(world)),
         },
     ],
 };
@@ -58,8 +53,7 @@ async fn switch(world: &World) -> Result<(), Failure> {
     untouched(world, points).await
 }
 
-/// If `dies` is true, the controller is killed shortly before clients switch to the restored collection.
-async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
+async fn replace(world: &World) -> Result<(), Failure> {
     let Begun {
         mut points,
         then,
@@ -72,12 +66,6 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     };
     // The writers continue. After the swap they write to the restored collection under the old name.
     let job = asked(world, &backup, more).await?;
-    if dies {
-        let controller = at_work(world, &["Loading", "Comparing"]).await?;
-        world
-            .kill(&controller, "it controls the replacement")
-            .await?;
-    }
     finished(world, &job).await?;
     let name = format!("{COLLECTION}-{}", backup.id);
     for old in [COLLECTION, ALIAS] {

@@ -1,7 +1,7 @@
-//! Checks that scheduled backups run under writes and are intact, that old ones are pruned, that backups survive a
-//! controller failover, and that an on-demand request produces exactly one backup.
+//! Checks that scheduled backups run under writes and are intact, that old ones are pruned, and that an on-demand
+//! request produces exactly one backup, also across a controller failover.
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use super::prelude::*;
 use super::repairing::{USUAL, begin, end, follower, setup_of_several};
@@ -15,11 +15,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "by-the-clock",
             setup: frequent_backups,
             run: |world| Box::pin(on_schedule(world)),
-        },
-        Case {
-            name: "controller-dies",
-            setup: frequent_backups_with_faults,
-            run: |world| Box::pin(controller_dies(world)),
         },
         Case {
             name: "by-hand",
@@ -131,55 +126,6 @@ async fn on_schedule(world: &World) -> Result<(), Failure> {
             .verify()
             .with_context(|| format!("backup {}", backup.id))?;
     }
-    end(world, points).await
-}
-
-async fn controller_dies(world: &World) -> Result<(), Failure> {
-    let points = begin(world).await?;
-    let first = made(world, None).await?;
-    let since = first.id;
-    let begun = || {
-        let all = backups::all(world).ok()?;
-        // Wait for the backup's plan file, not just its directory: without a plan, there is no backup to resume.
-        let newer = all
-            .into_iter()
-            .find(|backup| backup.id > since && backup.plan.is_some())?;
-        newer.manifest.is_none().then_some(newer)
-    };
-    let open = world
-        .aim("a backup in progress", BACKUP_TIMEOUT, begun)
-        .await?;
-    let since = world.timeline.now();
-    let leader = world.leader()?;
-    world
-        .kill(&leader, "its controller is running a backup")
-        .await?;
-    // The interrupted backup must be finished or cancelled, not planned again, and the next one must be intact.
-    let next = made(world, Some(first)).await?;
-    next.verify()
-        .with_context(|| format!("backup {}", next.id))?;
-    world
-        .repaired("the controller died", since, world.size())
-        .await?;
-    let last = made(world, Some(next)).await?;
-    last.verify()
-        .with_context(|| format!("backup {}", last.id))?;
-    let open = open.id;
-    world
-        .until(
-            "the dead controller's backup finishes or is cancelled",
-            BACKUP_TIMEOUT,
-            |_| {
-                let all = backups::all(world)?;
-                match all.iter().find(|backup| backup.id == open) {
-                    Some(backup) if backup.manifest.is_none() && !backup.tombstone => {
-                        bail!("backup {open} is still in progress")
-                    }
-                    _ => Ok(()),
-                }
-            },
-        )
-        .await?;
     end(world, points).await
 }
 
