@@ -1,6 +1,7 @@
 //! The wall clock of the jobs. In a simulation it follows tokio's paused time.
 
 use jiff::Timestamp;
+use planner::time::Utc;
 
 pub(crate) fn now() -> Timestamp {
     #[cfg(test)]
@@ -8,6 +9,11 @@ pub(crate) fn now() -> Timestamp {
         return now;
     }
     Timestamp::now()
+}
+
+/// The current second, or `None` if it is before 1970 or too late for a backup id.
+pub(crate) fn now_utc() -> Option<Utc> {
+    Utc::from_unix(now().as_second().try_into().ok()?)
 }
 
 #[cfg(test)]

@@ -317,6 +317,10 @@ impl BackupCatalog {
         })
     }
 
+    pub(crate) fn latest_end(&self) -> Option<planner::time::Utc> {
+        self.backups.iter().filter_map(CatalogedBackup::ended).max()
+    }
+
     /// The input for deciding how to handle a backup request. Unknown while any backup is unreadable, because that
     /// backup may belong to the request.
     pub(crate) fn request_decision_input(&self) -> Observed<request::StoredBackups> {
@@ -325,7 +329,7 @@ impl BackupCatalog {
         }
         Observed::Known(request::StoredBackups {
             latest_used_id: self.backups.iter().map(|seen| seen.id).max(),
-            latest_end: self.backups.iter().filter_map(CatalogedBackup::ended).max(),
+            latest_end: self.latest_end(),
             by_request_token: self
                 .details
                 .iter()

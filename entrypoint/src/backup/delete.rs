@@ -11,7 +11,8 @@ use qdrant_api::Client;
 
 use super::error::RequestRejection::Conflict;
 use super::pin::read_own_cluster_backup;
-use super::{BackupStore, now, tombstone};
+use super::{BackupStore, tombstone};
+use crate::clock::now_utc;
 use crate::runtime::operations;
 
 /// Checks that the backup may be deleted now.
@@ -38,7 +39,7 @@ pub(crate) async fn mark_deleted(
     task: &TaskId,
     why: &str,
 ) -> Result<()> {
-    let at = now().context("system time is out of range")?;
+    let at = now_utc().context("system time is out of range")?;
     let tombstone = tombstone(backup, ours, task, at, why);
     // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
     let _ = store.create_record(&tombstone).await?;

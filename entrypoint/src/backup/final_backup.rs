@@ -26,11 +26,12 @@ use planner::shutdown::hand_over::is_collection_only_on_peer;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
+use super::BackupStore;
 use super::catalog::BackupCatalog;
 use super::describe_collection::describe;
 use super::run::{self, BackupRun, FailedReplicas, Observation, Trigger};
 use super::worker::{BackupAssignment, BackupWorker};
-use super::{BackupStore, now};
+use crate::clock::now_utc;
 use crate::events;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::status::SharedState;
@@ -91,7 +92,7 @@ impl FinalBackup {
         };
         let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
         self.warn_if_short_of_time(&catalog).await;
-        let started = now().context("system time is out of range")?;
+        let started = now_utc().context("system time is out of range")?;
         let latest = catalog.backups().iter().map(|seen| seen.id).max();
         let backup = request::requested_backup_id(started, latest, self.scheduled_backup_interval);
         let seen = Observation {
@@ -164,7 +165,7 @@ impl FinalBackup {
     async fn observe(&self) -> Result<Observation> {
         let view = self.view().await?;
         let collection_descriptions = self.described(&view).await;
-        let now = now().context("system time is out of range")?;
+        let now = now_utc().context("system time is out of range")?;
         Ok(Observation {
             view,
             collection_descriptions,

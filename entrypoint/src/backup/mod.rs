@@ -113,11 +113,6 @@ fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &
     }
 }
 
-/// The system time, or `None` if it is before 1970 or too late for a backup id.
-pub(crate) fn now() -> Option<Utc> {
-    Utc::from_unix(crate::clock::now().as_second().try_into().ok()?)
-}
-
 /// The backup interval and retention policy, or `None` if backups are disabled.
 pub(crate) fn retention_settings(config: &Config) -> Option<retention::RetentionSettings> {
     let BackupInterval::Every(backup_interval) = config.backups else {

@@ -11,8 +11,9 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::{FORMAT, Pin};
 
+use super::BackupStore;
 use super::error::RequestRejection::{Conflict, Invalid, NotFound};
-use super::{BackupStore, now};
+use crate::clock::now_utc;
 use crate::log::error_chain;
 use crate::store::CreateOutcome;
 
@@ -43,7 +44,7 @@ pub(crate) async fn pin_backup(
     let pin = Pin {
         format: FORMAT,
         backup,
-        at: now().context("system time is out of range")?,
+        at: now_utc().context("system time is out of range")?,
         pinned_by: request.owner.clone(),
         why: request.reason.clone(),
     };

@@ -42,7 +42,7 @@ pub(crate) async fn pin_backup_with_loss(
     let pin = Pin {
         format: FORMAT,
         backup,
-        at: super::now().context("system time is out of range")?,
+        at: crate::clock::now_utc().context("system time is out of range")?,
         pinned_by: PINNED_BY.to_owned(),
         why: loss + &earlier.unwrap_or_default(),
     };

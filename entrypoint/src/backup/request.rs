@@ -13,7 +13,7 @@ use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::now;
+use crate::clock::now_utc;
 use crate::config::{BackupInterval, Config};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 use crate::runtime::operation_records;
@@ -167,7 +167,7 @@ impl BackupRequests {
         if self.off {
             return Err(RequestError::BackupsDisabled);
         }
-        let requested_at = now().ok_or(RequestError::InvalidSystemTime)?;
+        let requested_at = now_utc().ok_or(RequestError::InvalidSystemTime)?;
         operations::admit(&self.qdrant, Work::Backup, None).await?;
         let collections = self.qdrant.collections().await.map_err(Box::new)?;
         let scope = match request.collection {
@@ -310,7 +310,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api::control_port::tests::{config, qdrant};
+    use crate::api::control_port::tests::config;
+    use crate::qdrant::standins::Standins;
 
     fn released(token: &str) -> Value {
         json!({"format": 1, "token": token, "by": "on call", "scope": {"one": "notes"},
@@ -336,11 +337,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_earlier_release_adds_to_the_queue_and_sees_its_first_request() {
-        let (client, keys) = qdrant().await;
-        let shown = || keys.lock().unwrap().get(RELEASED_KEY.name).cloned();
+        let qdrant = Standins::with_notes().await;
+        let client = qdrant.client.clone();
+        let shown = || qdrant.key(RELEASED_KEY.name);
         let ours = submit(&client).await.unwrap();
         assert_eq!(shown(), Some(json!(ours)));
-        (keys.lock().unwrap()).insert(RELEASED_KEY.name.into(), released("word"));
+        qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
         let theirs = first(&client).await;
         assert_eq!(theirs.scope, BackupScope::OneCollection("notes".into()));
         assert_eq!(shown(), Some(released("word")));
@@ -358,7 +360,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_queue_and_the_ended_records_are_bounded() {
-        let (client, _) = qdrant().await;
+        let qdrant = Standins::with_notes().await;
+        let client = qdrant.client.clone();
         for _ in 0..2 {
             for _ in 0..MOST_QUEUED {
                 submit(&client).await.unwrap();
@@ -382,8 +385,9 @@ mod tests {
             (json!("yes"), "no format"),
             (json!({}), "no format"),
         ] {
-            let (client, keys) = qdrant().await;
-            (keys.lock().unwrap()).insert(RELEASED_KEY.name.into(), value.clone());
+            let qdrant = Standins::with_notes().await;
+            let client = qdrant.client.clone();
+            qdrant.set_key(RELEASED_KEY.name, &value).await;
             let StoredRequest::Invalid(why) = next(&client).await.unwrap() else {
                 panic!("{value} was accepted");
             };
@@ -393,7 +397,7 @@ mod tests {
             );
             let refused = submit(&client).await.unwrap_err();
             assert_eq!(refused.http_status(), StatusCode::CONFLICT);
-            assert_eq!(keys.lock().unwrap()[RELEASED_KEY.name], value);
+            assert_eq!(qdrant.key(RELEASED_KEY.name), Some(value));
         }
     }
 }

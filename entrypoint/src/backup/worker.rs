@@ -24,7 +24,8 @@ use tokio::sync::watch as channel;
 use super::file::StoredShard;
 use super::increment::LocalShard;
 use super::sample_points::Sampler;
-use super::{BackupStore, FileError, now};
+use super::{BackupStore, FileError};
+use crate::clock::now_utc;
 use crate::events;
 use crate::log::error_chain;
 use crate::qdrant::probe_commit;
@@ -283,7 +284,7 @@ impl BackupWorker {
         let sampler = Sampler::new(self.client.clone(), name, shard);
         let sampler = sampler.with_shard_key(collection.description.as_ref());
         let sampled = sampler.sample_before_upload(before.count.points).await;
-        let started = now().ok_or(UploadError::Clock)?;
+        let started = now_utc().ok_or(UploadError::Clock)?;
         // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
         // open.
         let folder = self
@@ -336,7 +337,7 @@ impl BackupWorker {
                 plan.backup
             );
         }
-        let ended = now().ok_or(UploadError::Clock)?;
+        let ended = now_utc().ok_or(UploadError::Clock)?;
         let after = self.replica_status(name, shard).await?;
         let samples = sampler.unchanged_after_upload(sampled).await;
         Ok(StoredShardSnapshot {

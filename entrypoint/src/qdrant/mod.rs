@@ -11,6 +11,8 @@ pub(crate) mod other_qdrant;
 mod ports;
 mod private_ports;
 pub mod process;
+#[cfg(test)]
+pub(crate) mod standins;
 mod start;
 pub(crate) mod suspension;
 #[cfg(test)]

@@ -1,26 +1,27 @@
-//! Tests the clock comparison against three mock Qdrant nodes.
+//! Tests the clock comparison on three peers whose reports a test falsifies.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
-use axum::extract::Path;
-use axum::routing::{get, post};
+use axum::body::to_bytes;
+use axum::middleware::map_response;
+use axum::response::Response;
+use axum::routing::post;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
 use planner::cluster::view::Peer;
 use planner::records::NodeDetails;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 use super::*;
+use crate::qdrant::standins::{P2P, REST, Standins, result};
 use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::SharedState;
 use tokio::sync::watch as channel;
 
-/// What the three mock nodes report.
+/// What the three nodes report.
 #[derive(Clone, Debug)]
-struct MockState {
+struct Reports {
     /// The point count on each node.
     counts: [u64; 3],
     /// The state of the third node's replica, as all nodes report it.
@@ -30,84 +31,43 @@ struct MockState {
 }
 
 struct Fixture {
-    mock: Arc<Mutex<MockState>>,
+    reports: Arc<Mutex<Reports>>,
     comparer: ClockComparer,
     shared_status: channel::Receiver<SharedState>,
     _leadership: channel::Sender<Option<LeaderContext>>,
 }
 
-fn address(net: u8, nth: usize) -> Ipv4Addr {
-    Ipv4Addr::new(127, 79, net, u8::try_from(nth + 1).unwrap())
-}
-
-fn shards(mock: &MockState, nth: usize) -> Value {
-    let state = |other: usize| {
-        if other == 2 {
-            mock.last_state
-        } else {
-            "Active"
+/// Makes a peer report what `reports` says.
+fn falsify(qdrant: &Standins, peer: u8, reports: &Arc<Mutex<Reports>>) {
+    let (nth, reports) = (usize::from(peer - 1), Arc::clone(reports));
+    let now = move || reports.lock().unwrap().clone();
+    let (counted, listed) = (now.clone(), now.clone());
+    let count = post(move || async move { result(json!({"count": counted().counts[nth]})) });
+    let list = move |response: Response| {
+        let reports = listed();
+        async move {
+            let (head, body) = response.into_parts();
+            let mut body: Value =
+                serde_json::from_slice(&to_bytes(body, usize::MAX).await.unwrap()).unwrap();
+            if let Some(local) = body.pointer_mut("/result/local_shards/0") {
+                local["points_count"] = reports.counts[nth].into();
+                let third = match peer {
+                    3 => local,
+                    _ => &mut body["result"]["remote_shards"][1],
+                };
+                third["state"] = reports.last_state.into();
+            }
+            (head.status, axum::Json(body))
         }
     };
-    let others = (0..3)
-        .filter(|other| *other != nth)
-        .map(|other| json!({"shard_id": 0, "peer_id": other + 1, "state": state(other)}));
-    json!({
-        "peer_id": nth + 1, "shard_count": 1, "shard_transfers": [],
-        "local_shards": [{"shard_id": 0, "points_count": mock.counts[nth], "state": state(nth)}],
-        "remote_shards": others.collect::<Vec<_>>(),
-    })
-}
-
-fn cluster(net: u8) -> Value {
-    let peers = (0..3).map(|nth| {
-        let uri = format!("http://{}:6335/", address(net, nth));
-        ((nth + 1).to_string(), json!({ "uri": uri }))
-    });
-    json!({
-        "status": "enabled", "peer_id": 1,
-        "peers": peers.collect::<serde_json::Map<_, _>>(),
-        "raft_info": {"term": 1, "commit": 9, "pending_operations": 0, "leader": 1,
-            "role": "Leader", "is_voter": true},
-        "consensus_thread_status": {"consensus_thread_status": "working", "last_update": ""},
-        "message_send_failures": {},
-    })
-}
-
-fn answer(result: Value) -> axum::Json<Value> {
-    axum::Json(json!({ "result": result, "status": "ok", "time": 0.0 }))
-}
-
-async fn qdrant(net: u8, nth: usize, mock: Arc<Mutex<MockState>>) {
-    let (cheap, exact, ticks) = (Arc::clone(&mock), Arc::clone(&mock), mock);
-    let count = move |Path((_, shard)): Path<(String, u32)>| async move {
-        assert_eq!(shard, 0);
-        let mock = exact.lock().unwrap();
-        answer(json!({ "count": mock.counts[nth] }))
-    };
-    let router = Router::new()
-        .route("/cluster", get(move || async move { answer(cluster(net)) }))
-        .route(
-            "/collections",
-            get(|| async { answer(json!({"collections": [{"name": "c"}]})) }),
-        )
-        .route(
-            "/collections/{name}/cluster",
-            get(move || async move { answer(shards(&cheap.lock().unwrap(), nth)) }),
-        )
-        .route(
-            "/collections/{name}/shards/{shard}/points/count",
-            post(count),
-        );
-    let listener = TcpListener::bind((address(net, nth), 6333)).await.unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    qdrant.intercept((peer, REST), |routes| routes.layer(map_response(list)));
+    qdrant.replace_routes(
+        peer,
+        Router::new().route("/collections/c/shards/0/points/count", count),
+    );
     // A gRPC response with the tick of writer 1.
-    let answer = move || async move {
-        let tick = ticks.lock().unwrap().ticks[nth];
-        vec![0, 0, 0, 0, 8, 10, 6, 10, 4, 8, 1, 24, tick]
-    };
-    let router = Router::new().fallback(answer);
-    let listener = TcpListener::bind((address(net, nth), 6335)).await.unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    let tick = move || async move { vec![0, 0, 0, 0, 8, 10, 6, 10, 4, 8, 1, 24, now().ticks[nth]] };
+    qdrant.intercept((peer, P2P), |_| Router::new().fallback(tick));
 }
 
 pub(crate) fn leader_context() -> LeaderContext {
@@ -136,26 +96,24 @@ pub(crate) fn leader_context() -> LeaderContext {
 }
 
 impl Fixture {
-    async fn new(net: u8) -> Self {
-        let mock = Arc::new(Mutex::new(MockState {
+    async fn new() -> Self {
+        let reports = Arc::new(Mutex::new(Reports {
             counts: [5; 3],
             last_state: "Active",
             ticks: [5; 3],
         }));
-        for nth in 0..3 {
-            qdrant(net, nth, Arc::clone(&mock)).await;
+        let qdrant = Standins::start(3).await;
+        qdrant.create("c", 5).await;
+        for peer in 1..=3 {
+            falsify(&qdrant, peer, &reports);
         }
-        let base = SocketAddr::new(address(net, 0).into(), 6333)
-            .try_into()
-            .unwrap();
-        let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
         let (shared_state, reader) =
             channel::channel(crate::api::control_port::tests::shared_status());
         shared_state
             .send_modify(|shared_state| shared_state.signals.controller.is_fully_replicated = true);
         let (sender, leadership) = channel::channel(Some(leader_context()));
         let mut comparer = ClockComparer::new(
-            client,
+            qdrant.client,
             Duration::from_secs(1),
             false,
             ComparisonFindings::new(shared_state),
@@ -163,15 +121,15 @@ impl Fixture {
         );
         comparer.pause = Duration::ZERO;
         Self {
-            mock,
+            reports,
             comparer,
             shared_status: reader,
             _leadership: sender,
         }
     }
 
-    fn update(&self, change: impl FnOnce(&mut MockState)) {
-        change(&mut self.mock.lock().unwrap());
+    fn update(&self, change: impl FnOnce(&mut Reports)) {
+        change(&mut self.reports.lock().unwrap());
     }
 
     async fn compare_times(&mut self, count: usize) -> Value {
@@ -201,10 +159,10 @@ impl Fixture {
 
 #[tokio::test]
 async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
-    let mut fixture = Fixture::new(1).await;
+    let mut fixture = Fixture::new().await;
     assert_eq!(fixture.compare_times(3).await, Value::Null);
     assert_eq!(fixture.marks(), [], "equal clocks verify no content");
-    fixture.update(|mock| mock.ticks[2] = 4);
+    fixture.update(|reports| reports.ticks[2] = 4);
     assert_eq!(
         fixture.compare_times(1).await,
         Value::Null,
@@ -228,7 +186,7 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
             .len(),
         1
     );
-    fixture.update(|mock| mock.ticks[2] = 5);
+    fixture.update(|reports| reports.ticks[2] = 5);
     assert_eq!(fixture.compare_times(2).await, Value::Null);
     assert_eq!(
         fixture
@@ -251,9 +209,9 @@ fn shard() -> ShardRef {
 
 #[tokio::test]
 async fn a_write_that_only_one_replica_has_marks_none_and_has_the_content_compared() {
-    let mut fixture = Fixture::new(2).await;
+    let mut fixture = Fixture::new().await;
     let suspicion = fixture.comparer.findings.watch_urgent_requests(&shard());
-    fixture.update(|mock| mock.ticks[2] = 60);
+    fixture.update(|reports| reports.ticks[2] = 60);
     fixture.compare_times(6).await;
     assert_eq!(fixture.marks(), []);
     assert!(suspicion.has_changed().unwrap());
@@ -261,7 +219,7 @@ async fn a_write_that_only_one_replica_has_marks_none_and_has_the_content_compar
 
 #[tokio::test]
 async fn a_replica_with_fewer_points_has_the_content_compared_once() {
-    let mut fixture = Fixture::new(6).await;
+    let mut fixture = Fixture::new().await;
     let mut suspicion = fixture.comparer.findings.watch_urgent_requests(&shard());
     for (counts, is_suspect) in [
         ([5, 5, 5], false),
@@ -269,7 +227,7 @@ async fn a_replica_with_fewer_points_has_the_content_compared_once() {
         ([6, 5, 6], false),
         ([5, 5, 6], true),
     ] {
-        fixture.update(|mock| mock.counts = counts);
+        fixture.update(|reports| reports.counts = counts);
         assert_eq!(fixture.compare_times(1).await, Value::Null);
         let changed = suspicion.borrow_and_update().has_changed();
         assert_eq!(changed, is_suspect, "{counts:?}");
@@ -279,7 +237,7 @@ async fn a_replica_with_fewer_points_has_the_content_compared_once() {
 
 #[tokio::test]
 async fn a_suspicion_withdraws_a_result_that_the_controller_has_not_seen() {
-    let fixture = Fixture::new(7).await;
+    let fixture = Fixture::new().await;
     let (findings, marked) = (
         &fixture.comparer.findings,
         Some(MissingData::OutvotedOnSomePoints),
@@ -292,26 +250,26 @@ async fn a_suspicion_withdraws_a_result_that_the_controller_has_not_seen() {
 
 #[tokio::test]
 async fn with_ordered_writes_one_tick_proves_nothing_and_two_do() {
-    let mut fixture = Fixture::new(3).await;
+    let mut fixture = Fixture::new().await;
     fixture.comparer.ordered_writes = true;
-    fixture.update(|mock| mock.ticks[2] = 4);
+    fixture.update(|reports| reports.ticks[2] = 4);
     assert_eq!(fixture.compare_times(6).await, Value::Null);
-    fixture.update(|mock| mock.ticks[2] = 3);
+    fixture.update(|reports| reports.ticks[2] = 3);
     let suspect = fixture.compare_times(2).await;
     assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
 }
 
 #[tokio::test]
 async fn a_replica_that_is_not_active_proves_nothing() {
-    let mut fixture = Fixture::new(4).await;
-    fixture.update(|mock| (mock.ticks[2], mock.last_state) = (4, "FutureState"));
+    let mut fixture = Fixture::new().await;
+    fixture.update(|reports| (reports.ticks[2], reports.last_state) = (4, "FutureState"));
     assert_eq!(fixture.compare_times(6).await, Value::Null);
 }
 
 #[tokio::test]
 async fn nothing_is_compared_while_a_repair_is_pending() {
-    let mut fixture = Fixture::new(5).await;
-    fixture.update(|mock| mock.ticks[2] = 4);
+    let mut fixture = Fixture::new().await;
+    fixture.update(|reports| reports.ticks[2] = 4);
     let shared_state = fixture.comparer.findings.shared_state.clone();
     shared_state
         .send_modify(|shared_state| shared_state.signals.controller.is_fully_replicated = false);

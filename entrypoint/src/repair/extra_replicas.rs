@@ -111,25 +111,26 @@ mod tests {
     use planner::observed::Observed;
 
     use super::*;
-    use crate::api::control_port::tests::qdrant;
+    use crate::qdrant::standins::Standins;
     use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
     #[tokio::test]
     async fn the_counts_survive_a_change_of_leader_until_the_replicas_are_dropped() {
-        let (client, keys) = qdrant().await;
+        let qdrant = Standins::start(1).await;
+        let client = qdrant.client.clone();
         let shard = ShardRef {
             collection: CollectionName::from("c"),
             shard: ShardId(0),
         };
         let mut known = ExtraReplicaRecord::read(&client).await.unwrap();
         known.write(&client).await.unwrap();
-        assert!(keys.lock().unwrap().is_empty(), "nothing has changed");
+        assert_eq!(qdrant.key(KEY.name), None, "nothing has changed");
 
         known
             .replicas
             .insert(shard.clone(), extra_replicas::ExtraReplicaCount::of(1));
         known.write(&client).await.unwrap();
-        let record = keys.lock().unwrap().get(KEY.name).cloned().unwrap();
+        let record = qdrant.key(KEY.name).unwrap();
         let entry = serde_json::json!({"collection": "c", "shard": 0, "copies": 1});
         assert_eq!(record, serde_json::json!([entry]));
 
@@ -150,7 +151,7 @@ mod tests {
         next.observe(&BTreeMap::new(), &mut seen);
         assert_eq!(seen.service.extra_replicas, BTreeMap::new());
         next.write(&client).await.unwrap();
-        let record = keys.lock().unwrap().get(KEY.name).cloned();
+        let record = qdrant.key(KEY.name);
         assert_eq!(record, Some(serde_json::json!([])));
     }
 }

@@ -101,25 +101,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api::control_port::tests::qdrant;
+    use crate::qdrant::standins::Standins;
     use crate::runtime::cluster::observe_cluster::tests::view;
 
     #[tokio::test]
     async fn the_next_leader_knows_a_copy_until_its_shard_is_found_equal() {
-        let (client, keys) = qdrant().await;
+        let qdrant = Standins::start(1).await;
+        let client = qdrant.client.clone();
         let shard = |shard| ShardRef {
             collection: CollectionName::from("c"),
             shard: ShardId(shard),
         };
         let mut record = LineageRecord::read(&client).await.unwrap();
         record.write(&client).await.unwrap();
-        assert!(keys.lock().unwrap().is_empty(), "nothing has changed");
+        assert_eq!(qdrant.key(KEY.name), None, "nothing has changed");
         for id in [0, 1] {
             record.record_transfer(&shard(id), PeerId(1), PeerId(3));
         }
         record.write(&client).await.unwrap();
         let stored = json!([{"families": [[1, 3]], "unknown": [], "shards": {"c": [0, 1]}}]);
-        assert_eq!(keys.lock().unwrap().get(KEY.name), Some(&stored));
+        assert_eq!(qdrant.key(KEY.name), Some(stored));
 
         let mut next = LineageRecord::read(&client).await.unwrap();
         assert_eq!(next.tracker.lineages(), record.tracker.lineages());

@@ -218,14 +218,14 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use axum::extract::Request;
+    use axum::middleware::map_request;
     use planner::cluster::liveness::{DeathEvidence, Liveness};
     use planner::cluster::view::Peer;
     use planner::ids::PeerId;
     use planner::names::{CollectionName, ShardId, ShardRef};
     use planner::repair::action::RepairReason;
     use planner::repair::settings::ControllerSettings;
-    use qdrant_api::Client;
-    use serde_json::json;
 
     use crate::repair::compare_clocks::tests::leader_context;
     use tokio::sync::watch as channel;
@@ -233,6 +233,7 @@ mod tests {
     use super::*;
     use crate::api::control_port::tests::shared_status;
     use crate::config::RepairMode;
+    use crate::qdrant::standins::{REST, Standins};
     use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
     const DEAD: PeerId = PeerId(2);
@@ -253,21 +254,25 @@ mod tests {
         let (sender, leadership) = channel::channel(Some(context));
         let requested = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&requested);
-        let qdrant = axum::Router::new().fallback(move || async move {
+        let count = move |request: Request| {
             counted.fetch_add(1, Ordering::Relaxed);
             sender.send_modify(|context| meanwhile(context.as_mut().unwrap()));
-            axum::Json(json!({"result": true, "status": "ok", "time": 0.0}))
-        });
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let base = listener.local_addr().unwrap().try_into().unwrap();
-        tokio::spawn(async move { axum::serve(listener, qdrant).await });
+            std::future::ready(request)
+        };
+        let (qdrant, names) = (
+            Standins::start(2).await,
+            ["a", "b", "c"].map(CollectionName::from),
+        );
+        for name in &names {
+            qdrant.create(&name.0, 1).await;
+        }
+        qdrant.intercept((1, REST), |routes| routes.layer(map_request(count)));
 
         let collection = surveyed(
             r#"{"peer_id":1,"shard_count":1,"shard_transfers":[],
             "local_shards":[{"shard_id":0,"points_count":1,"state":"Active"}],
             "remote_shards":[{"shard_id":0,"peer_id":2,"state":"Dead"}]}"#,
         );
-        let names = ["a", "b", "c"].map(CollectionName::from);
         let all = names
             .clone()
             .map(|name| (name, Observed::Known(collection.clone())));
@@ -284,13 +289,12 @@ mod tests {
             reason: RepairReason::ReplicaOnDeadPeer,
         });
         let max_peer_status_age = Duration::from_secs(60);
-        let client = Client::new(base, None, max_peer_status_age).unwrap();
         let settings = ControllerSettings {
             max_peer_status_age,
             ..ControllerSettings::default()
         };
         let mut controller = Controller::new(
-            client,
+            qdrant.client,
             super::super::shard_sizes::tests::prober(1),
             settings,
             RepairMode::Execute,

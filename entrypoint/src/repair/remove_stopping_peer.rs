@@ -31,50 +31,52 @@ pub(super) async fn remove(client: &Client, peer: PeerId, timeout_secs: u64) -> 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
-    use std::time::Duration;
 
-    use axum::http::{StatusCode, Uri};
-    use serde_json::json;
+    use axum::extract::Request;
+    use axum::http::StatusCode;
+    use axum::middleware::{Next, from_fn};
+    use axum::response::IntoResponse as _;
 
     use super::*;
+    use crate::qdrant::standins::{REST, Standins};
 
-    /// Runs a removal against a mock that returns `answers`. Returns the error status, if any, and the queries
-    /// received.
-    async fn removal(answers: &'static [u16]) -> (Option<u16>, Vec<String>) {
-        let queries = Arc::new(Mutex::new(Vec::new()));
+    /// Removes the second peer, after so many attempts have timed out. Returns the error status, if any, and the queries.
+    async fn removal(dropped: usize, holds_a_replica: bool) -> (Option<u16>, Vec<String>) {
+        let (qdrant, queries) = (Standins::start(2).await, Arc::new(Mutex::new(Vec::new())));
+        if holds_a_replica {
+            qdrant.create("c", 0).await;
+        }
         let received = Arc::clone(&queries);
-        let qdrant = axum::Router::new().fallback(move |uri: Uri| async move {
+        let drop_first = move |request: Request, next: Next| {
             let mut received = received.lock().unwrap();
-            let status = StatusCode::from_u16(answers[received.len()]).unwrap();
-            received.push(uri.query().unwrap().to_owned());
-            let body = match status.is_success() {
-                true => json!({"result": true, "status": "ok", "time": 0.0}),
-                false => json!({"status": {"error": "no"}, "time": 0.0}),
-            };
-            (status, axum::Json(body))
-        });
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let base = listener.local_addr().unwrap().try_into().unwrap();
-        tokio::spawn(async move { axum::serve(listener, qdrant).await });
-        let client = Client::new(base, None, Duration::from_secs(60)).unwrap();
-        let error = remove(&client, PeerId(7), 10).await.err();
+            received.push(request.uri().query().unwrap().to_owned());
+            let is_dropped = received.len() <= dropped;
+            async move {
+                match is_dropped {
+                    true => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+                    false => next.run(request).await,
+                }
+            }
+        };
+        qdrant.intercept((1, REST), |routes| routes.layer(from_fn(drop_first)));
+        let error = remove(&qdrant.client, PeerId(2), 10).await.err();
         let queries = queries.lock().unwrap().clone();
         (error.map(|error| error.code().unwrap()), queries)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_dropped_removal_is_retried_after_a_second_and_a_refused_one_is_not() {
-        for (answers, error, timeouts) in [
-            (&[200][..], None, &[1][..]),
-            (&[500, 200], None, &[1, 2]),
-            (&[500, 500, 500], Some(500), &[1, 2, 10]),
-            (&[500, 400], Some(400), &[1, 2]),
+        for (dropped, holds_a_replica, error, timeouts) in [
+            (0, false, None, &[1][..]),
+            (1, false, None, &[1, 2]),
+            (3, false, Some(500), &[1, 2, 10]),
+            (1, true, Some(400), &[1, 2]),
         ] {
             let queries = timeouts.iter().map(|s| format!("force=false&timeout={s}"));
             assert_eq!(
-                removal(answers).await,
+                removal(dropped, holds_a_replica).await,
                 (error, queries.collect()),
-                "{answers:?}"
+                "{dropped}"
             );
         }
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::platform::discovery::Ports;
+use crate::qdrant::standins::{Standins, result};
 use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
 /// Peer 1 holds shards 0 and 1. Peer 2 is receiving shard 0.
@@ -47,12 +48,11 @@ impl Fixture {
         let telemetry = || async {
             let replicas = json!([{"vectors_size_bytes": 70, "payloads_size_bytes": 7}]);
             let shards = json!([{"id": 0, "replicas": replicas}, {"id": 1, "replicas": replicas}]);
-            let result = json!({"collections": {"c": {"shards": shards}}});
-            Json(json!({"result": result, "status": "ok", "time": 0.0}))
+            result(json!({"collections": {"c": {"shards": shards}}}))
         };
-        let router = Router::new()
-            .route(local_sizes::ROUTE, post(measure))
-            .route("/cluster/telemetry", get(telemetry));
+        let qdrant = Standins::start(1).await;
+        qdrant.replace_routes(1, Router::new().route("/cluster/telemetry", get(telemetry)));
+        let router = Router::new().route(local_sizes::ROUTE, post(measure));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move { axum::serve(listener, router).await });
@@ -66,7 +66,7 @@ impl Fixture {
         view.peers = [(PeerId(1), peer.clone()), (PeerId(2), peer)].into();
         Self {
             sizes: ReplicaSizeCache::new(prober(address.port())),
-            client: Client::new(format!("http://{address}").parse().unwrap(), None, WAIT).unwrap(),
+            client: qdrant.client,
             tasks,
             view,
         }

@@ -103,7 +103,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::api::control_port::tests::{qdrant, shared_status};
+    use crate::api::control_port::tests::shared_status;
+    use crate::qdrant::standins::Standins;
     use crate::repair::Controller;
     use crate::runtime::leader::LeaderJob;
 
@@ -112,7 +113,10 @@ mod tests {
         let (sender, shared) = watch::channel(shared_status());
         let plan = || serde_json::to_value(&shared.borrow().status).unwrap()["plan"].clone();
         assert_eq!(plan(), Value::Null);
-        let (client, settings) = (qdrant().await.0, ControllerSettings::default());
+        let (client, settings) = (
+            Standins::start(1).await.client,
+            ControllerSettings::default(),
+        );
         let leadership = watch::channel(None).1;
         let prober = crate::repair::shard_sizes::tests::prober(1);
         Controller::new(

@@ -87,10 +87,12 @@ fn incoming(view: &ClusterView, name: &CollectionName, peer: PeerId) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use axum::routing::get;
     use planner::observed::Observed;
     use serde_json::json;
 
     use super::*;
+    use crate::qdrant::standins::{Standins, result};
     use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -108,17 +110,11 @@ mod tests {
     async fn observed(view: &ClusterView) -> UserSnapshotRecoveries {
         let snapshots = json!([{"id": "c", "running_snapshot_recovery": 1}]);
         let collections = json!({"number_of_collections": 1, "snapshots": snapshots});
-        let answer = axum::Json(
-            json!({"result": {"collections": collections}, "status": "ok", "time": 0.0}),
-        );
-        let qdrant = axum::Router::new().fallback(move || std::future::ready(answer.clone()));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let base = listener.local_addr().unwrap().try_into().unwrap();
-        tokio::spawn(async move { axum::serve(listener, qdrant).await });
+        let telemetry = get(result(json!({"collections": collections})));
+        let qdrant = Standins::start(1).await;
+        qdrant.replace_routes(1, axum::Router::new().route("/telemetry", telemetry));
         let mut recoveries = UserSnapshotRecoveries::default();
-        recoveries
-            .observe(&Client::new(base, None, MINUTE).unwrap(), view)
-            .await;
+        recoveries.observe(&qdrant.client, view).await;
         recoveries
     }
 

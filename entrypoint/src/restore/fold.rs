@@ -23,9 +23,9 @@ use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
-use crate::backup::now;
 use crate::backup::recovery_losses::pin_backup_with_loss;
 use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, StaleCatalog};
+use crate::clock::now_utc;
 use crate::events;
 use crate::qdrant::metadata;
 
@@ -122,7 +122,7 @@ impl Restore<'_, RestoreProgress> {
             );
         }
         let (now, interval) = (
-            now().context("system time is out of range")?,
+            now_utc().context("system time is out of range")?,
             self.context.backup_interval,
         );
         let order = FoldRequest {

@@ -202,38 +202,32 @@ impl ReplicaLoader {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use axum::Router;
     use axum::http::StatusCode;
-    use axum::routing::{get, put};
-    use axum::{Json, Router};
-    use serde_json::json;
+    use axum::routing::put;
     use tokio::sync::{Mutex, mpsc};
 
     use super::*;
+    use crate::qdrant::standins::{Standins, result};
 
-    /// A loader with a mock Qdrant in Raft term 5. Each snapshot recovery returns the status code that the test sends.
+    /// A loader whose Qdrant is in Raft term 5. Each snapshot recovery returns the status code that the test sends.
     async fn loader() -> (ReplicaLoader, mpsc::Sender<StatusCode>, Arc<AtomicUsize>) {
         let (end, ends) = mpsc::channel(4);
         let (ends, calls) = (Arc::new(Mutex::new(ends)), Arc::new(AtomicUsize::new(0)));
-        let cluster = json!({"status": "ok", "result": crate::api::control_port::tests::leader()});
         let counter = calls.clone();
         let recover = move || async move {
             counter.fetch_add(1, Ordering::Relaxed);
             let code: StatusCode = ends.lock().await.recv().await.unwrap();
-            (code, Json(json!({"status": "ok", "result": true})))
+            (code, result(true.into()))
         };
-        let qdrant = Router::new()
-            .route("/cluster", get(move || async move { Json(cluster) }))
-            .route("/collections/c/shards/0/snapshots/recover", put(recover));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(axum::serve(listener, qdrant).into_future());
-        let url = format!("http://{address}").parse().unwrap();
-        let client = Client::new(url, None, Duration::from_secs(5)).unwrap();
-        (
-            ReplicaLoader::new(client, 6336, None, Shipper::default()),
-            end,
-            calls,
-        )
+        let qdrant = Standins::start(1).await;
+        for _ in qdrant.peers[0].consensus().term..5 {
+            qdrant.peers[0].campaign();
+        }
+        let route = "/collections/c/shards/0/snapshots/recover";
+        qdrant.replace_routes(1, Router::new().route(route, put(recover)));
+        let loader = ReplicaLoader::new(qdrant.client, 6336, None, Shipper::default());
+        (loader, end, calls)
     }
 
     fn request(controller_term: u64, file: &str, wait: bool) -> LoadRequest {

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::STALL_TIMEOUT;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
-use crate::backup::{now, request};
+use crate::backup::request;
+use crate::clock::now_utc;
 use crate::events;
 use crate::runtime::operation_records;
 
@@ -75,7 +76,7 @@ impl Restore<'_, RestoreJob> {
     /// Requests a backup unless this attempt already has its record, and waits until that ends.
     async fn back_up(&self, names: &[CollectionName], attempt: u32) -> StepResult<Attempt> {
         let (context, began) = (self.context, Instant::now());
-        let now = now().context("system time is out of range")?;
+        let now = now_utc().context("system time is out of range")?;
         let wanted = Operation::from(undo::backup_request(&self.record, names, attempt, now));
         // The scheduler may have to finish another backup first.
         while began.elapsed() < 2 * MAX_BACKUP_DURATION {

@@ -3,7 +3,6 @@
 use planner::ids::Token;
 use planner::operations::records_to_delete;
 use planner::records::{OPERATION_KEY_PREFIX, Operation};
-use planner::time::Utc;
 use qdrant_api::Client;
 
 use crate::qdrant::metadata::{COMMIT_TIMEOUT, MetadataError, MetadataKey};
@@ -37,8 +36,7 @@ pub(crate) async fn read_all(client: &Client) -> Result<Vec<Operation>, Metadata
 pub(crate) async fn write(client: &Client, mut record: Operation) -> Result<(), MetadataError> {
     let client = &client.with_timeout(COMMIT_TIMEOUT);
     if record.has_ended() {
-        let seconds = crate::clock::now().as_second();
-        record.ended_at = seconds.try_into().ok().and_then(Utc::from_unix);
+        record.ended_at = crate::clock::now_utc();
     }
     let (name, value) = (key(&record.id), serde_json::to_value(&record)?);
     let written = client.put_metadata_key(&name, &value, true).await;

@@ -7,12 +7,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use axum::http::Method;
 use futures::FutureExt as _;
-use planner::records::backup::ids::BackupId;
 use serde_json::{Value, json};
 
 use super::check::{self, Told};
 use super::cluster::{Cluster, until};
-use super::data::{NOTES, OTHER};
+use super::data::{NOTES, OTHER, OTHER_STORE, Sources};
 use super::network::CONTROL;
 use super::reconcile;
 use super::script::{Call, Effect, Script, Stage};
@@ -20,6 +19,7 @@ use crate::clock;
 
 /// How long a Qdrant hangs, and how long a pause lasts that no one ends.
 pub(super) const OUTAGE: Duration = Duration::from_secs(40);
+const DAY: Duration = Duration::from_secs(86_400);
 pub(super) const COPY: &str = "copy";
 pub(super) const SECOND_COPY: &str = "second";
 pub(super) const HANG: &str = "a Qdrant hangs";
@@ -36,6 +36,10 @@ pub(super) enum Operation {
     KeepName,
     /// Of both collections.
     KeepAllNames,
+    /// `--replace --until`.
+    ReplaceFromLog,
+    /// `--keep-name --from`.
+    KeepNameFromOtherStore,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +49,10 @@ pub(super) enum Fault {
     ChangeLeader,
     HangLeader,
     HangFollower,
+    /// An operator pauses once the others have ended the restore, before the former leader goes on.
+    HangLeaderAndPause,
+    KillLeader,
+    KillFollower,
     Cancel,
     Pause,
     PauseAndCancel,
@@ -71,7 +79,7 @@ pub(super) struct Case<'a> {
     pub fault: Option<(Fault, &'a Call)>,
     /// A copy of the prepared disks and store.
     pub root: &'a Path,
-    pub source: BackupId,
+    pub sources: Sources,
     pub script: Arc<Script>,
     pub told: Mutex<Told>,
 }
@@ -185,6 +193,13 @@ impl Case<'_> {
                 Some(json!({"collection": NOTES, "replace": true, "keep_name": true}))
             }
             Operation::KeepAllNames => Some(json!({"replace": true, "keep_name": true})),
+            Operation::ReplaceFromLog => {
+                Some(json!({"collection": NOTES, "replace": true, "until": self.sources.time}))
+            }
+            Operation::KeepNameFromOtherStore => {
+                let from = self.root.join(OTHER_STORE);
+                Some(json!({"collection": NOTES, "replace": true, "keep_name": true, "from": from}))
+            }
         };
         if let Some(request) = restore {
             self.restore(cluster, 2, request).await;
@@ -212,20 +227,26 @@ impl Case<'_> {
                 // The held call goes on in the new term.
                 return;
             }
-            Fault::HangLeader | Fault::HangFollower => {
+            Fault::KillLeader => cluster.kill(1),
+            Fault::KillFollower => cluster.kill(3),
+            Fault::HangLeader | Fault::HangFollower | Fault::HangLeaderAndPause => {
                 self.script.note(HANG.to_owned());
                 cluster
                     .network
                     .hung
-                    .send_replace(Some(if fault == Fault::HangLeader { 1 } else { 3 }));
+                    .send_replace(Some(if fault == Fault::HangFollower { 3 } else { 1 }));
                 release();
                 tokio::time::sleep(OUTAGE).await;
+                let has_ended = Cluster::job(&cluster.tasks[2]).is_some_and(|job| job.has_ended());
+                if fault == Fault::HangLeaderAndPause && has_ended {
+                    self.pause(cluster, DAY).await;
+                }
                 cluster.network.hung.send_replace(None);
             }
             Fault::Cancel => drop(self.cancel(cluster).await),
             Fault::Pause => self.pause(cluster, OUTAGE).await,
             Fault::PauseAndCancel => {
-                self.pause(cluster, Duration::from_secs(86_400)).await;
+                self.pause(cluster, DAY).await;
                 if !self.cancel(cluster).await {
                     self.ask(cluster, 3, Method::DELETE, "/v1/pause", Value::Null)
                         .await;
@@ -260,7 +281,10 @@ impl Case<'_> {
     }
 
     async fn restore(&self, cluster: &Cluster, task: u8, mut request: Value) {
-        (request["owner"], request["set"]) = ("ann".into(), json!(self.source));
+        request["owner"] = "ann".into();
+        if request.get("until").is_none() {
+            request["set"] = json!(self.sources.backup);
+        }
         let answer = self
             .ask(cluster, task, Method::POST, "/v1/restores", request)
             .await;

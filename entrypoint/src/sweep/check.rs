@@ -8,7 +8,7 @@ use planner::records::{self, RestoreJob, RestoreJobState};
 
 use super::case::{COPY, Case, Fault, HANG, OUTAGE, Operation, SECOND_COPY};
 use super::cluster::Cluster;
-use super::data::Version::{self, BackedUp, Live, Restored};
+use super::data::Version::{self, BackedUp, Live, Logged, Restored};
 use super::data::{ALIAS, NOTES, OTHER};
 use super::reconcile;
 use crate::backup::check_files::check;
@@ -30,12 +30,14 @@ fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Versio
     let (live, restored) = (Some(Live), Some(Restored));
     let [notes, alias, other, copy] = match operation {
         Operation::Backup | Operation::FinalBackup => [live, live, live, None],
-        Operation::DisasterRecovery => [Some(BackedUp), Some(BackedUp), Some(BackedUp), None],
+        Operation::DisasterRecovery => [Some(Logged), Some(Logged), Some(BackedUp), None],
         Operation::RestoreAs => [live, live, live, restored],
         Operation::Switch => [live, restored, live, restored],
-        Operation::RestoreDeleted | Operation::Replace | Operation::KeepName => {
-            [restored, restored, live, None]
-        }
+        Operation::RestoreDeleted
+        | Operation::Replace
+        | Operation::KeepName
+        | Operation::KeepNameFromOtherStore => [restored, restored, live, None],
+        Operation::ReplaceFromLog => [Some(Logged), Some(Logged), live, None],
         Operation::KeepAllNames => [restored, restored, restored, None],
     };
     let before = live.filter(|_| operation != Operation::RestoreDeleted);
@@ -110,7 +112,11 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
             served == expected,
             "{name} serves {served:?} instead of {expected:?}"
         );
-        if served == Some(Restored) && before.is_some() && name != ALIAS {
+        if served != before
+            && before.is_some()
+            && name != ALIAS
+            && case.operation != Operation::DisasterRecovery
+        {
             ensure!(
                 has_backup_of(cluster, name, Live).await?,
                 "what {name} served is in no backup"
@@ -126,8 +132,9 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
     for (name, before, after) in names(case.operation) {
         let served = cluster.version_of(name).await?;
         let is_backed_up = name != COPY && !has_final_backup;
+        let stored = if name == OTHER { BackedUp } else { Logged };
         ensure!(
-            served == before || served == after || (is_backed_up && served == Some(BackedUp)),
+            served == before || served == after || (is_backed_up && served == Some(stored)),
             "after the recovery, {name} serves {served:?}"
         );
         let was_deleted = case
@@ -148,7 +155,7 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
 fn ensure_no_name_given_up_in_hang(case: &Case<'_>) -> Result<()> {
     let keeps_names = matches!(
         case.operation,
-        Operation::KeepName | Operation::KeepAllNames
+        Operation::KeepName | Operation::KeepAllNames | Operation::KeepNameFromOtherStore
     );
     let deleted = case.script.time_of(&format!("DELETE /collections/{NOTES}"));
     if let (true, Some(hung), Some(deleted)) = (keeps_names, case.script.time_of(HANG), deleted) {

@@ -16,14 +16,15 @@ use planner::records::{
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::NodeClosedToClients;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::network::{Network, REST, Sender, address};
+use super::network::{Network, Sender};
 use super::reconcile;
 use super::script::Script;
-use super::task::{CONFIG, Task, peer_uri, start_qdrant, task_id};
+use super::task::{CONFIG, Task, start_qdrant, task_id};
 use crate::backup::final_backup::FinalBackup;
 use crate::qdrant::probe_commit;
+use crate::qdrant::standins::{REST, address, peer_uri};
 
 pub(super) const STORE_ID: &str = "store";
 const TASKS: [u8; 3] = [1, 2, 3];
@@ -123,8 +124,18 @@ impl Cluster {
         })
     }
 
+    pub(super) fn living(&self) -> impl Iterator<Item = &Task> {
+        (self.tasks.iter()).filter(|it| self.network.dead_for(it.number).is_none())
+    }
+
+    pub(super) fn kill(&self, task: u8) {
+        self.network.script.note(format!("task {task} is killed"));
+        self.network.killed.set((task, Instant::now())).unwrap();
+        self.tasks[usize::from(task - 1)].end_jobs();
+    }
+
     pub(super) fn leads(&self, task: &Task) -> bool {
-        task.qdrant.consensus().is_leader && !self.network.is_hung(task.number)
+        task.qdrant.consensus().is_leader && self.network.runs(task.number)
     }
 
     pub(super) fn leader(&self) -> Option<&Task> {
@@ -148,7 +159,7 @@ impl Cluster {
     }
 
     pub(super) fn is_backing_up(&self) -> bool {
-        self.tasks.iter().any(|task| {
+        self.living().any(|task| {
             task.qdrant.metadata("entrypoint.take").is_some()
                 || !Self::operations(task).iter().all(Operation::has_ended)
                 || task.state.borrow().status.backups.running.is_some()
@@ -166,7 +177,7 @@ impl Cluster {
         self.leader().is_some()
             && self.network.late_requests.load(Ordering::Relaxed) == 0
             && !self.is_backing_up()
-            && !self.tasks.iter().any(is_restoring)
+            && !self.living().any(is_restoring)
     }
 
     /// Waits until no operation runs or is queued.
@@ -223,12 +234,7 @@ impl Cluster {
 
     /// Ends the leader's jobs and makes the final backup, as tasks do that stop together. Returns whether it was made.
     pub(super) async fn stop(&self) -> bool {
-        for task in &self.tasks {
-            task.leader_jobs.lock().unwrap().clear();
-            task.state
-                .send_modify(|state| state.set_running_backup(None));
-            task.assignment.lock().unwrap().cancel();
-        }
+        self.tasks.iter().for_each(Task::end_jobs);
         let attempts = async {
             let mut failed = BTreeSet::new();
             loop {
@@ -270,10 +276,7 @@ impl Cluster {
             };
             (PeerId(task.number.into()), node)
         };
-        let responsive = self
-            .tasks
-            .iter()
-            .filter(|it| !self.network.is_hung(it.number));
+        let responsive = self.tasks.iter().filter(|it| self.network.runs(it.number));
         FinalBackup {
             client: leader.client.clone(),
             backup_store: leader.store.clone(),

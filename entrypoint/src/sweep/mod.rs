@@ -17,27 +17,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use planner::records::RESTORE_JOB_METADATA_KEY;
-use planner::records::backup::ids::BackupId;
-use tempfile::TempDir;
 
 use self::case::{Case, Fault, Operation};
+use self::data::Sources;
 use self::script::Call;
+use crate::qdrant::standins::directory;
 
 /// How many kinds of failure are shown with their trace.
 const SHOWN: usize = 3;
 /// Unless `SWEEP` selects the cases, one in this many is run, besides those at a decisive call.
-const STRIDE: usize = 23;
-
-/// The directory store syncs every write, which only memory makes cheap.
-fn directory() -> TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
-}
+const STRIDE: usize = 37;
 
 /// Returns the operation's calls, or the failure and the trace.
 fn run(
-    (prepared, source): (&Path, BackupId),
+    (prepared, sources): (&Path, Sources),
     operation: Operation,
     fault: Option<(Fault, &Call)>,
 ) -> Result<Vec<Call>, (String, String)> {
@@ -47,7 +40,7 @@ fn run(
         operation,
         fault,
         root: root.path(),
-        source,
+        sources,
         script: Arc::default(),
         told: Default::default(),
     };
@@ -55,42 +48,23 @@ fn run(
         .map_err(|why| (format!("{why:#}"), case.script.trace()))
 }
 
-fn events(operation: Operation) -> &'static [Fault] {
+fn events(operation: Operation) -> Vec<Fault> {
     use Fault::*;
-    match operation {
-        Operation::FinalBackup => &[ChangeLeader, LoseAll],
-        Operation::DisasterRecovery => &[
-            ChangeLeader,
-            HangLeader,
-            HangFollower,
-            Pause,
-            SecondBackup,
-            LoseAll,
-        ],
-        Operation::Backup => &[
-            ChangeLeader,
-            HangLeader,
-            HangFollower,
-            Pause,
-            SecondRestore,
-            SecondBackup,
-            StopAll,
-            LoseAll,
-        ],
-        _ => &[
-            ChangeLeader,
-            HangLeader,
-            HangFollower,
-            Cancel,
-            Pause,
-            PauseAndCancel,
-            SecondRestore,
-            SecondBackup,
-            StopAll,
-            LoseAll,
-            BackUpAndLoseAll,
-        ],
+    let mut all = vec![ChangeLeader, KillLeader, KillFollower, LoseAll];
+    if operation == Operation::FinalBackup {
+        return all;
     }
+    all.extend([HangLeader, HangFollower, Pause, SecondBackup]);
+    if operation == Operation::DisasterRecovery {
+        return all;
+    }
+    all.extend([SecondRestore, StopAll]);
+    if operation != Operation::Backup {
+        all.extend([Cancel, PauseAndCancel, BackUpAndLoseAll]);
+    }
+    // The pause would hold up a late request for an undo backup, as it should.
+    all.extend((operation == Operation::RestoreDeleted).then_some(HangLeaderAndPause));
+    all
 }
 
 /// Every call fails, and every change loses its answer. An event comes just before and just after every change.
@@ -101,7 +75,7 @@ fn cases(operation: Operation, calls: &[Call]) -> Vec<(Fault, &Call)> {
         cases.push((Fault::Fail, call));
         cases.extend(call.is_change.then_some((Fault::LoseAnswer, call)));
         if call.is_change || follows_a_change {
-            cases.extend(events(operation).iter().map(|event| (*event, call)));
+            cases.extend(events(operation).into_iter().map(|event| (event, call)));
         }
         follows_a_change = call.is_change;
     }
@@ -125,7 +99,8 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
             Operation::Replace => changes_a_name,
             // The late write of a job would close the name again.
             Operation::RestoreDeleted => {
-                fault == Fault::HangLeader && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
+                matches!(fault, Fault::HangLeader | Fault::HangLeaderAndPause)
+                    && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
             }
             _ => false,
         }
@@ -214,4 +189,14 @@ fn a_restore_that_keeps_the_name() {
 #[test]
 fn a_restore_that_keeps_all_names() {
     sweep(Operation::KeepAllNames);
+}
+
+#[test]
+fn a_restore_to_a_time() {
+    sweep(Operation::ReplaceFromLog);
+}
+
+#[test]
+fn a_restore_from_another_store() {
+    sweep(Operation::KeepNameFromOtherStore);
 }

@@ -1,9 +1,9 @@
 //! The network between the tasks of a simulated cluster, their Qdrants and their clients.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -14,19 +14,14 @@ use futures::future::{BoxFuture, pending};
 use planner::records::{OPERATION_KEY_PREFIX, RESTORE_JOB_METADATA_KEY, RestoreJob};
 use qdrant_api::wire::{self, Wire};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::script::{Effect, Script, Stage};
+use crate::qdrant::standins::address;
 
-pub(super) const REST: u16 = 6333;
-pub(super) const P2P: u16 = 6335;
 pub(super) const CONTROL: u16 = 6336;
 /// How long a call waits for an event, which may itself be waiting for that call.
 const HOLD: Duration = Duration::from_secs(1);
-
-/// The task's number is also its peer id.
-pub(super) fn address(task: u8) -> IpAddr {
-    Ipv4Addr::new(127, 0, 0, task).into()
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
@@ -41,6 +36,8 @@ pub(super) struct Network {
     pub script: Arc<Script>,
     /// The task whose Qdrant is frozen. It answers its requests when it thaws.
     pub hung: watch::Sender<Option<u8>>,
+    /// The task that has been killed, and when.
+    pub killed: OnceLock<(u8, Instant)>,
     /// The number of requests that a frozen Qdrant has received and not answered yet.
     pub late_requests: AtomicUsize,
     /// Every record of a manual restore that was written.
@@ -74,6 +71,16 @@ impl Network {
         *self.hung.borrow() == Some(task)
     }
 
+    pub(super) fn dead_for(&self, task: u8) -> Option<Duration> {
+        let (killed, at) = self.killed.get()?;
+        (*killed == task).then(|| at.elapsed())
+    }
+
+    /// Whether the task's Qdrant neither hangs nor is dead.
+    pub(super) fn runs(&self, task: u8) -> bool {
+        !self.is_hung(task) && self.dead_for(task).is_none()
+    }
+
     async fn send(
         self: Arc<Self>,
         from: Sender,
@@ -85,8 +92,9 @@ impl Network {
         };
         let to = (host.octets()[3], to.port());
         let caller = match from {
+            Sender::Entrypoint(task) if self.dead_for(task).is_some() => return pending().await,
             Sender::Entrypoint(task) => Some(task),
-            Sender::Qdrant(task) if self.is_hung(task) => return pending().await,
+            Sender::Qdrant(task) if !self.runs(task) => return pending().await,
             Sender::Qdrant(task) => (to.1 == CONTROL).then_some(task),
             Sender::Client => None,
         };
@@ -108,6 +116,9 @@ impl Network {
                 drop(tokio::time::timeout(HOLD, released).await);
             }
             Some(Effect::LoseAnswer) | None => {}
+        }
+        if self.dead_for(to.0).is_some() {
+            return pending().await;
         }
         // A server goes on when its client has given up.
         let response = tokio::spawn(self.deliver(to, request)).await.unwrap();

@@ -1,31 +1,62 @@
-//! Tells each task's jobs what its reconcile loop would. Members neither come nor go, so the controller has no plan.
+//! Tells each task's jobs what its reconcile loop would. Of the controller's work, it only removes a dead peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use planner::cluster::liveness::Liveness;
+use planner::cluster::liveness::{DeathEvidence, Liveness};
 use planner::cluster::view::Peer;
 use planner::ids::PeerId;
 use planner::records::NodeDetails;
 use planner::restore::protection::RestoreSupport;
 
 use super::cluster::{Cluster, STORE_ID};
-use super::task::{Task, peer_uri, task_id};
+use super::task::{Task, task_id};
 use crate::backup::worker::BackupAssignment;
+use crate::qdrant::standins::peer_uri;
 use crate::runtime::cluster::local_peer;
 use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::{self, Raft};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
+const DEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
     pub(super) fn reconcile(&self) {
-        for task in &self.tasks {
+        self.remove_dead_peer();
+        for task in self.living() {
             self.publish_status(task);
             self.assign_backup(task);
             task.leadership.send_replace(self.leader_context(task));
         }
+    }
+
+    /// As the controller does, it waits for the loads to make way.
+    fn remove_dead_peer(&self) {
+        let Some(leader) = self.leader() else { return };
+        let is_due =
+            |it: &&Task| self.network.dead_for(it.number) > Some(DEAD_TIMEOUT + 2 * INTERVAL);
+        let is_loading = !leader
+            .state
+            .borrow()
+            .signals
+            .restore
+            .loading_collections
+            .is_empty();
+        if let Some(dead) = self.members(leader).find(is_due).filter(|_| !is_loading) {
+            let (client, peer) = (leader.client.clone(), dead.number.into());
+            let script = Arc::clone(&self.network.script);
+            tokio::spawn(async move {
+                let removed = client.remove_peer(peer, true, 1).await;
+                script.note(format!("the removal of peer {peer}: {removed:?}"));
+            });
+        }
+    }
+
+    /// The tasks that `task` has in Raft.
+    fn members(&self, task: &Task) -> impl Iterator<Item = &Task> {
+        let has_all = task.qdrant.consensus().voters == self.tasks.len();
+        (self.tasks.iter()).filter(move |it| has_all || self.network.dead_for(it.number).is_none())
     }
 
     fn peer(&self, number: u8) -> Peer {
@@ -34,14 +65,18 @@ impl Cluster {
             ..NodeDetails::default()
         };
         let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);
-        if self.network.is_hung(number) {
+        let dead_for = self.network.dead_for(number);
+        if let Some(lasted) = dead_for.and_then(|it| it.checked_sub(DEAD_TIMEOUT)) {
+            let witnesses = [DeathEvidence::NotInDns].into();
+            peer.liveness = Liveness::Dead { witnesses, lasted };
+        } else if !self.network.runs(number) {
             peer.liveness = Liveness::Hung { lasted: INTERVAL };
         }
         peer
     }
 
     fn other_peers(&self, task: &Task) -> BTreeMap<PeerId, Peer> {
-        let others = self.tasks.iter().filter(|it| it.number != task.number);
+        let others = self.members(task).filter(|it| it.number != task.number);
         others
             .map(|it| (PeerId(it.number.into()), self.peer(it.number)))
             .collect()
@@ -58,7 +93,7 @@ impl Cluster {
             status.store_id = Some(STORE_ID.into());
             status.generation = Some(self.generation.clone());
             status.restore_support = RestoreSupport::ClosedNames;
-            status.peers = self.tasks.iter().map(listed).collect();
+            status.peers = self.members(task).map(listed).collect();
             status.raft_role =
                 consensus.map(|it| if it.is_leader { "Leader" } else { "Follower" }.to_owned());
             status.observations.peers = consensus.map(|_| Arc::new(self.other_peers(task)));
@@ -86,10 +121,7 @@ impl Cluster {
             .consensus()
             .leader
             .filter(|_| !self.network.is_hung(task.number));
-        let leader = self
-            .tasks
-            .iter()
-            .find(|it| Some(it.number.into()) == leader);
+        let leader = self.living().find(|it| Some(it.number.into()) == leader);
         let backup = leader.and_then(|it| it.state.borrow().status.backups.running);
         let assignment = backup.map(|backup| BackupAssignment {
             backup,

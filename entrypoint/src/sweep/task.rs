@@ -1,6 +1,5 @@
 //! One simulated task: the stand-in for Qdrant, the control port, and the jobs that back up and restore.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
@@ -12,7 +11,7 @@ use standin::in_process::Peer;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::network::{CONTROL, Network, P2P, REST, Sender, address};
+use super::network::{CONTROL, Network, Sender};
 use super::script::{Effect, Script};
 use crate::api::change_log::ChangeLog;
 use crate::api::control_port::{self, MonitoringState, SubsystemHandles};
@@ -24,6 +23,7 @@ use crate::backup::worker::BackupWorker;
 use crate::backup::{BackupStore, retention_settings};
 use crate::config::Config;
 use crate::platform::discovery::{Ports, Prober};
+use crate::qdrant::standins::{P2P, REST, address, variables};
 use crate::restore::Restorer;
 use crate::restore::loader::ReplicaLoader;
 use crate::restore::request::RestoreRequests;
@@ -34,12 +34,8 @@ use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, FaultyStore};
 use crate::store::{DirectoryStore, Op, Store};
 
-pub(super) static CONFIG: LazyLock<Config> = LazyLock::new(|| {
-    control_port::tests::config(&[
-        ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
-        ("ENTRYPOINT_WRITE_LOG_KEEP", "off"),
-    ])
-});
+pub(super) static CONFIG: LazyLock<Config> =
+    LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "24h")]));
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Task {
@@ -55,10 +51,6 @@ pub(super) struct Task {
     pub leader_jobs: Mutex<Vec<AbortOnDropHandle<()>>>,
 }
 
-pub(super) fn peer_uri(task: u8) -> String {
-    format!("http://{}:{P2P}/", address(task))
-}
-
 pub(super) fn task_id(task: u8) -> TaskId {
     TaskId(format!("task{task}"))
 }
@@ -70,32 +62,15 @@ pub(super) async fn start_qdrant(
     storage: &Path,
     expects_recovery: bool,
 ) -> Peer {
-    let mut env = vec![
-        ("QDRANT_URI", peer_uri(number)),
-        ("QDRANT_BOOTSTRAP", peer_uri(1)),
-        ("QDRANT__CLUSTER__ENABLED", true.to_string()),
-        ("QDRANT__CLUSTER__PEER_ID", number.to_string()),
-        // Qdrant's 100 ms would make heartbeats most of the work.
-        (
-            "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
-            300.to_string(),
-        ),
-        (
-            "QDRANT__STORAGE__STORAGE_PATH",
-            storage.display().to_string(),
-        ),
-        (
-            "QDRANT__STORAGE__SNAPSHOTS_PATH",
-            storage.join("snapshots").display().to_string(),
-        ),
-    ];
-    env.extend(expects_recovery.then(|| ("QDRANT_EXPECTS_RECOVERY", true.to_string())));
-    let env: BTreeMap<_, _> = env
-        .into_iter()
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect();
-    let hung = network.hung.subscribe();
-    let is_running = move || *hung.borrow() != Some(number);
+    let mut env = variables(number, storage);
+    // Qdrant's 100 ms would make heartbeats most of the work.
+    env.insert(
+        "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS".into(),
+        300.to_string(),
+    );
+    env.extend(expects_recovery.then(|| ("QDRANT_EXPECTS_RECOVERY".into(), true.to_string())));
+    let own = Arc::clone(network);
+    let is_running = move || own.runs(number);
     let peer = Peer::start(&env, network.wire(Sender::Qdrant(number)), is_running);
     let peer = peer.await.unwrap();
     network.serve(number, REST, peer.rest.clone());
@@ -123,6 +98,13 @@ fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> 
 }
 
 impl Task {
+    pub(super) fn end_jobs(&self) {
+        self.leader_jobs.lock().unwrap().clear();
+        self.state
+            .send_modify(|state| state.set_running_backup(None));
+        self.assignment.lock().unwrap().cancel();
+    }
+
     pub(super) fn start(
         network: &Arc<Network>,
         number: u8,

@@ -17,7 +17,8 @@ use qdrant_api::{PayloadIndex, Recreation};
 
 use crate::backup::check_files::{FileCheckOutcome, ManifestShardFile};
 use crate::backup::throttle::ReadThrottle;
-use crate::backup::{BackupStore, FileError, now};
+use crate::backup::{BackupStore, FileError};
+use crate::clock::now_utc;
 
 /// A safety margin for the timestamp of a failed verification, which comes from another task's clock and has a
 /// resolution of one second.
@@ -94,7 +95,7 @@ async fn read_file(
     // The file failed verification earlier, and the read above may have skipped the corrupt chunk: this task may have
     // verified it before the failure, and its pack may no longer be marked as suspect. Only chunks read after the
     // failure prove that the file was repaired.
-    let since = now().map_or(Duration::ZERO, |now| now.since(failed));
+    let since = now_utc().map_or(Duration::ZERO, |now| now.since(failed));
     let since = since.saturating_sub(CLOCK_SKEW).min(within);
     check_and_confirm_failure(backup_store, listed, Some(since), throttle).await
 }

@@ -29,7 +29,8 @@ use tokio::sync::watch as channel;
 use super::before_restore::{AwaitedTestRestore, backup_awaiting_test_restore};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::wait_log::WaitReasonLog;
-use crate::backup::{BackupStore, cluster_view, now};
+use crate::backup::{BackupStore, cluster_view};
+use crate::clock::now_utc;
 use crate::events;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
@@ -461,7 +462,7 @@ impl LeaderJob for VerificationScheduler {
 }
 
 fn wall_clock() -> Result<Utc> {
-    now().context("system time is out of range")
+    now_utc().context("system time is out of range")
 }
 
 /// The size of the largest file that any task of the cluster can test-restore.

@@ -218,7 +218,7 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
 async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
-    let mut failure = sample::verification(VerificationLevel::L0, crate::backup::now().unwrap());
+    let mut failure = sample::verification(VerificationLevel::L0, crate::clock::now_utc().unwrap());
     failure.checked_files[0].corruption = Some("corrupt".to_owned());
     let known = VerifiableBackup::from_manifest(&manifest, vec![failure]);
     let is_good = async || {

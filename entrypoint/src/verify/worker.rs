@@ -26,10 +26,11 @@ use super::restore::{TestRestoreOutcome, test_restore_file};
 use super::scratch::{ScratchQdrant, ScratchQdrantCommand};
 use super::scratch_folder::ScratchFolder;
 use super::write_log::{LogVerdict, test_log};
+use crate::backup::BackupStore;
 use crate::backup::check_files::ManifestShardFile;
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::worker::BackupAssignment;
-use crate::backup::{BackupStore, now};
+use crate::clock::now_utc;
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::status::SharedState;
@@ -355,7 +356,7 @@ impl VerificationWorker {
             "the backup is being deleted"
         );
         let earliest =
-            known.next_record_time(&record, now().context("system time is out of range")?);
+            known.next_record_time(&record, now_utc().context("system time is out of range")?);
         for seconds in 0..NAME_ATTEMPTS {
             record.finished_at = earliest.plus(Duration::from_secs(seconds));
             match self.backup_store.create_record(&record).await {

@@ -13,9 +13,10 @@ use qdrant_api::wire::{Connections, Wire};
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::tests::{Keys, config, qdrant, serve_adjusted, shared_status};
+use super::tests::{config, serve_adjusted, shared_status};
 use super::{SubsystemHandles, limits, openapi, routes};
 use crate::api::change_log::ChangeLog;
+use crate::qdrant::standins::Standins;
 use crate::store::DirectoryStore;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,8 +104,7 @@ pub(super) fn signed(key: &str, algorithm: &str, claims: &Value) -> String {
 struct Task {
     base: String,
     wire: Wire,
-    /// The cluster metadata of its Qdrant.
-    metadata: Keys,
+    qdrant: Standins,
 }
 
 struct Reply {
@@ -121,15 +121,12 @@ impl Reply {
 
 impl Task {
     async fn start(keys: &[&str], adjust: impl FnOnce(&mut SubsystemHandles)) -> Self {
-        let (client, metadata) = qdrant().await;
+        let qdrant = Standins::with_notes().await;
+        let client = qdrant.client.clone();
         let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
         let (base, _) = serve_adjusted(shared_status(), keys, TIMEOUT, client, &env, adjust).await;
         let wire = Wire::new(Connections::single(), None).unwrap();
-        Self {
-            base,
-            wire,
-            metadata,
-        }
+        Self { base, wire, qdrant }
     }
 
     async fn with_store(root: &Path) -> Self {
@@ -163,8 +160,7 @@ impl Task {
     }
 
     fn is_paused(&self) -> bool {
-        let metadata = self.metadata.lock().unwrap();
-        metadata.contains_key("entrypoint.pause")
+        self.qdrant.key("entrypoint.pause").is_some()
     }
 
     /// Waits for `count` changes, because a response does not wait for a slow disk.
@@ -344,7 +340,7 @@ async fn any_owner_and_reason_are_accepted_and_shown_on_one_short_line() {
     let reply = task.send("POST", "/v1/pause", &[KEY], &body).await;
     assert_eq!(reply.code, 200, "{}", reply.text);
     assert_eq!(
-        task.metadata.lock().unwrap()["entrypoint.pause"]["reason"],
+        task.qdrant.key("entrypoint.pause").unwrap()["reason"],
         reason
     );
     let change = task.changes(1).await.remove(0);
@@ -370,15 +366,12 @@ async fn a_support_bundle_has_each_file_of_a_task_and_no_secret() {
     ];
     let (mut state, env) = (shared_status(), [("ENTRYPOINT_BACKUP_INTERVAL", "15m")]);
     state.status.phase_reason = format!("pasted {} and {}", SECRETS[0].1, SECRETS[1].1);
-    let (client, metadata) = qdrant().await;
+    let qdrant = Standins::with_notes().await;
+    let client = qdrant.client.clone();
     let adjust = |it: &mut SubsystemHandles| it.monitoring.config = Arc::new(config(&SECRETS));
     let (base, _) = serve_adjusted(state, &["key"], TIMEOUT, client, &env, adjust).await;
     let wire = Wire::new(Connections::single(), None).unwrap();
-    let task = Task {
-        base,
-        wire,
-        metadata,
-    };
+    let task = Task { base, wire, qdrant };
     let text = task.get("/v1/overview/support", &[KEY]).await.text;
     let mut archive = tar::Archive::new(text.as_bytes());
     let names = archive.entries().unwrap();

@@ -14,7 +14,8 @@ use super::catalog_routes::{
 use super::{Caller, Shared};
 use crate::backup::delete::{ensure_deletable, mark_deleted};
 use crate::backup::error::RequestRejection;
-use crate::backup::{expiry, now};
+use crate::backup::expiry;
+use crate::clock::now_utc;
 
 const MAX_LIFETIME_SECONDS: u64 = 100 * 365 * 86_400;
 
@@ -78,7 +79,7 @@ pub(super) async fn set_expiry(
         let why = "an expiry must be between a second and 100 years from now".to_owned();
         return Err(anyhow::Error::from(RequestRejection::Invalid(why)).into());
     }
-    let now = now().context("system time is out of range")?;
+    let now = now_utc().context("system time is out of range")?;
     let at = seconds.map(|seconds| now.plus(Duration::from_secs(seconds)));
     let done = expiry::set_expiry(shared.backups.inventory.store(), &ours, backup, at).await?;
     let what = format!("changed an expiry: {done}");

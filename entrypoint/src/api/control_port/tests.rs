@@ -1,13 +1,10 @@
-//! Tests of the control port over HTTP. Also provides a status board and a mock Qdrant for other modules' tests.
+//! Tests of the control port over HTTP. Also provides a status board for other modules' tests.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Instant;
 
-use axum::extract::{Path, State};
+use axum::Router;
 use axum::http::{Request, request};
-use axum::routing::get as get_route;
-use axum::{Json, Router};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -17,6 +14,7 @@ use crate::api::grpc_health;
 use crate::backup::BackupStore;
 use crate::config::Config;
 use crate::platform::discovery;
+use crate::qdrant::standins::Standins;
 use crate::runtime::status::Status;
 use crate::store::DirectoryStore;
 use planner::observed::Observed;
@@ -394,75 +392,13 @@ pub(crate) fn config(env: &[(&str, &str)]) -> Config {
     Config::from_env(&env.collect::<BTreeMap<_, _>>()).unwrap()
 }
 
-pub(crate) type Keys = Arc<Mutex<BTreeMap<String, Value>>>;
-
-/// The answer to `GET /cluster` of a single peer.
-pub(crate) fn leader() -> Value {
-    json!({
-        "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
-        "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
-        "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
-        "message_send_failures": {},
-    })
-}
-
-pub(crate) fn result(value: Value) -> Json<Value> {
-    Json(json!({"result": value, "status": "ok", "time": 0.0}))
-}
-
-/// Serves a mock Qdrant: a single peer with these keys in its cluster metadata, and `routes`.
-pub(crate) async fn serve_qdrant(keys: Keys, routes: Router<Keys>) -> Client {
-    let list = |State(keys): State<Keys>| async move {
-        result(keys.lock().unwrap().keys().cloned().collect())
-    };
-    let read = move |State(keys): State<Keys>, Path(key): Path<String>| async move {
-        let value = keys.lock().unwrap().get(&key).cloned();
-        result(value.unwrap_or_default())
-    };
-    let write = move |State(keys): State<Keys>, Path(key), Json(value): Json<Value>| async move {
-        keys.lock().unwrap().insert(key, value);
-        result(json!(true))
-    };
-    let delete = move |State(keys): State<Keys>, Path(key): Path<String>| async move {
-        keys.lock().unwrap().remove(&key);
-        result(json!(true))
-    };
-    let router = routes
-        .route("/cluster", get_route(|| async { result(leader()) }))
-        .route("/cluster/metadata/keys", get_route(list))
-        .route(
-            "/cluster/metadata/keys/{key}",
-            get_route(read).put(write).delete(delete),
-        )
-        .with_state(keys);
-    let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let at = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    Client::new(at, None, Duration::from_secs(5)).unwrap()
-}
-
-/// A mock Qdrant with one collection, `notes`.
-pub(crate) async fn qdrant() -> (Client, Keys) {
-    let notes = || async { result(json!({"collections": [{"name": "notes"}]})) };
-    let telemetry = || async { result(json!({"collections": {"collections": []}})) };
-    let aliases = || async { result(json!({"aliases": []})) };
-    let routes = Router::new()
-        .route("/collections", get_route(notes))
-        .route("/telemetry", get_route(telemetry))
-        .route("/aliases", get_route(aliases));
-    let keys = Keys::default();
-    (serve_qdrant(keys.clone(), routes).await, keys)
-}
-
 pub(super) async fn post(url: String, key: &str, body: &str) -> (u16, String) {
     let request = Request::post(url).header("api-key", key);
     sent(request.header("content-type", "application/json"), body).await
 }
 
-fn operations(keys: &Keys) -> usize {
-    let keys = keys.lock().unwrap();
-    let is_operation = |key: &&String| key.starts_with(OPERATION_KEY_PREFIX);
-    keys.keys().filter(is_operation).count()
+fn operations(qdrant: &Standins) -> usize {
+    qdrant.peers[0].metadata_under(OPERATION_KEY_PREFIX).len()
 }
 
 const ALL: &str = r#"{"owner":"on call"}"#;
@@ -470,7 +406,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_backup_request_is_recorded_and_a_second_one_queues() {
-    let (client, keys) = qdrant().await;
+    let qdrant = Standins::with_notes().await;
+    let client = qdrant.client.clone();
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
     let (base, _board) = serve_with(shared_status(), &["key"], TIMEOUT, client, &env).await;
     let url = || format!("{base}/v1/backups");
@@ -491,13 +428,13 @@ async fn a_backup_request_is_recorded_and_a_second_one_queues() {
         assert_eq!(found, code, "{bad}: {text}");
         assert!(text.contains(expected), "{bad}: {text}");
     }
-    assert_eq!(operations(&keys), 0);
+    assert_eq!(operations(&qdrant), 0);
     let one = r#"{"owner":"on call","collection":"notes"}"#;
     let (code, text) = post(url(), "key", one).await;
     assert_eq!(code, 202, "{text}");
     assert_eq!(get(url(), header).await, (200, text));
     assert_eq!(post(url(), "key", ALL).await.0, 202);
-    assert_eq!(operations(&keys), 2);
+    assert_eq!(operations(&qdrant), 2);
 }
 
 #[tokio::test]
@@ -510,19 +447,19 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         (&[][..], 409, "ENTRYPOINT_BACKUP_INTERVAL is off"),
         (&dry_run, 202, "token"),
     ] {
-        let (client, keys) = qdrant().await;
+        let qdrant = Standins::with_notes().await;
+        let client = qdrant.client.clone();
         let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, env).await;
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
         assert_eq!(code, expected, "{text}");
         assert!(text.contains(says), "{text}");
-        assert_eq!(operations(&keys), usize::from(code == 202));
+        assert_eq!(operations(&qdrant), usize::from(code == 202));
     }
-    let (client, keys) = qdrant().await;
+    let qdrant = Standins::with_notes().await;
+    let client = qdrant.client.clone();
     let until = jiff::Timestamp::now() + Duration::from_secs(60);
     let paused = json!({"format": 1, "owner": "ops", "reason": "a move", "until": until});
-    keys.lock()
-        .unwrap()
-        .insert("entrypoint.pause".to_owned(), paused);
+    qdrant.set_key("entrypoint.pause", &paused).await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
     let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, &env).await;
     let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Inventory;
+use crate::backup::BackupStore;
 use crate::backup::run::incomplete_collection_messages;
-use crate::backup::{BackupStore, now};
+use crate::clock::now_utc;
 
 /// How long the backup of a request without a record may stay invisible, due to NFS caching.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
@@ -87,7 +88,7 @@ impl Inventory {
         at: Utc,
         is_removed: bool,
     ) -> RequestProgress {
-        let is_overdue = now().is_some_and(|now| age(at, now) > VISIBILITY_DELAY);
+        let is_overdue = now_utc().is_some_and(|now| age(at, now) > VISIBILITY_DELAY);
         let found = backup_for_request(&self.store, token, at).await;
         let (phase, status_message) = match &found {
             Ok(Some(backup)) => state_of_backup(&self.store, *backup).await,

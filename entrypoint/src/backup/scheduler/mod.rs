@@ -38,7 +38,8 @@ use super::prune_repository::RepositoryPruning;
 use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
 use super::wait_log::WaitReasonLog;
-use super::{BackupStore, cluster_view, now};
+use super::{BackupStore, cluster_view};
+use crate::clock::now_utc;
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::due::Progress;
@@ -457,7 +458,7 @@ impl LeaderJob for BackupScheduler {
     }
 
     async fn step(&mut self) -> NextStep {
-        let done = match now() {
+        let done = match now_utc() {
             None => Err(anyhow!(
                 "system time is out of range, so no backup can start"
             )),

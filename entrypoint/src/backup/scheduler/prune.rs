@@ -1,7 +1,6 @@
 //! Reloads the catalog between backups, and deletes what has expired.
 
 use anyhow::Result;
-use planner::backup::catalog::CatalogedBackup;
 use planner::backup::prune::repository::should_postpone_for_backup;
 use planner::time::Utc;
 
@@ -39,12 +38,7 @@ impl BackupScheduler {
                 qdrant_version,
             })
             .await?;
-        if let Some(ended) = catalog
-            .backups()
-            .iter()
-            .filter_map(CatalogedBackup::ended)
-            .max()
-        {
+        if let Some(ended) = catalog.latest_end() {
             self.backup_progress
                 .record_earlier_progress(now.since(ended));
         }

@@ -64,7 +64,7 @@ async fn without_progress(job: &mut impl LeaderJob) -> Vec<String> {
 
 #[tokio::test]
 async fn having_nothing_to_do_counts_as_progress() {
-    let (bench, client) = (bench(LONG), qdrant(&[], Default::default()).await);
+    let (bench, client) = (bench(LONG), qdrant(&[]).await.client);
     let (mut backups, mut verifications) = jobs(&bench, &client);
     assert_eq!(without_progress(&mut backups).await, [""; 0]);
     assert_eq!(without_progress(&mut verifications).await, [""; 0]);
@@ -72,7 +72,7 @@ async fn having_nothing_to_do_counts_as_progress() {
 
 #[tokio::test]
 async fn a_backup_and_a_prune_stay_due_until_they_succeed() {
-    let client = qdrant(&[("notes", Some(1))], Default::default()).await;
+    let client = qdrant(&[("notes", Some(1))]).await.client;
     let bench = bench(LONG);
     let (mut backups, _) = jobs(&bench, &client);
     assert_eq!(

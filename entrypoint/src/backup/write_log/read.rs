@@ -15,7 +15,8 @@ use planner::time::Utc;
 use repository::Repository;
 
 use super::object::{self, FOLDER, quarter_folder};
-use crate::backup::{BackupStore, now};
+use crate::backup::BackupStore;
+use crate::clock::now_utc;
 use crate::events;
 use crate::store::{Key, ListedBlob, Op, Prefix};
 
@@ -87,7 +88,7 @@ impl Log {
     ) -> Result<()> {
         let (start, now) = (
             *range.start(),
-            now().context("system time is out of range")?,
+            now_utc().context("system time is out of range")?,
         );
         // A task's clock may be ahead.
         let end = now.plus(QUARTER).min(*range.end());

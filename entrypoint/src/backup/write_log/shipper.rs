@@ -138,7 +138,7 @@ struct Sequence {
 
 type Clocks = Box<dyn Fn(&CollectionName, ShardId) -> Result<Ticks> + Send>;
 
-pub(super) struct Worker {
+pub(crate) struct Worker {
     local: LocalQdrant,
     store: BackupStore,
     clocks: Clocks,
@@ -153,7 +153,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(local: LocalQdrant, store: BackupStore, clocks: Clocks) -> Self {
+    pub(crate) fn new(local: LocalQdrant, store: BackupStore, clocks: Clocks) -> Self {
         Self {
             local,
             store,
@@ -206,7 +206,7 @@ impl Worker {
     }
 
     /// Makes one poll, and writes an object if one is due. Returns whether there are more entries to read.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         now: &dyn Fn() -> Millis,
         is_last: bool,

@@ -22,7 +22,8 @@ use super::read::{Log, ReadProgress};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::store::MAX_CONCURRENT_READS;
 use crate::backup::wait_log::WaitReasonLog;
-use crate::backup::{BackupStore, cluster_view, now};
+use crate::backup::{BackupStore, cluster_view};
+use crate::clock::now_utc;
 use crate::events;
 use crate::runtime::leader::{LeaderJob, Leadership, NextStep};
 use crate::runtime::operations;
@@ -89,7 +90,7 @@ impl LogWatch {
         let Some(log) = Log::open(&self.store).await? else {
             return Ok(());
         };
-        let now = now().context("system time is out of range")?;
+        let now = now_utc().context("system time is out of range")?;
         let (store_id, _) = cluster_view::store_and_generation(&self.shared_state)?;
         let reader = CatalogReadContext {
             backup_store: &self.store,

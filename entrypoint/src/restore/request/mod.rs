@@ -43,8 +43,9 @@ pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 pub(crate) use self::until::parse_time;
 use super::sources::RestoreSources;
 use super::{announced_reach, job_end};
+use crate::backup::BackupStore;
 use crate::backup::catalog::BackupCatalog;
-use crate::backup::{BackupStore, now};
+use crate::clock::now_utc;
 use crate::config::{Config, RepairMode};
 use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
@@ -122,7 +123,7 @@ impl RestoreRequests {
     ) -> Result<(AcceptedRequest, Option<BackupManifest>), RequestError> {
         let requested_by = validate(request)?;
         self.admit(request, Work::Restore).await?;
-        let requested_at = now().ok_or_else(|| {
+        let requested_at = now_utc().ok_or_else(|| {
             RequestError::StateUnreadable("system time is out of range".to_owned())
         })?;
         if !request.dry_run {

@@ -18,7 +18,7 @@ use super::{
     validate,
 };
 use crate::backup::catalog::BackupCatalog;
-use crate::backup::now;
+use crate::clock::now_utc;
 use crate::log::error_chain;
 use crate::qdrant::metadata;
 use crate::restore::foreign_data;
@@ -44,7 +44,7 @@ impl RestoreRequests {
             None => newest_usable_backup(self.backups(here).await?.backups(), &request)?,
         };
         request.backup = Some(backup);
-        let at = now().ok_or_else(|| {
+        let at = now_utc().ok_or_else(|| {
             RequestError::StateUnreadable("system time is out of range".to_owned())
         })?;
         // The generation that restores the backup has not begun. It adopts the decision.

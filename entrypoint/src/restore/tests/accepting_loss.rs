@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use axum::extract::Path;
+use axum::Router;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::routing::post;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::Peer;
 use planner::observed::Observed;
@@ -15,16 +14,15 @@ use planner::records::backup::BackupManifest;
 use planner::records::{FORMAT, RESTORE_PROGRESS_KEY, RestoreProgress};
 use planner::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision, RestoreChoice};
 use planner::restore::disaster_recovery;
-use qdrant_api::Client;
 use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::api::control_port::tests::{Keys, config, result, serve_qdrant, shared_status};
+use crate::api::control_port::tests::{config, shared_status};
 use crate::backup::tests::sample::{self, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::log::error_chain;
 use crate::platform::discovery::{Ports, Prober};
+use crate::qdrant::standins::Standins;
 use crate::restore::Restorer;
 use crate::restore::request::{
     AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests,
@@ -42,24 +40,19 @@ const EMPTY: Counts = &[("notes", Some(0))];
 const UNCOUNTED: Counts = &[("notes", None)];
 const HAS_DATA: Counts = &[("broken", None), ("notes", Some(1))];
 
-/// A mock Qdrant that is the Raft leader.
-pub(crate) async fn qdrant(counts: Counts, keys: Keys) -> Client {
-    let list = move || async move {
-        let names = counts.iter().map(|(name, _)| json!({"name": name}));
-        let names: Vec<Value> = names.collect();
-        result(json!({"collections": names}))
-    };
-    let count = move |Path(name): Path<String>, _: Json<Value>| async move {
-        let points = counts.iter().find(|it| it.0 == name).and_then(|it| it.1);
-        let points = points.map(|points| result(json!({"count": points})));
-        points.ok_or(StatusCode::INTERNAL_SERVER_ERROR)
-    };
-    let version = || async { result(json!({"app": {"version": "1.19.0"}})) };
-    let router = Router::new()
-        .route("/telemetry", get(version))
-        .route("/collections", get(list))
-        .route("/collections/{name}/points/count", post(count));
-    serve_qdrant(keys, router).await.with_timeout(LONG)
+pub(crate) async fn qdrant(counts: Counts) -> Standins {
+    let qdrant = Standins::start(1).await;
+    for (name, points) in counts {
+        qdrant.create(name, points.unwrap_or(0)).await;
+        if points.is_none() {
+            let (count, fails) = (
+                format!("/collections/{name}/points/count"),
+                post(StatusCode::INTERNAL_SERVER_ERROR),
+            );
+            qdrant.replace_routes(1, Router::new().route(&count, fails));
+        }
+    }
+    qdrant
 }
 
 /// The leader of a cluster that has not finished forming, so the automatic choice of a backup waits.
@@ -113,17 +106,17 @@ fn decision(choice: RestoreChoice) -> OperatorRestoreDecision {
 /// A disaster recovery that has not chosen a backup yet. The store has one intact backup.
 pub(crate) struct Recovery {
     bench: Bench,
-    keys: Keys,
+    qdrant: Standins,
     requests: RestoreRequests,
     status: watch::Receiver<SharedState>,
 }
 
 impl Recovery {
     async fn new(counts: Counts) -> (Self, Restorer) {
-        let (bench, keys, config) = (bench(LONG), Keys::default(), config(&[]));
+        let (bench, qdrant, config) = (bench(LONG), qdrant(counts).await, config(&[]));
         let created = bench.backup_store.create_record(&intact()).await;
         assert_eq!(created.unwrap(), CreateOutcome::OursStored);
-        let client = qdrant(counts, keys.clone()).await;
+        let client = qdrant.client.with_timeout(LONG);
         let sources = RestoreSources::new(&config, bench.backup_store.clone());
         let requests = RestoreRequests::new(&config, client.clone(), sources.clone());
         let mut shared = shared_status();
@@ -137,28 +130,32 @@ impl Recovery {
         let restorer = Restorer::new(&config, client, prober, sources, sender, leadership);
         let recovery = Self {
             bench,
-            keys,
+            qdrant,
             requests,
             status,
         };
-        recovery.put(RESTORE_PROGRESS_KEY, &waiting());
+        recovery.put(RESTORE_PROGRESS_KEY, &waiting()).await;
         (recovery, restorer)
     }
 
     /// A recovery with a stored `--accept-loss` that no task has checked, as an earlier release leaves it.
     async fn requested(counts: Counts) -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(counts).await;
-        recovery.put(DECISION_METADATA_KEY, &decision(RestoreChoice::AcceptLoss));
+        recovery
+            .put(DECISION_METADATA_KEY, &decision(RestoreChoice::AcceptLoss))
+            .await;
         (recovery, restorer)
     }
 
     /// A recovery that has chosen the backup and restored nothing yet.
     pub(crate) async fn begun() -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(UNCOUNTED).await;
-        recovery.put(
-            RESTORE_PROGRESS_KEY,
-            &disaster_recovery::with_chosen_backup(&waiting(), &intact()),
-        );
+        recovery
+            .put(
+                RESTORE_PROGRESS_KEY,
+                &disaster_recovery::with_chosen_backup(&waiting(), &intact()),
+            )
+            .await;
         (recovery, restorer)
     }
 
@@ -166,9 +163,8 @@ impl Recovery {
         self.bench.store.inject(Op::Read, Fault::ErrorBefore);
     }
 
-    fn put(&self, key: &str, record: &impl Serialize) {
-        let value = serde_json::to_value(record).unwrap();
-        self.keys.lock().unwrap().insert(key.to_owned(), value);
+    async fn put(&self, key: &str, record: &impl Serialize) {
+        self.qdrant.set_key(key, record).await;
     }
 
     async fn request(&self) -> Result<AcceptedRequest, RequestError> {
@@ -190,18 +186,13 @@ impl Recovery {
     }
 
     fn stored_request(&self) -> Option<RestoreChoice> {
-        let value = self
-            .keys
-            .lock()
-            .unwrap()
-            .get(DECISION_METADATA_KEY)
-            .cloned()?;
+        let value = self.qdrant.key(DECISION_METADATA_KEY)?;
         let stored: OperatorRestoreDecision = serde_json::from_value(value).unwrap();
         Some(stored.choice)
     }
 
     fn is_accepted(&self) -> bool {
-        self.keys.lock().unwrap()[RESTORE_PROGRESS_KEY]["accepted"] == "operator"
+        self.qdrant.key(RESTORE_PROGRESS_KEY).unwrap()["accepted"] == "operator"
     }
 
     fn activity(&self) -> String {
@@ -246,11 +237,13 @@ async fn the_status_asks_for_a_decision_only_while_one_would_help() {
 
     let mut record = waiting();
     record.abandoned_backups.insert(backup(SET));
-    recovery.put(RESTORE_PROGRESS_KEY, &record);
-    recovery.put(
-        DECISION_METADATA_KEY,
-        &decision(RestoreChoice::UseBackup(backup(SET))),
-    );
+    recovery.put(RESTORE_PROGRESS_KEY, &record).await;
+    recovery
+        .put(
+            DECISION_METADATA_KEY,
+            &decision(RestoreChoice::UseBackup(backup(SET))),
+        )
+        .await;
     restorer.step().await;
     assert!(needs_decision().is_some_and(|why| why.contains("is corrupt")));
 
@@ -301,7 +294,9 @@ async fn the_status_reports_a_discarded_request_until_the_next_one() {
         assert!(activity.contains(&command), "{activity}");
     }
     let missing = RestoreChoice::UseBackup(backup("20260228T090000Z"));
-    recovery.put(DECISION_METADATA_KEY, &decision(missing));
+    recovery
+        .put(DECISION_METADATA_KEY, &decision(missing))
+        .await;
     restorer.step().await;
     let activity = recovery.activity();
     assert!(activity.contains("was not found"), "{activity}");
@@ -320,7 +315,7 @@ async fn a_request_that_arrives_during_the_check_is_kept() {
             let arrival = gate.clone();
             let arrived = tokio::task::spawn_blocking(move || arrival.wait_for_arrival());
             arrived.await.unwrap();
-            recovery.put(DECISION_METADATA_KEY, &decision(chosen));
+            recovery.put(DECISION_METADATA_KEY, &decision(chosen)).await;
             gate.open();
         };
         tokio::join!(restorer.step(), replace);
@@ -379,12 +374,14 @@ async fn a_request_that_would_lose_more_than_it_lists_is_discarded_and_can_be_re
         disaster_recovery::with_chosen_backup(&waiting(), &intact()),
         &intact().collections[0].name,
     );
-    recovery.put(
-        RESTORE_PROGRESS_KEY,
-        &disaster_recovery::with_collection_restored(&pending, name, "uuid"),
-    );
+    recovery
+        .put(
+            RESTORE_PROGRESS_KEY,
+            &disaster_recovery::with_collection_restored(&pending, name, "uuid"),
+        )
+        .await;
     recovery.request().await.unwrap();
-    recovery.put(RESTORE_PROGRESS_KEY, &pending);
+    recovery.put(RESTORE_PROGRESS_KEY, &pending).await;
     restorer.step().await;
     assert!(!recovery.is_accepted());
     assert_eq!(recovery.stored_request(), None);

@@ -10,16 +10,17 @@ use planner::names::ShardId;
 use planner::observed::Observed;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
-use qdrant_api::Client;
 use serde_json::json;
 
-use crate::api::control_port::tests::{Keys, config, qdrant};
+use crate::api::control_port::tests::config;
 use crate::backup::archive::tests::small;
 use crate::backup::restore_records::backup_in_use;
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::{BackupStore, OPEN};
+use crate::qdrant::metadata::MANUAL_RESTORE_JOB;
+use crate::qdrant::standins::Standins;
 use crate::restore::request::{
     AcceptedRequest, LocalView, RequestError, RestoreRequest, RestoreRequests,
 };
@@ -62,8 +63,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
 /// The cluster that runs the restore. Its own store has the same store ID and backup ID, but different shard data.
 struct Staging {
     own: Bench,
-    qdrant: Client,
-    keys: Keys,
+    qdrant: Standins,
     sources: RestoreSources,
     restoring: RestoreRequests,
     client_gone: tokio_util::sync::CancellationToken,
@@ -75,13 +75,12 @@ impl Staging {
         // Use a plain store, because the fault-injecting one adds a prefix to its location, which then does not match
         // its URL.
         own.backup_store = own.other();
-        let (config, (qdrant, keys)) = (config(env), qdrant().await);
+        let (config, qdrant) = (config(env), Standins::with_notes().await);
         let sources = RestoreSources::new(&config, own.backup_store.clone());
-        let restoring = RestoreRequests::new(&config, qdrant.clone(), sources.clone());
+        let restoring = RestoreRequests::new(&config, qdrant.client.clone(), sources.clone());
         Self {
             own,
             qdrant,
-            keys,
             sources,
             restoring,
             client_gone: Default::default(),
@@ -108,17 +107,13 @@ impl Staging {
     /// Writes a restore job that reads from `store` to the cluster metadata.
     async fn start(&self, store: &Bench) -> RestoreJob {
         let job = self.submit(request(store.dir.path())).await.unwrap();
-        let record = serde_json::to_value(&job).unwrap();
-        self.keys
-            .lock()
-            .unwrap()
-            .insert(RESTORE_JOB_METADATA_KEY.to_owned(), record);
+        self.qdrant.set_key(RESTORE_JOB_METADATA_KEY, &job).await;
         job
     }
 
     /// Requests `path` and returns the status and body. The body is `None` if the stream ends with an error.
     async fn get(&self, path: &str) -> (u16, Option<Vec<u8>>) {
-        let response = serve_other_store::serve(&self.sources, &self.qdrant, path).await;
+        let response = serve_other_store::serve(&self.sources, &self.qdrant.client, path).await;
         let code = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
         (code, body.ok().map(|bytes| bytes.to_vec()))
@@ -152,11 +147,14 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     let path = shard_path(&job);
     assert!(staging.get(&path).await == (200, Some(shard.clone())));
     assert_eq!(staging.own.backup_store.bytes_served(), shard.len() as u64);
-    assert_eq!(backup_in_use(&staging.qdrant).await.unwrap(), None);
+    assert_eq!(backup_in_use(&staging.qdrant.client).await.unwrap(), None);
     assert!(
-        operations::is_refused(&staging.qdrant, planner::operations::Work::Verification)
-            .await
-            .unwrap()
+        operations::is_refused(
+            &staging.qdrant.client,
+            planner::operations::Work::Verification
+        )
+        .await
+        .unwrap()
     );
     for other in [
         path.replace(&job.token.0, "another-job"),
@@ -166,11 +164,10 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     ] {
         assert_eq!(staging.get(&other).await.0, 404, "{other}");
     }
-    staging
-        .keys
-        .lock()
-        .unwrap()
-        .remove(RESTORE_JOB_METADATA_KEY);
+    MANUAL_RESTORE_JOB
+        .delete(&staging.qdrant.client)
+        .await
+        .unwrap();
     assert_eq!(staging.get(&path).await.0, 404);
     assert!(trees() == before, "a store has changed");
 }
@@ -273,11 +270,7 @@ async fn a_request_whose_client_has_gone_starts_nothing() {
             ..request(source.dir.path())
         };
         let answer = staging.submit(request).await;
-        let has_job = staging
-            .keys
-            .lock()
-            .unwrap()
-            .contains_key(RESTORE_JOB_METADATA_KEY);
+        let has_job = staging.qdrant.key(RESTORE_JOB_METADATA_KEY).is_some();
         assert_eq!(
             (answer.is_ok(), has_job),
             (!has_gone, !has_gone),

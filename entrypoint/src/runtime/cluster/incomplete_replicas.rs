@@ -145,7 +145,7 @@ mod tests {
 
     use super::super::observe_cluster::tests::{surveyed, view};
     use super::*;
-    use crate::api::control_port::tests::qdrant;
+    use crate::qdrant::standins::Standins;
 
     type Found = BTreeMap<ShardRef, ReplicaComparisonResult>;
 
@@ -256,15 +256,16 @@ mod tests {
 
     #[tokio::test]
     async fn the_next_leader_reads_the_marks() {
-        let (client, keys) = qdrant().await;
+        let qdrant = Standins::start(1).await;
+        let client = qdrant.client.clone();
         let mut known = IncompleteReplicaRecord::read(&client).await.unwrap();
         known.write(&client).await.unwrap();
-        assert!(keys.lock().unwrap().is_empty(), "nothing has changed");
+        assert_eq!(qdrant.key(KEY.name), None, "nothing has changed");
         known.observe(&found(), &seen("Active", ""));
         known.write(&client).await.unwrap();
         let next = IncompleteReplicaRecord::read(&client).await.unwrap();
         assert_eq!(lacks(&next), Some(MissingData::MissedWrites));
-        let record = keys.lock().unwrap().get(KEY.name).cloned().unwrap();
+        let record = qdrant.key(KEY.name).unwrap();
         let entry =
             serde_json::json!({"collection": "c", "shard": 0, "peer": 2, "lacks": "writes"});
         assert_eq!(record, serde_json::json!([entry]));

@@ -15,9 +15,10 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::api::change_log::ChangeLog;
-use crate::api::control_port::tests::{config, qdrant, sent, serve_adjusted, shared_status};
+use crate::api::control_port::tests::{config, sent, serve_adjusted, shared_status};
 use crate::backup::inventory::{Inventory, RequestState};
 use crate::backup::{BackupStore, OPEN};
+use crate::qdrant::standins::Standins;
 use crate::restore::request::RestoreRequests;
 use crate::restore::sources::RestoreSources;
 use crate::runtime::status::SharedState;
@@ -173,7 +174,7 @@ async fn the_catalog_needs_only_the_store() {
 
 #[tokio::test]
 async fn a_member_reports_whether_a_collection_exists() {
-    let task = Task::start(qdrant().await.0, 1).await;
+    let task = Task::start(Standins::with_notes().await.client, 1).await;
     let details = task.get(&format!("/v1/catalog/{BACKUP}")).await;
     assert_eq!(details["collections"][0]["exists"], true);
 }
@@ -225,7 +226,7 @@ async fn a_manual_backup_is_deleted_only_if_no_restore_can_need_it() {
     let alone = Task::without_qdrant(1).await;
     assert_eq!(alone.send(&route, Value::Null).await.0, 503);
 
-    let task = Task::start(qdrant().await.0, 1).await;
+    let task = Task::start(Standins::with_notes().await.client, 1).await;
     let (dry_run, details) = (
         format!("{route}&dry_run=true"),
         format!("/v1/catalog/{BACKUP}"),
@@ -336,7 +337,7 @@ async fn a_request_is_followed_to_its_backup() {
 #[tokio::test]
 async fn a_request_without_a_record_counts_as_dropped_only_after_a_minute() {
     let task = Task::without_qdrant(1).await;
-    let (token, now) = (Token("other".to_owned()), crate::backup::now().unwrap());
+    let (token, now) = (Token("other".to_owned()), crate::clock::now_utc().unwrap());
     let state = async |seconds, is_removed| {
         let at = now.minus(Duration::from_secs(seconds));
         let progress = task.inventory.request_progress(&token, at, is_removed);

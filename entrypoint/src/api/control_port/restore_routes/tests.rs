@@ -2,48 +2,23 @@
 
 use std::time::Instant;
 
-use axum::Router;
 use planner::ids::PeerId;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
 use planner::restore::decision::DECISION_METADATA_KEY;
-use qdrant_api::Client;
 use serde_json::json;
 
 use super::*;
 use crate::api::control_port::catalog_routes::tests::{BACKUP, Task};
-use crate::api::control_port::tests::{Keys, result, serve_qdrant};
+use crate::qdrant::standins::Standins;
 use crate::runtime::status::{Peer, Raft};
 
 const START: &str = "POST /v1/restores";
 
-/// A mock Qdrant with cluster metadata and the collection `notes`, which has 120 points.
-async fn qdrant() -> (Client, Keys) {
-    let keys = Keys::default();
-    let fixed =
-        move |value: Value| axum::routing::any(move || std::future::ready(result(value.clone())));
-    let telemetry =
-        json!({"collections": {"collections": [{"id": "notes", "config": {"uuid": "u"}}]}});
-    let router = Router::new()
-        .route(
-            "/collections",
-            fixed(json!({"collections": [{"name": "notes"}]})),
-        )
-        .route(
-            "/collections/notes/points/count",
-            fixed(json!({"count": 120})),
-        )
-        .route("/telemetry", fixed(telemetry))
-        .route("/aliases", fixed(json!({"aliases": []})));
-    (serve_qdrant(keys.clone(), router).await, keys)
-}
-
 /// Records a disaster recovery that has not restored `notes` yet.
-fn begin_recovery(keys: &Keys) {
+async fn begin_recovery(qdrant: &Standins) {
     let record = json!({"format": 1, "generation": {"number": 2, "token": "t"}, "set": BACKUP,
         "collections": {"notes": "pending"}});
-    keys.lock()
-        .unwrap()
-        .insert(RESTORE_PROGRESS_KEY.to_owned(), record);
+    qdrant.set_key(RESTORE_PROGRESS_KEY, &record).await;
 }
 
 /// Makes the task a member whose leader is peer 1.
@@ -68,8 +43,8 @@ fn join(task: &Task, peer: u64) {
 
 #[tokio::test]
 async fn a_replacement_deletes_only_what_its_dry_run_listed() {
-    let (qdrant, keys) = qdrant().await;
-    let task = Task::start(qdrant, 1).await;
+    let qdrant = Standins::with_notes().await;
+    let task = Task::start(qdrant.client.clone(), 1).await;
     let replace = |field: &str, value: Value| json!({"owner": "ann", "set": BACKUP, "replace": true, field: value});
     let (code, dry_run) = task.send(START, replace("dry_run", json!(true))).await;
     assert_eq!(
@@ -88,7 +63,7 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
             .0,
         409
     );
-    assert!(!keys.lock().unwrap().contains_key(RESTORE_JOB_METADATA_KEY));
+    assert_eq!(qdrant.key(RESTORE_JOB_METADATA_KEY), None);
 
     let (code, started) = task
         .send(START, replace("expected_lost", json!(["notes"])))
@@ -115,8 +90,8 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
 
 #[tokio::test]
 async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
-    let (qdrant, keys) = qdrant().await;
-    let task = Task::start(qdrant, 1).await;
+    let qdrant = Standins::with_notes().await;
+    let task = Task::start(qdrant.client.clone(), 1).await;
     let start = async |name: &str| {
         let request = json!({"owner": "ann", "set": BACKUP, "collection": "notes", "as": name});
         let (code, started) = task.send(START, request).await;
@@ -125,7 +100,7 @@ async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
     };
     let mut first = start("one").await;
     first["state"] = json!({"failed": "no room"});
-    (keys.lock().unwrap()).insert(RESTORE_JOB_METADATA_KEY.to_owned(), first.clone());
+    qdrant.set_key(RESTORE_JOB_METADATA_KEY, &first).await;
     let second = start("two").await;
     let report = task.get("/v1/restores").await;
     let record = |job: &Value| {
@@ -139,8 +114,8 @@ async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
 
 #[tokio::test]
 async fn no_parameter_of_a_change_is_ignored() {
-    let (qdrant, keys) = qdrant().await;
-    let task = Task::start(qdrant, 1).await;
+    let qdrant = Standins::with_notes().await;
+    let task = Task::start(qdrant.client.clone(), 1).await;
     let replace = json!({"owner": "ann", "set": BACKUP, "replace": true});
     let (code, dry_run) = task
         .send(&format!("{START}?dry_run=true"), replace.clone())
@@ -160,14 +135,14 @@ async fn no_parameter_of_a_change_is_ignored() {
         let is_named = why.to_string().contains(parameter);
         assert!(code == 400 && is_named, "{request}: {code} {why}");
     }
-    assert!(!keys.lock().unwrap().contains_key(RESTORE_JOB_METADATA_KEY));
+    assert_eq!(qdrant.key(RESTORE_JOB_METADATA_KEY), None);
 }
 
 #[tokio::test]
 async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
-    let (qdrant, keys) = qdrant().await;
-    begin_recovery(&keys);
-    let task = Task::start(qdrant, 1).await;
+    let qdrant = Standins::with_notes().await;
+    begin_recovery(&qdrant).await;
+    let task = Task::start(qdrant.client.clone(), 1).await;
     let accept =
         |field: &str, value: Value| json!({"owner": "ann", "accept_loss": true, field: value});
     let (_, dry_run) = task.send(START, accept("dry_run", json!(true))).await;
@@ -180,7 +155,7 @@ async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
         code == 409 && why.to_string().contains("also lose notes"),
         "{code} {why}"
     );
-    assert!(!keys.lock().unwrap().contains_key(DECISION_METADATA_KEY));
+    assert_eq!(qdrant.key(DECISION_METADATA_KEY), None);
     assert_eq!(
         task.send(START, accept("expected_lost", json!(["notes", "other"])))
             .await
@@ -195,16 +170,16 @@ async fn a_loss_is_accepted_only_if_it_is_no_larger_than_expected() {
 
 #[tokio::test]
 async fn a_follower_reports_the_leaders_progress_or_else_its_own_records() {
-    let (client, keys) = qdrant().await;
-    begin_recovery(&keys);
-    let leader = Task::start(client, 1).await;
+    let qdrant = Standins::with_notes().await;
+    begin_recovery(&qdrant).await;
+    let leader = Task::start(qdrant.client.clone(), 1).await;
     join(&leader, 1);
     leader.status.send_modify(|shared| {
         shared.status.restore.operator_wait_reason = Some("no backup can be restored".to_owned());
         shared.status.restore.loaded_and_total_bytes = Some((1, 3));
     });
     let port = leader.base.rsplit_once(':').unwrap().1.parse().unwrap();
-    let follower = Task::start(qdrant().await.0, port).await;
+    let follower = Task::start(Standins::with_notes().await.client, port).await;
     join(&follower, 2);
     let report = follower.get("/v1/restores").await;
     assert_eq!(report["needs_decision"], "no backup can be restored");
@@ -214,7 +189,7 @@ async fn a_follower_reports_the_leaders_progress_or_else_its_own_records() {
         (&json!(true), &json!(false))
     );
 
-    let cut_off = Task::start(qdrant().await.0, 1).await;
+    let cut_off = Task::start(Standins::with_notes().await.client, 1).await;
     join(&cut_off, 2);
     assert_eq!(cut_off.get("/v1/restores").await["from_leader"], false);
 }
