@@ -30,6 +30,7 @@ def test_only_the_described_routes_reach_the_control_port(cluster: Cluster, back
         ("GET", "/v1/hello"),
         ("POST", "/v1/digests"),
         ("POST", "/v1/replica-loads"),
+        ("POST", "/v1/uploads"),
         ("POST", "/v1/replica-sizes"),
         ("GET", f"/v1/backups/{file}"),
         ("GET", f"/v1/sets/{file}"),

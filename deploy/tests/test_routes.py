@@ -10,7 +10,7 @@ from build import Value, read
 
 pytestmark = pytest.mark.parametrize("template", ["cluster.yaml", "cluster-full.yaml"])
 BETWEEN_TASKS = [
-    *(f"/v1/{route}" for route in ("hello", "digests", "replica-loads", "replica-sizes", "remedies")),
+    *(f"/v1/{route}" for route in ("hello", "digests", "replica-loads", "replica-sizes", "remedies", "uploads")),
     *(f"/v1/{route}" for route in ("quarantined-data", "node-requests", "node-orders", "task-load", "task-files")),
 ]
 BACKUP_FILES = [f"/v1/{route}/20261227T051939Z/c000/s0-1.shard" for route in ("backups", "sets", "restores")]

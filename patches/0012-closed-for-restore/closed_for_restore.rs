@@ -214,14 +214,6 @@ pub async fn admit_read(collection: &Collection) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Rejects the recovery of a client's snapshot into a collection that takes no writes.
-pub fn admit_recovery(name: &str) -> Result<(), StorageError> {
-    if RECORDS.borrow().is_recovering || is_closed(name) {
-        return Err(closed(name));
-    }
-    Ok(())
-}
-
 /// Rejects the creation of a closed name, except by the restore.
 pub fn admit_change(operation: &CollectionMetaOperations) -> Result<(), StorageError> {
     if let CollectionMetaOperations::CreateCollection(create) = operation

@@ -36,7 +36,9 @@ pub async fn create(toc: &TableOfContent, pass: &CollectionPass<'_>) -> StorageR
     let collection = toc.get_collection(pass).await?;
     crate::closed_for_restore::admit_read(&collection).await?;
     let state = collection.state().await;
-    if !toc.is_distributed() || state.shards.values().all(|shard| is_active(shard, toc.this_peer_id)) {
+    // Qdrant's own way writes the file to the data disk first, without a check for room.
+    let is_local = !super::has_entrypoint() && state.shards.values().all(|shard| is_active(shard, toc.this_peer_id));
+    if !toc.is_distributed() || is_local {
         return toc.create_snapshot(pass).await;
     }
     let _running = toc.count_snapshot_creation(collection.name());

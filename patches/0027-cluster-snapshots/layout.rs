@@ -1,10 +1,9 @@
-//! Describes an unpacked collection snapshot, and matches its shards with those of a collection.
+//! Describes an unpacked collection snapshot.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use collection::collection::payload_index_schema::PayloadIndexSchema;
-use collection::collection_state::State;
 use collection::config::{CollectionConfigInternal, ShardingMethod};
 use collection::shards::local_shard::LocalShard;
 use collection::shards::shard::ShardId;
@@ -22,25 +21,16 @@ const MAX_SHARDS: u32 = 1 << 16;
 pub struct Layout {
     pub config: CollectionConfigInternal,
     pub indexes: PayloadIndexSchema,
-    /// The shard keys with their sorted shards, in the order of their creation.
-    keys: Vec<(ShardKey, Vec<ShardId>)>,
+    /// The shard keys, in the order of their creation.
+    pub keys: Vec<StoredKey>,
     /// The shards whose data the file holds.
-    held: BTreeSet<ShardId>,
-    pub lacking: BTreeSet<ShardId>,
+    pub held: Vec<ShardId>,
 }
 
 #[derive(serde::Deserialize)]
-struct StoredKey {
-    key: ShardKey,
-    shard_ids: HashSet<ShardId>,
-}
-
-/// A shard key that a collection lacks.
-pub struct MissingKey {
+pub struct StoredKey {
     pub key: ShardKey,
-    pub shards: usize,
-    /// How many shard ids must be used up first. A point's shard depends on the ids of all shards of its key.
-    pub ids_to_skip: usize,
+    pub shard_ids: BTreeSet<ShardId>,
 }
 
 impl Layout {
@@ -49,84 +39,19 @@ impl Layout {
         let config = CollectionConfigInternal::load(directory).map_err(|_| {
             StorageError::bad_input("The file is not a collection snapshot, or was cut off: it has no valid config.json")
         })?;
-        let keys: Vec<StoredKey> = read_or_default(&directory.join(SHARD_KEY_MAPPING_FILE))?;
-        let keys = sorted(&keys.into_iter().map(|it| (it.key, it.shard_ids)).collect());
+        let mut keys: Vec<StoredKey> = read_or_default(&directory.join(SHARD_KEY_MAPPING_FILE))?;
+        keys.sort_by_key(|it| it.shard_ids.first().copied());
         let shards: BTreeSet<_> = match config.params.sharding_method.unwrap_or_default() {
-            ShardingMethod::Auto => (0..config.params.shard_number.get().min(MAX_SHARDS)).collect(),
-            ShardingMethod::Custom => keys.iter().flat_map(|(_, shards)| shards).copied().collect(),
+            ShardingMethod::Auto => (0..config.params.shard_number.get()).take(MAX_SHARDS as usize + 1).collect(),
+            ShardingMethod::Custom => keys.iter().flat_map(|it| &it.shard_ids).copied().collect(),
         };
-        let (held, lacking) = shards.iter().partition(|shard| LocalShard::check_data(&shard_path(directory, **shard)));
+        if shards.last() >= Some(&MAX_SHARDS) {
+            return Err(StorageError::bad_input(format!("The snapshot has more than {MAX_SHARDS} shards")));
+        }
+        let held = shards.into_iter().filter(|shard| LocalShard::check_data(&shard_path(directory, *shard))).collect();
         let indexes = read_or_default(&directory.join(PAYLOAD_INDEX_CONFIG_FILE))?;
-        Ok(Self { config, indexes, keys, held, lacking })
+        Ok(Self { config, indexes, keys, held })
     }
-
-    /// Checks that the shards fit into the collection, and returns the shard keys that must be created for them.
-    pub fn missing_keys(&self, state: &State) -> StorageResult<Vec<MissingKey>> {
-        let (ours, theirs) = (&self.config.params, &state.config.params);
-        if ours.vectors != theirs.vectors {
-            return Err(mismatch(format!("its vectors are {:?} instead of {:?}", ours.vectors, theirs.vectors)));
-        }
-        if ours.shard_number != theirs.shard_number {
-            return Err(mismatch(format!("its shard number is {} instead of {}", ours.shard_number, theirs.shard_number)));
-        }
-        if ours.sharding_method.unwrap_or_default() != theirs.sharding_method.unwrap_or_default() {
-            return Err(mismatch("its sharding method is another".to_owned()));
-        }
-        let existing = sorted(&state.shards_key_mapping);
-        let mut next_id = state.max_shard_id() as usize + 1;
-        let mut missing = Vec::new();
-        for (key, shards) in &self.keys {
-            let other_ids = || mismatch(format!("the shards of the key {key} cannot get their ids {shards:?}"));
-            match existing.iter().find(|(other, _)| other == key) {
-                Some((_, theirs)) if theirs == shards || (theirs.len(), shards.len()) == (1, 1) => {}
-                Some(_) => return Err(other_ids()),
-                None => {
-                    let ids_to_skip = match shards[..] {
-                        [first, .., last] if (last - first) as usize + 1 == shards.len() && last < MAX_SHARDS => {
-                            (first as usize).checked_sub(next_id).ok_or_else(other_ids)?
-                        }
-                        [_] => 0,
-                        _ => return Err(other_ids()),
-                    };
-                    next_id += ids_to_skip + shards.len();
-                    missing.push(MissingKey { key: key.clone(), shards: shards.len(), ids_to_skip });
-                }
-            }
-        }
-        Ok(missing)
-    }
-
-    /// The collection's shard keys that the file does not know.
-    pub fn unknown_keys(&self, state: &State) -> Vec<ShardKey> {
-        let keys = state.shards_key_mapping.iter_shard_keys();
-        keys.filter(|key| self.keys.iter().all(|(ours, _)| ours != *key)).cloned().collect()
-    }
-
-    /// Maps each shard of the collection for which the file has data to its id in the file.
-    pub fn sources(&self, state: &State) -> BTreeMap<ShardId, ShardId> {
-        if self.config.params.sharding_method.unwrap_or_default() == ShardingMethod::Auto {
-            return self.held.iter().map(|shard| (*shard, *shard)).collect();
-        }
-        let mut sources = BTreeMap::new();
-        for (key, targets) in sorted(&state.shards_key_mapping) {
-            let ours = self.keys.iter().filter(|(ours, _)| *ours == key).flat_map(|(_, shards)| shards.iter().copied());
-            sources.extend(targets.into_iter().zip(ours).filter(|(_, source)| self.held.contains(source)));
-        }
-        sources
-    }
-}
-
-fn mismatch(why: String) -> StorageError {
-    StorageError::bad_input(format!(
-        "Snapshot is not compatible with existing collection: {why}; recover it under a new name"
-    ))
-}
-
-fn sorted(mapping: &HashMap<ShardKey, HashSet<ShardId>>) -> Vec<(ShardKey, Vec<ShardId>)> {
-    let ascending = |shards: &HashSet<ShardId>| Vec::from_iter(BTreeSet::from_iter(shards.iter().copied()));
-    let mut keys: Vec<_> = mapping.iter().map(|(key, shards)| (key.clone(), ascending(shards))).collect();
-    keys.sort_by_key(|(_, shards)| shards.first().copied());
-    keys
 }
 
 fn read_or_default<T: DeserializeOwned + Default>(file: &Path) -> StorageResult<T> {

@@ -2,13 +2,13 @@
 
 mod archive;
 mod create;
+mod hand_over;
 mod layout;
-mod offers;
 mod peers;
-mod recover;
-mod replicas;
+mod repack;
+mod shard_keys;
 
 pub use create::create;
-pub use offers::{ROUTE, is_claimed, stream_shard};
+pub use hand_over::{has_entrypoint, report_unheard, restore};
 pub use peers::{set_client_factory, with_rest_port};
-pub use recover::recover;
+pub use shard_keys::create_missing_keys;

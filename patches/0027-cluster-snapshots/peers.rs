@@ -7,10 +7,9 @@ use api::grpc::qdrant::GetConsensusCommitRequest;
 use collection::shards::channel_service::ChannelService;
 use collection::shards::shard::PeerId;
 use futures::FutureExt as _;
-use reqwest::{Client, Response};
+use reqwest::{Client, RequestBuilder, Response};
 use url::Url;
 
-use super::offers::ROUTE;
 use crate::content_manager::errors::{StorageError, StorageResult};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,7 +37,7 @@ pub fn with_rest_port<T>(mut response: tonic::Response<T>, port: u16) -> tonic::
 
 pub struct Peers {
     client: Client,
-    pub channels: ChannelService,
+    channels: ChannelService,
 }
 
 impl Peers {
@@ -48,8 +47,11 @@ impl Peers {
         Ok(Self { client: factory()?, channels: channels.clone() })
     }
 
-    pub fn api_key(&self) -> Option<&str> {
-        self.channels.api_key.as_deref().or(self.channels.alt_api_key.as_deref())
+    pub fn with_api_key(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.channels.api_key.as_deref().or(self.channels.alt_api_key.as_deref()) {
+            Some(key) => request.header("api-key", key),
+            None => request,
+        }
     }
 
     /// A peer of an earlier release names no port, and is taken to use this node's.
@@ -63,7 +65,7 @@ impl Peers {
     }
 
     /// The URL with this path on `peer`. Each part of the path is escaped.
-    pub async fn url(&self, peer: PeerId, path: &[&str]) -> StorageResult<Url> {
+    async fn url(&self, peer: PeerId, path: &[&str]) -> StorageResult<Url> {
         let invalid = |()| StorageError::service_error(format!("peer {peer} has no valid address"));
         let port = self.rest_port(peer).await?;
         let mut url = self.channels.current_rest_address(peer)?;
@@ -73,20 +75,7 @@ impl Peers {
     }
 
     pub async fn get(&self, peer: PeerId, path: &[&str]) -> StorageResult<Response> {
-        let mut request = self.client.get(self.url(peer, path).await?);
-        if let Some(key) = self.api_key() {
-            request = request.header("api-key", key);
-        }
-        Ok(request.send().await?)
-    }
-
-    /// Whether `peer` claims the recovery of `collection`; `None` if it does not answer. An unpatched peer claims nothing.
-    pub async fn claims(&self, peer: PeerId, collection: &str) -> Option<bool> {
-        let answer = async {
-            let response = self.get(peer, &[ROUTE[0], ROUTE[1], collection]).await.ok()?;
-            Some(response.text().await.ok()? == "true")
-        };
-        tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().flatten()
+        Ok(self.with_api_key(self.client.get(self.url(peer, path).await?)).send().await?)
     }
 
     /// Runs `work`, unless `peer` falls silent first.
@@ -95,7 +84,7 @@ impl Peers {
             let mut heard = tokio::time::Instant::now();
             while heard.elapsed() < SILENCE {
                 tokio::time::sleep(PROBE_PERIOD).await;
-                if self.claims(peer, "-").await.is_some() {
+                if matches!(tokio::time::timeout(ANSWER_TIMEOUT, self.get(peer, &["livez"])).await, Ok(Ok(_))) {
                     heard = tokio::time::Instant::now();
                 }
             }

@@ -21,6 +21,8 @@ pub enum Work {
     ChooseBackup,
     /// Accepting a manual restore.
     BeginRestore,
+    /// Storing a snapshot from a client. Its restore then waits for any other.
+    Upload,
     /// A step of a restore or of a disaster recovery, or a decision about one.
     Restore,
     /// A step that undoes a restore, or that ends one which can no longer be undone. Either reopens closed names.
@@ -52,6 +54,7 @@ impl Work {
             Self::DeleteBackup => &[DisasterRecovery, ManualRestore],
             Self::ChooseBackup => &[DryRun],
             Self::BeginRestore => &[DryRun, Pause, DisasterRecovery, ManualRestore],
+            Self::Upload => &[DryRun, Pause, DisasterRecovery],
             Self::Restore | Self::ForgetTasks => &[DryRun, Pause],
             Self::EndRestore => &[],
             // The restore needs the memory and the disk.

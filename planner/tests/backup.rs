@@ -78,6 +78,8 @@ mod schedule;
 mod schedulers;
 #[path = "backup/schema.rs"]
 mod schema;
+#[path = "backup/uploads.rs"]
+mod uploads;
 #[path = "backup/verifying.rs"]
 mod verifying;
 #[path = "backup/year.rs"]

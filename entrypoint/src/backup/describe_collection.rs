@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use futures::StreamExt;
 use planner::backup::create::plan::CollectionDescriptions;
 use planner::cluster::view::ClusterView;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::{CollectionDescription, ShardKey, Sharding};
-use qdrant_api::{Alias, Client};
+use qdrant_api::{Alias, Client, PayloadIndex};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::log::unknown_on_error;
@@ -34,13 +35,13 @@ async fn named(
     aliases: &Observed<Vec<Alias>>,
 ) -> (CollectionName, Observed<CollectionDescription>) {
     let seen = match aliases {
-        Observed::Known(aliases) => unknown_on_error(one(client, &name, aliases).await),
+        Observed::Known(aliases) => unknown_on_error(describe_one(client, &name, aliases).await),
         Observed::Unknown(why) => Observed::Unknown(why.clone()),
     };
     (name, seen)
 }
 
-async fn one(
+pub(crate) async fn describe_one(
     client: &Client,
     name: &CollectionName,
     aliases: &[Alias],
@@ -52,46 +53,74 @@ async fn one(
     let described = described?;
     let mut placement = placement?;
     placement.take_promoted();
-    let sharding = match described.config.pointer("/params/sharding_method") {
-        None | Some(Value::Null) => Sharding::Auto,
-        Some(Value::String(method)) if method == "auto" => Sharding::Auto,
-        Some(Value::String(method)) if method == "custom" => Sharding::Custom,
-        Some(other) => bail!("unsupported sharding method: {other}"),
-    };
-    let mut shard_keys = BTreeMap::new();
-    if sharding == Sharding::Custom {
-        for (shard, key) in placement.shard_keys() {
-            let key = match key {
-                qdrant_api::ShardKey::Number(number) => ShardKey::Number(number),
-                qdrant_api::ShardKey::Keyword(word) => ShardKey::Text(word),
-            };
-            shard_keys.insert(ShardId(shard), key);
-        }
-    }
-    let mut payload_indexes = BTreeMap::new();
-    for (field, index) in described.indexes {
-        let index = serde_json::to_value(index).map_err(|why| anyhow!("index {field}: {why:#}"))?;
-        payload_indexes.insert(field, index);
-    }
     let own = aliases
         .iter()
         .filter(|alias| alias.collection_name == name.0);
-    let shard_count = match sharding {
-        // With custom sharding, `shard_number` is the number of shards for a new key, not the total.
-        Sharding::Custom => u32::try_from(shard_keys.len()).unwrap_or(u32::MAX),
-        Sharding::Auto => described.params.shard_number,
+    let settings = Settings {
+        config: described.config,
+        indexes: described.indexes,
+        shard_keys: placement.shard_keys(),
     };
     Ok(CollectionDescription {
-        config: described.config,
-        payload_indexes,
-        aliases: own
-            .map(|alias| alias.alias_name.clone())
-            .collect::<BTreeSet<_>>(),
-        sharding,
-        shard_keys,
-        shard_count,
-        replication_factor: described.params.replication_factor,
+        aliases: own.map(|alias| alias.alias_name.clone()).collect(),
+        ..settings.try_into()?
     })
+}
+
+/// A collection as Qdrant describes it.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Settings {
+    config: Value,
+    indexes: BTreeMap<String, PayloadIndex>,
+    shard_keys: BTreeMap<u32, qdrant_api::ShardKey>,
+}
+
+impl TryFrom<Settings> for CollectionDescription {
+    type Error = anyhow::Error;
+
+    fn try_from(settings: Settings) -> Result<Self> {
+        let param = |name| settings.config.pointer(&format!("/params/{name}"));
+        let number = |name| {
+            let number = param(name).and_then(Value::as_u64);
+            number
+                .and_then(|it| u32::try_from(it).ok())
+                .with_context(|| format!("{name} is missing"))
+        };
+        let sharding = match param("sharding_method") {
+            None | Some(Value::Null) => Sharding::Auto,
+            Some(Value::String(method)) if method == "auto" => Sharding::Auto,
+            Some(Value::String(method)) if method == "custom" => Sharding::Custom,
+            Some(other) => bail!("unsupported sharding method: {other}"),
+        };
+        let mut shard_keys = BTreeMap::new();
+        if sharding == Sharding::Custom {
+            for (shard, key) in settings.shard_keys {
+                let key = match key {
+                    qdrant_api::ShardKey::Number(number) => ShardKey::Number(number),
+                    qdrant_api::ShardKey::Keyword(word) => ShardKey::Text(word),
+                };
+                shard_keys.insert(ShardId(shard), key);
+            }
+        }
+        let mut payload_indexes = BTreeMap::new();
+        for (field, index) in settings.indexes {
+            let index = serde_json::to_value(index).with_context(|| format!("index {field}"))?;
+            payload_indexes.insert(field, index);
+        }
+        Ok(Self {
+            shard_count: match sharding {
+                // With custom sharding, `shard_number` is the number of shards for a new key, not the total.
+                Sharding::Custom => u32::try_from(shard_keys.len()).unwrap_or(u32::MAX),
+                Sharding::Auto => number("shard_number")?,
+            },
+            replication_factor: number("replication_factor")?,
+            config: settings.config,
+            payload_indexes,
+            aliases: BTreeSet::new(),
+            sharding,
+            shard_keys,
+        })
+    }
 }
 
 /// Converts a shard key from a backup record to its Qdrant API form.

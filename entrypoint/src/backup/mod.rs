@@ -33,6 +33,7 @@
 //! | [`delete`] | deletes a manual backup on request |
 //! | [`expiry`] | deletes a manual backup at a time that an operator has set |
 //! | [`export`] | streams a collection of a backup as one of Qdrant's collection snapshots |
+//! | [`import`] | stores such a snapshot from a client as a backup |
 //! | [`write_log`] | ships the writes between backups, and folds them into a backup |
 //! | [`pin`] | protects a backup from deletion |
 
@@ -51,6 +52,7 @@ pub(crate) mod export;
 pub(crate) mod file;
 pub(crate) mod final_backup;
 pub(crate) mod folder;
+pub(crate) mod import;
 pub(crate) mod inventory;
 pub(crate) mod pin;
 pub(crate) mod prune;

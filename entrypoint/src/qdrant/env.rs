@@ -2,7 +2,7 @@
 //! overrides so that both programs use the same settings.
 
 use std::ffi::{OsStr, OsString};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::ALLOW_BOOTSTRAP_VARIABLE;
 use super::start::EXPECTS_RECOVERY_VARIABLE;
@@ -19,6 +19,10 @@ const PROXIES: [&str; 6] = [
     "ALL_PROXY",
     "all_proxy",
 ];
+
+/// Tells Qdrant where to hand over a client's snapshot (`patches/0027-cluster-snapshots`).
+const UPLOADS_VARIABLE: &str = "QDRANT_UPLOADS_URL";
+pub(crate) const UPLOADS_ROUTE: &str = "/v1/uploads";
 
 /// Environment variables. If a name occurs twice, the last value wins.
 pub(super) type Variables = Vec<(OsString, OsString)>;
@@ -48,6 +52,11 @@ pub(super) fn for_task(
     for (name, key) in keys {
         env.extend(key.iter().map(|key| (name.into(), key.expose().into())));
     }
+    let uploads = format!(
+        "http://{}{UPLOADS_ROUTE}",
+        SocketAddr::new(address, config.control_port)
+    );
+    env.push((UPLOADS_VARIABLE.into(), uploads.into()));
     let set = config.qdrant_env_overrides().iter();
     env.extend(set.map(|(name, value)| (name.into(), value.into())));
     env

@@ -42,6 +42,7 @@ use self::inspector::Inspector;
 use self::watch::{CommitProbe, ReadyzPoller};
 
 pub use self::build::Build;
+pub(crate) use self::env::UPLOADS_ROUTE;
 pub(crate) use self::ports::check_bindable as check_ports;
 pub(crate) use self::start::ALLOW_BOOTSTRAP_VARIABLE;
 pub(crate) use self::start::StartMode;

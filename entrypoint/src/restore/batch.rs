@@ -39,18 +39,33 @@ pub(super) struct CollectionToRestore<'a> {
     pub(super) manifest: &'a BackupManifest,
     pub(super) manifest_entry: &'a ManifestCollection,
     pub(super) target_name: &'a CollectionName,
+    /// The undo backup, if some of the files are its own because an upload lacks them.
+    pub(super) kept_from: Option<&'a BackupManifest>,
 }
 
 impl CollectionToRestore<'_> {
+    /// The backup that has `file`, and the collection in it.
+    pub(super) fn origin(
+        &self,
+        file: &ManifestSnapshotEntry,
+    ) -> (&BackupManifest, &ManifestCollection) {
+        let kept = self.kept_from.and_then(|undo| {
+            let mut entries = undo.collections.iter();
+            Some((undo, entries.find(|it| it.files.contains(file))?))
+        });
+        kept.unwrap_or((self.manifest, self.manifest_entry))
+    }
+
     /// The path under which each task's control port serves `file`.
     pub(super) fn file_url_path(
         &self,
         context: &RestoreContext,
         file: &ManifestSnapshotEntry,
     ) -> String {
+        let (manifest, entry) = self.origin(file);
         context.file_url_path(serve_file::url_path(
-            self.manifest.backup,
-            self.manifest_entry.directory_index,
+            manifest.backup,
+            entry.directory_index,
             file.shard,
             file.source_peer,
         ))

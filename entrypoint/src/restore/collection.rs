@@ -61,6 +61,7 @@ impl CollectionRestore<'_> {
             manifest,
             manifest_entry,
             target_name,
+            ..
         } = self.source;
         let backup = manifest.backup;
         let enter = |phase| self.batch.progress.enter_phase(target_name, backup, phase);

@@ -469,6 +469,7 @@ impl Restore<'_, RestoreProgress> {
                 manifest,
                 manifest_entry,
                 target_name,
+                kept_from: None,
             });
         }
         let existing = self.find_existing_collections(&sources).await?;

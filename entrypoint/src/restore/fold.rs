@@ -31,8 +31,9 @@ use crate::qdrant::metadata;
 
 /// After this many errors, disaster recovery goes on without the log.
 const MAX_ERRORS: u32 = 3;
-/// How long the fold of a manual restore is kept. It is the base of the restored collections until their first backup.
-const KEEP: Duration = Duration::from_secs(24 * 3600);
+/// How long an upload, or the fold of a manual restore, is kept. It is the base of the restored collections until their
+/// first backup.
+pub(super) const KEEP: Duration = Duration::from_secs(24 * 3600);
 
 impl Restore<'_, RestoreProgress> {
     /// Folds the log into a new backup if it adds anything, and returns whether it did.

@@ -11,6 +11,7 @@ use planner::records::{
 };
 use planner::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
 use planner::restore::job::{self, JobStep};
+use planner::restore::upload;
 use qdrant_api::CollectionIdentity;
 
 use super::batch::CollectionToRestore;
@@ -96,10 +97,17 @@ impl Restore<'_, RestoreJob> {
 
     async fn restore_collections(&self, names: &[CollectionName]) -> StepResult<()> {
         let backup = self.record.backup;
-        let manifest = match self.source_manifest().await? {
+        let mut manifest = match self.source_manifest().await? {
             BackupLookup::Usable(manifest) => manifest,
             BackupLookup::Unusable(why) => return self.abort(why).await,
         };
+        let mut undo = None;
+        if manifest.is_upload() {
+            undo = self.undo_manifest().await?;
+            if let Err(why) = upload::add_kept_shards(&self.record, &mut manifest, undo.as_ref()) {
+                return self.abort(why.into()).await;
+            }
+        }
         let mut sources = Vec::new();
         for (target_name, piece) in self
             .record
@@ -110,7 +118,8 @@ impl Restore<'_, RestoreJob> {
             let from = &piece.name_in_backup;
             let mut entries = manifest.collections.iter();
             let Some(manifest_entry) = entries.find(|manifest_entry| {
-                manifest_entry.name == *from && manifest_entry.has_all_shards
+                manifest_entry.name == *from
+                    && (manifest_entry.has_all_shards || manifest.is_upload())
             }) else {
                 return self
                     .abort(format!(
@@ -122,6 +131,7 @@ impl Restore<'_, RestoreJob> {
                 manifest: &manifest,
                 manifest_entry,
                 target_name,
+                kept_from: undo.as_ref(),
             });
         }
         for name in names {
@@ -214,6 +224,17 @@ impl Restore<'_, RestoreJob> {
             &uuids,
             &self.record,
         )?)
+    }
+
+    /// Raises the alarm for an upload, whose client may be long gone.
+    pub(super) fn report_failure(&self, why: &str) {
+        if upload::is_unwanted_failure(&self.record, why) {
+            let signals = &self.context.shared_state.borrow().signals;
+            signals
+                .restore
+                .failed_upload
+                .raise(format!("an uploaded snapshot was not restored: {why}"));
+        }
     }
 
     /// The end of a message about deleted collections, which names their undo backup.

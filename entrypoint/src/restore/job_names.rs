@@ -131,11 +131,14 @@ impl Restore<'_, RestoreJob> {
         let ended = job::with_job_state(&self.record, state);
         self.write_record(&ended).await?;
         match ended.state {
-            RestoreJobState::Failed(why) => tracing::warn!(
-                event = events::RESTORE_FAILED,
-                by = self.record.requested_by,
-                "The manual restore failed: {why}"
-            ),
+            RestoreJobState::Failed(why) => {
+                self.report_failure(&why);
+                tracing::warn!(
+                    event = events::RESTORE_FAILED,
+                    by = self.record.requested_by,
+                    "The manual restore failed: {why}"
+                );
+            }
             _ => tracing::warn!(
                 event = events::RESTORE_DONE,
                 by = self.record.requested_by,

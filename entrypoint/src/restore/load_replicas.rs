@@ -164,6 +164,7 @@ impl CollectionRestore<'_> {
             let (shard, name) = (file.shard, self.source.target_name);
             let explain =
                 |why| format!("cannot load shard {shard} of {name} on peer {peer}: {why}");
+            let (manifest, entry) = self.source.origin(file);
             let why = match state {
                 Ok(SnapshotLoadState::Loaded) => continue,
                 Ok(SnapshotLoadState::Failed(why)) if is_out_of_capacity(&why) => {
@@ -176,15 +177,12 @@ impl CollectionRestore<'_> {
                     // Qdrant leaves the replica unusable.
                     context.mark_not_resumable(uuid);
                     // An outage of the store looks the same.
-                    let (manifest, entry) = (self.source.manifest, self.source.manifest_entry);
                     context.verify_file(manifest, entry, file).await?;
                     return Err(StepError::BackupCorrupt(manifest.backup, explain(why)));
                 }
                 Ok(SnapshotLoadState::Failed(why)) => {
                     // Qdrant returns the same error for a corrupt file and for a failed download.
-                    context
-                        .verify_file(self.source.manifest, self.source.manifest_entry, file)
-                        .await?;
+                    context.verify_file(manifest, entry, file).await?;
                     why
                 }
                 Ok(SnapshotLoadState::Unknown(why)) => why,

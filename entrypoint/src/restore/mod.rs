@@ -4,6 +4,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`request`] | checks an operator's request and stores it in the cluster metadata |
+//! | [`upload`] | turns a snapshot from a client into a backup and such a request |
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`disaster_recovery`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
@@ -60,6 +61,7 @@ mod stored_choice;
 #[cfg(test)]
 pub(crate) mod tests;
 mod undo_backup;
+pub(crate) mod upload;
 
 use std::time::Duration;
 

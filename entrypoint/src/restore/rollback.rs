@@ -59,7 +59,7 @@ impl Restore<'_, RestoreJob> {
     }
 
     /// `None` if the job has no undo backup, or that is gone.
-    async fn undo_manifest(&self) -> StepResult<Option<BackupManifest>> {
+    pub(super) async fn undo_manifest(&self) -> StepResult<Option<BackupManifest>> {
         let Some(UndoBackup::Made(backup)) = self.record.undo_backup else {
             return Ok(None);
         };
@@ -91,6 +91,7 @@ impl Restore<'_, RestoreJob> {
     async fn end_rolled_back(&self, why: String) -> StepResult<()> {
         let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.clone()));
         self.write_record(&failed).await?;
+        self.report_failure(&why);
         tracing::warn!(
             event = events::RESTORE_UNDONE,
             by = self.record.requested_by,

@@ -58,7 +58,7 @@ impl RestoreSources {
         }
     }
 
-    pub(super) fn own_store(&self) -> &BackupStore {
+    pub(crate) fn own_store(&self) -> &BackupStore {
         &self.own
     }
 

@@ -4,7 +4,8 @@
 //! setters of `SharedState`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::names::{CollectionName, ShardRef};
@@ -53,6 +54,31 @@ pub(crate) struct RestoreSignals {
     pub loading_collections: BTreeSet<CollectionName>,
     /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
     pub allows_rebalancing: bool,
+    pub failed_upload: FailedUpload,
+}
+
+/// The latest failure of an upload that no client may have heard of.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailedUpload(Arc<Mutex<Option<(Instant, String)>>>);
+
+impl FailedUpload {
+    /// Nothing is left to mend, so the alarm ends by itself.
+    const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
+
+    pub(crate) fn raise(&self, why: String) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), why));
+    }
+
+    pub(crate) fn alarm(&self) -> Option<String> {
+        let latest = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        latest
+            .filter(|(at, _)| at.elapsed() < Self::SHOWN_FOR)
+            .map(|(_, why)| why)
+    }
 }
 
 #[derive(Clone, Debug, Default)]

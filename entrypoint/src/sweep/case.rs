@@ -40,6 +40,8 @@ pub(super) enum Operation {
     ReplaceFromLog,
     /// `--keep-name --from`.
     KeepNameFromOtherStore,
+    /// Of a snapshot with these shards.
+    Upload(&'static [u32]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,11 +132,15 @@ impl Case<'_> {
                 )
                 .await?;
         }
+        let upload = match self.operation {
+            Operation::Upload(shards) => cluster.prepare_upload(shards).await?,
+            _ => Value::Null,
+        };
         self.script.begin(
             self.fault
                 .map(|(fault, call)| (call.clone(), fault.effect())),
         );
-        let mut operation = self.operate(cluster).boxed_local();
+        let mut operation = self.operate(cluster, upload).boxed_local();
         let Some((fault, _)) = self.fault else {
             return operation.await;
         };
@@ -177,10 +183,15 @@ impl Case<'_> {
     }
 
     /// Requests the operation through a follower, and waits for its end.
-    async fn operate(&self, cluster: &Cluster) -> Result<Tasks> {
+    async fn operate(&self, cluster: &Cluster, upload: Value) -> Result<Tasks> {
         let restore = match self.operation {
             Operation::FinalBackup => return Ok(self.stop(cluster).await),
             Operation::DisasterRecovery => None,
+            Operation::Upload(_) => {
+                let answer = cluster.upload(upload).await?;
+                self.told.lock().unwrap().upload = answer;
+                None
+            }
             Operation::Backup => {
                 self.back_up(cluster, 2).await;
                 None

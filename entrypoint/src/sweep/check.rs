@@ -11,6 +11,7 @@ use super::cluster::Cluster;
 use super::data::Version::{self, BackedUp, Live, Logged, Restored};
 use super::data::{ALIAS, NOTES, OTHER};
 use super::reconcile;
+use super::upload::HALVES;
 use crate::backup::check_files::check;
 use crate::backup::inventory::state_of_backup;
 use crate::backup::request::BackupRequestRecord;
@@ -23,13 +24,17 @@ pub(super) struct Told {
     pub backups: Vec<BackupRequestRecord>,
     pub is_cancelled: bool,
     pub has_final_backup: bool,
+    /// The status of the answer to an upload.
+    pub upload: Option<u16>,
 }
 
 /// What each name serves before the operation, and once it has finished.
 fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Version>); 4] {
     let (live, restored) = (Some(Live), Some(Restored));
     let [notes, alias, other, copy] = match operation {
-        Operation::Backup | Operation::FinalBackup => [live, live, live, None],
+        Operation::Backup | Operation::FinalBackup | Operation::Upload(_) => {
+            [live, live, live, None]
+        }
         Operation::DisasterRecovery => [Some(Logged), Some(Logged), Some(BackedUp), None],
         Operation::RestoreAs => [live, live, live, restored],
         Operation::Switch => [live, restored, live, restored],
@@ -95,6 +100,22 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
         !(told.is_cancelled && has_finished(false)),
         "a cancelled restore has finished"
     );
+    if let Operation::Upload(shards) = case.operation {
+        let (served, has_finished) = (cluster.uploaded_shards().await?, has_finished(false));
+        ensure!(
+            served == if has_finished { shards } else { &[] },
+            "the shards {served:?} serve the upload"
+        );
+        ensure!(
+            told.upload.is_none_or(|code| (code == 200) == has_finished),
+            "the upload was answered with {:?}",
+            told.upload
+        );
+        ensure!(
+            has_finished || case.fault.is_some(),
+            "the upload fails without a fault"
+        );
+    }
     let is_done = has_finished(false)
         || matches!(
             case.operation,
@@ -129,6 +150,17 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
 /// The checks for the generation after all tasks were stopped or lost.
 pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
     let has_final_backup = case.told.lock().unwrap().has_final_backup;
+    // It is newer than the prepared store, so only a later backup has it.
+    let all = cluster.tasks[0].client.collections().await?;
+    if let Operation::Upload(shards) = case.operation
+        && (has_final_backup || all.iter().any(|it| it == HALVES))
+    {
+        let served = cluster.uploaded_shards().await?;
+        ensure!(
+            served.is_empty() || served == shards,
+            "after the recovery, the shards {served:?} serve the upload"
+        );
+    }
     for (name, before, after) in names(case.operation) {
         let served = cluster.version_of(name).await?;
         let is_backed_up = name != COPY && !has_final_backup;

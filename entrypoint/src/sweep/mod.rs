@@ -11,6 +11,7 @@ mod network;
 mod reconcile;
 mod script;
 mod task;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +27,7 @@ use crate::qdrant::standins::directory;
 /// How many kinds of failure are shown with their trace.
 const SHOWN: usize = 3;
 /// Unless `SWEEP` selects the cases, one in this many is run, besides those at a decisive call.
-const STRIDE: usize = 37;
+const STRIDE: usize = 47;
 
 /// Returns the operation's calls, or the failure and the trace.
 fn run(
@@ -199,4 +200,14 @@ fn a_restore_to_a_time() {
 #[test]
 fn a_restore_from_another_store() {
     sweep(Operation::KeepNameFromOtherStore);
+}
+
+#[test]
+fn an_upload_of_a_collection() {
+    sweep(Operation::Upload(&[0, 1]));
+}
+
+#[test]
+fn an_upload_of_one_shard() {
+    sweep(Operation::Upload(&[0]));
 }

@@ -34,8 +34,8 @@ use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, FaultyStore};
 use crate::store::{DirectoryStore, Op, Store};
 
-pub(super) static CONFIG: LazyLock<Config> =
-    LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "24h")]));
+pub(super) static CONFIG: LazyLock<Arc<Config>> =
+    LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "24h")]).into());
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Task {
@@ -112,7 +112,7 @@ impl Task {
         storage: PathBuf,
         store_root: &Path,
     ) -> Self {
-        let (config, wire) = (&*CONFIG, network.wire(Sender::Entrypoint(number)));
+        let (config, wire) = (&**CONFIG, network.wire(Sender::Entrypoint(number)));
         let base = BaseUrl::try_from(SocketAddr::new(address(number), REST)).unwrap();
         let client = Client::over(wire.clone(), base, TIMEOUT);
         let ports = Ports {
@@ -140,6 +140,8 @@ impl Task {
             monitoring: MonitoringState {
                 prober: prober.clone(),
                 control_port: CONTROL,
+                config: Arc::clone(&CONFIG),
+                storage_dir: storage.clone(),
                 change_log: ChangeLog::new(Arc::new(DirectoryStore::new(store_root)), TIMEOUT),
                 ..control_port::tests::watching(&client)
             },

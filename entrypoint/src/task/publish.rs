@@ -55,11 +55,21 @@ impl Task {
         }
         let alarm = self.qdrant.tls_or_api_key_alarm();
         alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::KeyRefused, text)));
+        let failed_upload = self
+            .shared_state
+            .borrow()
+            .signals
+            .restore
+            .failed_upload
+            .alarm();
         let status = &self.shared_state.borrow().status;
         alarms.extend(status.controller.alarms.iter().cloned());
         for (name, alarm) in [
             (AlarmName::BackupsNeedAttention, &status.backups.alarm),
-            (AlarmName::RestoreFails, &status.restore.alarm),
+            (
+                AlarmName::RestoreFails,
+                &status.restore.alarm.clone().or(failed_upload),
+            ),
             (AlarmName::VerificationFails, &status.verification.alarm),
         ] {
             alarms.extend(alarm.iter().map(|text| ActiveAlarm::new(name, text)));

@@ -51,6 +51,8 @@ pub struct BackupContents {
     pub trigger: BackupTrigger,
     /// Whether a restore made the backup, of the collections that it replaced.
     pub is_undo_backup: bool,
+    /// Whether the backup holds a snapshot from a client.
+    pub is_upload: bool,
     /// Whether the backup was folded from earlier ones and the write log.
     pub is_folded: bool,
     /// Whether the backup covers all collections rather than a single one.
@@ -95,9 +97,11 @@ impl BackedUpCollection {
 }
 
 impl BackupContents {
-    /// Whether this is an undo backup, or the fold of a restore to a point in time.
+    /// Whether this is an undo backup, an upload, or the fold of a restore to a point in time.
     pub(crate) fn is_made_by_a_restore(&self) -> bool {
-        self.is_undo_backup || (self.is_folded && self.trigger == BackupTrigger::Manual)
+        self.is_undo_backup
+            || self.is_upload
+            || (self.is_folded && self.trigger == BackupTrigger::Manual)
     }
 
     /// Summarizes a manifest and its verification records. `running` is the Qdrant version that a restore would use.
@@ -135,7 +139,9 @@ impl BackupContents {
         let entries = manifest.collections.iter();
         Self {
             trigger: manifest.trigger,
-            is_undo_backup: manifest.requester.iter().any(|by| by.is_restore()),
+            is_undo_backup: !manifest.is_upload()
+                && manifest.requester.iter().any(|by| by.is_restore()),
+            is_upload: manifest.is_upload(),
             is_folded: manifest.provenance.controller.0 == FOLDED,
             covers_all_collections: manifest.scope == BackupScope::AllCollections,
             generation: manifest.provenance.generation.clone(),

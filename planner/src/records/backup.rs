@@ -34,6 +34,8 @@ pub const RESTIC_BACKUP_RECORD_FORMAT: u32 = 2;
 
 /// Stands for the task in a backup that was folded from an earlier one and the write log, and in its folded files.
 pub const FOLDED: &str = "log";
+/// Stands for the task in a backup that holds a snapshot from a client, and in its files.
+pub const UPLOADED: &str = "upload";
 
 /// Why a backup was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -320,6 +322,10 @@ pub struct BackupManifest {
 }
 
 impl BackupManifest {
+    pub fn is_upload(&self) -> bool {
+        self.provenance.controller.0 == UPLOADED
+    }
+
     pub fn is_in_restic_repository(&self) -> bool {
         self.format == RESTIC_BACKUP_RECORD_FORMAT
     }

@@ -530,7 +530,14 @@ fn holders_with_up_to(
         return Err("shard transfers are in progress".into());
     }
     let listed: BTreeSet<ShardId> = there.shards.keys().copied().collect();
-    let files: BTreeSet<ShardId> = desired.files.iter().map(|file| file.shard).collect();
+    // The shards that an upload lacks stay empty.
+    let empty = desired.missing_data.iter().filter_map(|it| it.shard);
+    let files: BTreeSet<ShardId> = desired
+        .files
+        .iter()
+        .map(|file| file.shard)
+        .chain(empty)
+        .collect();
     if listed != files {
         return Err(format!(
             "the collection has shards {}, but the backup has {}",

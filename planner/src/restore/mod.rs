@@ -16,3 +16,4 @@ pub mod request;
 pub mod rollback;
 pub mod shard_keys;
 pub mod undo;
+pub mod upload;

@@ -313,7 +313,8 @@ pub fn plan_job_collections(
     let mut pieces = BTreeMap::new();
     for entry in desired {
         let from = &entry.name;
-        if !entry.has_all_shards || entry.description.is_none() {
+        let may_lack_shards = manifest.is_upload() && request.keep_name;
+        if !(entry.has_all_shards || may_lack_shards) || entry.description.is_none() {
             return conflict(format!(
                 "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"
             ));
@@ -329,6 +330,11 @@ pub fn plan_job_collections(
             ));
         }
         let old = existing.uuids.get(present);
+        if old.is_some() && !entry.has_all_shards && request.no_backup {
+            return conflict(format!(
+                "the other shards of {present} are kept through a backup, so this needs backups: set ENTRYPOINT_BACKUP_INTERVAL, or upload a snapshot of the whole collection"
+            ));
+        }
         let beside = unused_name(present, backup, |name| {
             existing.is_taken(name) || pieces.contains_key(name)
         });

@@ -11,6 +11,9 @@ use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::{JobCollectionState, RestoreJob, RestoreJobState};
 
+/// Begins the reason of a job that an operator has ended.
+pub(super) const CANCELLED_BY: &str = "cancelled by";
+
 /// Why a restore is not cancelled.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum CancelRefusal {
@@ -34,7 +37,7 @@ pub fn with_job_cancelled(
     by: &str,
     is_stuck: bool,
 ) -> Result<RestoreJob, CancelRefusal> {
-    let why = format!("cancelled by {by}");
+    let why = format!("{CANCELLED_BY} {by}");
     let may_have_deleted =
         (job.unfinished_collections()).any(|name| job.gives_up_its_name_for(name).is_some());
     match job.state {

@@ -94,6 +94,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
             BackupState::Finished(BackupContents {
                 trigger,
                 is_undo_backup: false,
+                is_upload: false,
                 is_folded: false,
                 covers_all_collections,
                 generation: generation(1),

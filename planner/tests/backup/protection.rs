@@ -25,7 +25,7 @@ use crate::sample::{self, SLOT, backup_id, name, names};
 const GENERATED: &str = "notes-20260101T000000Z";
 
 /// A backup of one collection with these aliases.
-fn backup_of(collection: &str, aliases: &[&str]) -> BackupManifest {
+pub(crate) fn backup_of(collection: &str, aliases: &[&str]) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.collections.truncate(1);
     manifest.collections[0].name = name(collection);
@@ -52,7 +52,7 @@ fn restore(collection: &str) -> RestoreRequest {
     }
 }
 
-fn replace(keep_name: bool) -> RestoreRequest {
+pub(crate) fn replace(keep_name: bool) -> RestoreRequest {
     RestoreRequest {
         replace_existing: true,
         keep_name,
@@ -60,7 +60,7 @@ fn replace(keep_name: bool) -> RestoreRequest {
     }
 }
 
-fn plan(
+pub(crate) fn plan(
     request: &RestoreRequest,
     manifest: &BackupManifest,
     existing: &ExistingCollections,

@@ -233,6 +233,7 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
         state: BackupState::Finished(BackupContents {
             trigger: BackupTrigger::Scheduled,
             is_undo_backup: false,
+            is_upload: false,
             is_folded: false,
             covers_all_collections: true,
             generation: generation(1),

@@ -8,11 +8,12 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::Pair;
 use super::backup::Amount;
-use super::raw::Bench;
+use super::{Pair, broken};
 use crate::direct::{Direct, Weight};
-use crate::world::{API_KEY, Plan};
+use crate::scenario::Setup;
+use crate::timing;
+use crate::world::{API_KEY, Plan, World};
 
 const SHARDS: usize = 2;
 const REPLICAS: usize = 3;
@@ -26,25 +27,44 @@ pub(crate) async fn main(
     runs: usize,
     amount: Amount,
 ) -> Result<ExitCode> {
-    let mut nodes = Bench::new(&plan.qdrant, 1)?;
-    let (host, direct) = (nodes.form(tasks).await?.to_string(), Direct::new()?);
+    let mut setup = Setup::new(tasks);
+    let own = [
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
+        ("ENTRYPOINT_BACKUP_VERIFY", "off"),
+        ("ENTRYPOINT_STORE_TIMEOUT", "30s"),
+    ];
+    let env = timing::PRODUCTION.iter().chain(&own);
+    setup.env = env
+        .map(|(name, value)| (*name, (*value).to_owned()))
+        .collect();
+    setup.allowed = super::any_warning();
+    let world = World::build(
+        &Plan {
+            quiet: true,
+            ..plan.clone()
+        },
+        setup,
+    )
+    .await?;
+    world.ecs.scale(tasks);
+    world.rest(tasks).await.map_err(broken)?;
+    world.observer.stop();
+    let running = world.ecs.running();
+    let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
+    let receiver = running.first().context("no task runs")?;
+    let (host, direct) = (receiver.address.to_string(), Direct::new()?);
     let weight = Weight {
         dimensions: amount.dimensions,
         payload: 0,
     };
     direct.create(&host, "c", weight, SHARDS, REPLICAS).await?;
-    direct
-        .fill(&nodes.hosts(), "c", 0..amount.points, weight)
-        .await?;
-    let (folder, snapshots) = (
-        tempfile::tempdir()?,
-        nodes.folder_of(&host).join("snapshots/c"),
-    );
+    direct.fill(&hosts, "c", 0..amount.points, weight).await?;
+    let (folder, snapshots) = (tempfile::tempdir()?, receiver.disk.join("snapshots/c"));
     let file = folder.path().join("whole");
     let mut seconds: [Vec<f64>; 4] = Default::default();
     let [take, take_by_hand, upload, upload_by_hand] = &mut seconds;
     for _ in 0..runs {
-        let holders = holders_of(&direct, &nodes.hosts(), "c").await?;
+        let holders = holders_of(&direct, &hosts, "c").await?;
         let began = Instant::now();
         let taken = direct
             .post(&host, "/collections/c/snapshots", &Value::Null)
@@ -61,7 +81,7 @@ pub(crate) async fn main(
             .create(&host, "copy", weight, SHARDS, REPLICAS)
             .await?;
         direct.delete(&host, "/collections/c").await?;
-        upload_by_hand.push(timed(upload_shards(&direct, &nodes.hosts(), folder.path())).await?);
+        upload_by_hand.push(timed(upload_shards(&direct, &hosts, folder.path())).await?);
         direct.delete(&host, "/collections/copy").await?;
         let url = format!("http://{host}:6333/collections/c/snapshots/upload");
         upload.push(
@@ -78,7 +98,7 @@ pub(crate) async fn main(
     let [take, take_by_hand, upload, upload_by_hand] = seconds;
     Pair::of(take, take_by_hand).print("snapshot, against streaming each shard to a synced file");
     Pair::of(upload, upload_by_hand).print("upload, against uploading each shard to each replica");
-    nodes.end().await;
+    world.end().await;
     Ok(ExitCode::SUCCESS)
 }
 

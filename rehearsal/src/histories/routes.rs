@@ -134,16 +134,15 @@ mod tests {
             &["recover_current_peer", "remove_peer"],
         ),
         (
-            "`chaos` uploads snapshots",
-            &["recover_from_uploaded_snapshot"],
+            "it is a step of its own",
+            &[
+                "recover_from_uploaded_snapshot",
+                "recover_shard_from_uploaded_snapshot",
+            ],
         ),
         (
             "it is a restore, which has its own scenarios",
-            &[
-                "recover_from_snapshot",
-                "recover_shard_from_snapshot",
-                "recover_shard_from_uploaded_snapshot",
-            ],
+            &["recover_from_snapshot", "recover_shard_from_snapshot"],
         ),
     ];
 

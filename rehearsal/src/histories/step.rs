@@ -14,6 +14,11 @@ pub(crate) enum Step {
     Check,
     /// Requests a backup, which runs during the next steps.
     Backup,
+    /// Takes a snapshot of the collection or of the one shard, and uploads it over the original.
+    Upload {
+        replica: Replica,
+        is_whole: bool,
+    },
     /// Opens a shard's snapshot stream, and stops reading it during the next steps.
     Stream {
         replica: Replica,

@@ -85,6 +85,8 @@ fn setup(setup: &mut Setup) {
         .allowed
         .events
         .extend(["restore.replaced", "restore.undone", "restore.failed"]);
+    // A fault can make an upload fail after its client has gone.
+    setup.allowed.alarm_causes.push("was not restored");
     // An operator's request may meet a store that hangs.
     setup.allowed.events.push("api.change_log_failed");
     // `causes` checks each reported difference between replicas against the fault.

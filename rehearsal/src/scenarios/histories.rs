@@ -81,6 +81,7 @@ fn setup(setup: &mut Setup, size: usize) {
         // A collection can be deleted while the controller adds a replica.
         "heal.failed",
     ];
+    setup.allowed.events.extend(super::uploads::EVENTS);
     setup.allowed.alarms = vec![AlarmName::QdrantRestarts];
     // The steps can interrupt two backups in a row, and kill Qdrant five times in quick succession.
     setup.allowed.alarm_causes = vec![
@@ -104,7 +105,6 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         "set.last_absent",
         "set.last_tight",
         "handover.short",
-        "restore.done",
         // ECS refuses the protection of a task that it is stopping.
         "protection.refused",
         "protection.lost",

@@ -51,6 +51,7 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
     ];
     setup.allowed.events = vec!["set.missed", "store.lost"];
+    setup.allowed.events.extend(super::uploads::EVENTS);
 }
 
 async fn begin(world: &World) -> Result<(Direct, String), Failure> {

@@ -68,6 +68,7 @@ fn setup(setup: &mut Setup) {
     ];
     // Writing gigabytes to the disk can make store operations time out.
     setup.allowed.events = vec!["set.missed", "store.lost"];
+    setup.allowed.events.extend(super::uploads::EVENTS);
 }
 
 /// A single Qdrant and the client that inserts into it.

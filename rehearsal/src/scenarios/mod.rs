@@ -61,6 +61,7 @@ mod thousand;
 mod tls;
 mod two_versions;
 mod unhealthy;
+mod uploads;
 mod user_operations;
 mod victims;
 mod watched;
@@ -228,6 +229,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &qdrant_faults::BUSY_EVERYWHERE,
     &qdrant_faults::QDRANT_HANGS,
     &unhealthy::SCENARIO,
+    &uploads::SCENARIO,
     &rescue::SCENARIO,
     &node_orders::SCENARIO,
     &user_operations::SCENARIO,

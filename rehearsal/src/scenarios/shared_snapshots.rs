@@ -62,6 +62,7 @@ fn setup(setup: &mut Setup) {
     setup.longest = Duration::from_secs(600);
     // Writing gigabytes can make store operations time out, and a busy machine can make peers time out.
     setup.allowed.events = vec!["store.lost", "peer.gone"];
+    setup.allowed.events.extend(super::uploads::EVENTS);
     setup.env = vec![("QDRANT__STORAGE__SNAPSHOTS_PATH", SHARED.to_owned())];
 }
 

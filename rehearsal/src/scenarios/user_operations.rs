@@ -231,6 +231,14 @@ async fn recovery(world: &World) -> Result<(), Failure> {
 async fn user_is_left_alone(world: &World) -> Result<(), Failure> {
     let leader = world.leader()?;
     ask::pause(&leader, false).await?;
+    if world.qdrant.has_patch("cluster-snapshots") {
+        // The download touches no collection, so nothing waits for it.
+        let since = world.timeline.now();
+        return world
+            .repaired("a download hangs", since, world.size())
+            .await
+            .map(drop);
+    }
     let waits = || {
         let log = std::fs::read_to_string(&leader.log).ok()?;
         log.contains("is left alone").then_some(())

@@ -61,7 +61,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("emptied-twice", stopped_single, emptied_twice),
         case!("catalog", setup, catalog),
         case!("recovered", one_replica, recovered),
-        case!("uploaded", real, uploaded),
+        case!("uploaded", uploading, uploaded),
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
         case!("until-damaged", failing_restore, until_damaged),
@@ -186,6 +186,12 @@ fn bucket(bucket: &mut Setup) {
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;
+}
+
+fn uploading(uploading: &mut Setup) {
+    real(uploading);
+    uploading.patch = Some("cluster-snapshots");
+    uploading.allowed.events.extend(super::uploads::EVENTS);
 }
 
 fn real_kills(kills: &mut Setup) {

@@ -83,6 +83,7 @@ const TABLE: &[(&str, &str, Passes)] = &[
     ("POST", "/v1/digests", INTERNAL),
     ("POST", "/v1/replica-sizes", INTERNAL),
     ("POST", "/v1/replica-loads", INTERNAL),
+    ("POST", "/v1/uploads", INTERNAL),
     ("GET", "/v1/backups/{*file}", INTERNAL),
     ("GET", "/v1/sets/{*file}", INTERNAL),
     ("GET", "/v1/restores/{*file}", INTERNAL),

@@ -13,6 +13,7 @@ use super::{
     quarantine_routes, rescue_routes, restore_routes, saved_points_routes,
 };
 use crate::api::grpc_health;
+use crate::qdrant::UPLOADS_ROUTE;
 use crate::repair::content::digest;
 use crate::repair::local_sizes;
 use crate::restore::loader;
@@ -80,6 +81,7 @@ pub(super) fn all() -> Vec<Route> {
         post(digest::ROUTE, BetweenTasks, internal_routes::digests),
         post(local_sizes::ROUTE, BetweenTasks, internal_routes::replica_sizes),
         post(loader::ROUTE, BetweenTasks, internal_routes::replica_loads),
+        post(UPLOADS_ROUTE, BetweenTasks, internal_routes::upload),
         post(rescue_routes::INTERNAL_ROUTE, BetweenTasks, rescue_routes::remedies),
         post(node_routes::LEADER_ROUTE, BetweenTasks, node_routes::on_leader),
         post(node_routes::TASK_ROUTE, BetweenTasks, node_routes::on_task),

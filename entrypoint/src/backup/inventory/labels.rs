@@ -35,6 +35,7 @@ fn state(backup: &CatalogedBackup) -> String {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
             let kind = match (contents.is_undo_backup, contents.is_folded) {
+                _ if contents.is_upload => ", uploaded",
                 (true, _) => ", before a restore",
                 (_, true) => ", from the write log",
                 _ => "",

@@ -65,6 +65,7 @@ enum Kind {
     Promote,
     Check,
     Backup,
+    Upload,
     Stream,
     Transfer,
     /// A transfer whose source queues the writes, with a burst of them.
@@ -101,10 +102,11 @@ const OTHER_REQUESTS: [(Kind, usize); 11] = [
     (Kind::CreateCollection, 4),
     (Kind::DeleteCollection, 2),
 ];
-const OTHER_STEPS: [(Kind, usize); 8] = [
+const OTHER_STEPS: [(Kind, usize); 9] = [
     (Kind::Promote, 3),
     (Kind::Check, 14),
     (Kind::Backup, 2),
+    (Kind::Upload, 2),
     (Kind::Stream, 6),
     (Kind::Transfer, 2),
     (Kind::QueuingTransfer, 2),
@@ -228,6 +230,10 @@ impl Generator {
                 Ending::Restarted,
                 Ending::RestartedTwice(300 * node as u64 + millis),
             ])),
+            Kind::Upload => Step::Upload {
+                replica: replica()?,
+                is_whole: node != 0,
+            },
             Kind::Stream => Step::Stream {
                 replica: replica()?,
                 millis: 200 + 4 * millis,

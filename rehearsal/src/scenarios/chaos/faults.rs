@@ -107,16 +107,6 @@ impl Fault {
         )
     }
 
-    /// Whether the fault ends a task without draining it first.
-    pub(super) fn removes_disks(self) -> bool {
-        matches!(
-            self,
-            Self::Kill(_)
-                | Self::Stop(_)
-                | Self::Damage(Then::Kill | Then::KillAndDeploy | Then::Stop)
-        )
-    }
-
     fn damages(self) -> bool {
         matches!(self, Self::Damage(_))
     }

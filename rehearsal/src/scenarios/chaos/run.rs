@@ -164,10 +164,9 @@ impl Run<'_> {
         lock(&self.touched).clear();
         let (began, pause) = (world.timeline.now(), CancellationToken::new());
         let qdrants = qdrant_processes(world);
-        // A shard that is recovered from an uploaded snapshot has one replica for a while, so upload only if no fault will
-        // destroy a disk.
-        let may_upload = !faults.iter().any(|fault| fault.removes_disks());
-        let (repair, upload, (), answers, ()) = join5(
+        // The operator would get 409 while an upload is being restored.
+        let may_upload = restore.is_none();
+        let (repair, uploaded, (), answers, ()) = join5(
             self.cause_and_repair(&faults, &name, &pause),
             self.snapshots.run(may_upload, &pause),
             self.writers.run(&pause),
@@ -178,13 +177,7 @@ impl Run<'_> {
         let repair = repair?;
         let paused = world.timeline.now();
         let (acknowledged, gap) = self.acknowledgements(began, paused);
-        // Qdrant abandons a snapshot recovery when its node stops or one of its Raft proposals times out.
-        let undisturbed = lock(&self.touched).is_empty();
-        if let Some(upload) =
-            upload.filter(|upload| undisturbed && upload.node.stopping().is_none())
-        {
-            self.snapshots.promise(&upload);
-        }
+        uploaded?;
         let generated = self.generated.iter().map(|client| &client.application);
         let applications: Vec<&Application<'_>> = generated.chain([&clients.shared]).collect();
         let mut causes = Causes::default();

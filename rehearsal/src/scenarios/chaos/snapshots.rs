@@ -1,6 +1,6 @@
 //! The client that takes, downloads and uploads Qdrant's own collection snapshots.
 //!
-//! During one fault, it uploads a snapshot as a new collection, using the documented upload request. During the next
+//! During one fault, it uploads a snapshot as a new collection. During the next
 //! fault, it takes a snapshot of that collection and deletes the collection. Each upload uses either such a snapshot or
 //! one from a standalone Qdrant.
 
@@ -19,24 +19,20 @@ use crate::bench::raw::Bench;
 use crate::direct::{Direct, with_snapshot};
 use crate::ecs::task::Task;
 use crate::histories::application::Application;
-use crate::histories::history::CallId;
 use crate::histories::model::request::{Change, Index, NewCollection, Request};
 use crate::histories::step::Via;
 use crate::histories::wire::client::{self, Error, nodes};
 use crate::histories::wire::rest;
 use crate::lock;
-use crate::world::World;
+use crate::verdict::Failure;
+use crate::world::{World, restores};
 
 pub(super) const PREFIX: &str = "upload_";
 /// The ids of the points in every uploaded snapshot.
 const IDS: Range<u64> = 0..200;
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A snapshot upload that Qdrant has accepted. It is sent with `wait=false`, so its outcome is not reported.
-pub(super) struct Upload {
-    calls: Vec<CallId>,
-    pub(super) node: Arc<Task>,
-}
+/// An upload waits for the repair.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct Snapshots<'c> {
     clients: &'c Clients<'c>,
@@ -63,12 +59,18 @@ impl<'c> Snapshots<'c> {
     }
 
     /// Takes or uploads one snapshot, at a random moment early in a fault.
-    pub(super) async fn run(&self, may_upload: bool, pause: &CancellationToken) -> Option<Upload> {
+    pub(super) async fn run(
+        &self,
+        may_upload: bool,
+        pause: &CancellationToken,
+    ) -> Result<(), Failure> {
         let clients = self.clients;
         if !pace(pause, Duration::from_millis(rand::random_range(0..1500))).await {
-            return None;
+            return Ok(());
         }
-        let node = nodes(clients.world).pop()?;
+        let Some(node) = nodes(clients.world).pop() else {
+            return Ok(());
+        };
         if let Some(upload) = self
             .newest()
             .filter(|upload| exists(clients.world, &upload.prefix))
@@ -88,13 +90,22 @@ impl<'c> Snapshots<'c> {
                     .world
                     .step(format!("{name} may not be deleted: {error}"));
             }
-            return None;
+            return Ok(());
         }
         if may_upload && rand::random() {
-            let uploaded = self.upload(node).await;
-            let failed =
-                |error: &anyhow::Error| clients.world.step(format!("The upload failed: {error:#}"));
-            return uploaded.inspect_err(failed).ok();
+            if let Err(error) = self.upload(&node).await {
+                clients.world.step(format!("The upload failed: {error:#}"));
+            }
+            // Its restore outlives the task that received it.
+            let has_ended = async || {
+                let job = restores::job(&*clients.world.leader()?).await?;
+                anyhow::ensure!(job.as_ref().is_none_or(|it| it.has_ended()), "{job:?}");
+                Ok(())
+            };
+            return clients
+                .world
+                .eventually("the upload's restore ends", has_ended)
+                .await;
         }
         // Snapshot the collection that clients are writing to. The snapshot must not disrupt their writes.
         if let Err(error) = self.take(&node, POINTS).await {
@@ -102,20 +113,11 @@ impl<'c> Snapshots<'c> {
                 .world
                 .step(format!("No snapshot of {POINTS}: {error}"));
         }
-        None
+        Ok(())
     }
 
-    /// Counts an upload as acknowledged: its collection must exist with all of its points.
-    pub(super) fn promise(&self, upload: &Upload) {
-        let now = self.clients.world.timeline.now();
-        if let Some(newest) = self.newest() {
-            for call in &upload.calls {
-                lock(&newest.history).end(*call, now, Ok(()));
-            }
-        }
-    }
-
-    async fn upload(&self, node: Arc<Task>) -> Result<Upload> {
+    /// Once the upload is answered, its collection must exist with all of its points.
+    async fn upload(&self, node: &Task) -> Result<()> {
         let (clients, world) = (self.clients, self.clients.world);
         let collection = clients.new_name(PREFIX);
         let of_cluster = lock(&self.of_cluster).take();
@@ -130,15 +132,17 @@ impl<'c> Snapshots<'c> {
         world.repairing.unpromised(&collection);
         let upload = Rc::new(Application::new(world, &collection)?);
         let begin = |request| lock(&upload.history).begin(request, &route, world.timeline.now());
-        let calls = content(&collection).into_iter().map(begin).collect();
-        *lock(&self.newest) = Some(upload);
-        let path =
-            format!("/collections/{collection}/snapshots/upload?priority=snapshot&wait=false");
-        let request = clients.shared.client.request(&node, Method::POST, &path);
+        let calls: Vec<_> = content(&collection).into_iter().map(begin).collect();
+        *lock(&self.newest) = Some(Rc::clone(&upload));
+        let path = format!("/collections/{collection}/snapshots/upload");
+        let request = clients.shared.client.request(node, Method::POST, &path);
         let file = of_cluster.as_ref().unwrap_or(&self.of_single_node);
         let request = with_snapshot(request, &collection, file);
-        client::result(request.timeout(TIMEOUT)).await?;
-        Ok(Upload { calls, node })
+        client::result(request.timeout(UPLOAD_TIMEOUT)).await?;
+        for call in calls {
+            lock(&upload.history).end(call, world.timeline.now(), Ok(()));
+        }
+        Ok(())
     }
 
     /// Takes a snapshot, downloads it and deletes it on the node.

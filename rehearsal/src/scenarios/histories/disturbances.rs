@@ -1,4 +1,4 @@
-//! What goes on while the requests of a history are sent: backups, snapshot streams, transfers and crashes.
+//! What goes on while the requests of a history are sent: backups, uploads, snapshot streams, transfers and crashes.
 
 use std::ops::Range;
 
@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::player::Tally;
+use crate::direct::Direct;
 use crate::histories::application::Application;
 use crate::histories::check::layout::Layout;
 use crate::histories::check::unserved;
@@ -79,6 +80,10 @@ impl Disturbances {
                 (&mut tally.crashes, Ok(true))
             }
             Step::Backup => (&mut tally.backups, back_up(application).await),
+            Step::Upload { replica, is_whole } => (
+                &mut tally.uploads,
+                upload(application, replica, *is_whole).await,
+            ),
             Step::Stream { replica, millis } => {
                 let time = Duration::from_millis(*millis);
                 (
@@ -176,6 +181,32 @@ pub(super) fn ballast(model: &Model, collection: &str) -> Option<Request> {
 }
 
 /// Requests a backup, unless an earlier request is still waiting.
+async fn upload(
+    application: &Application<'_>,
+    replica: &Replica,
+    is_whole: bool,
+) -> Result<bool, Error> {
+    let Some(Located { task, shard, .. }) = locate(application, replica).await? else {
+        return Ok(false);
+    };
+    let (host, name) = (task.address.to_string(), &replica.collection);
+    let round_trip = async {
+        let direct = Direct::new()?;
+        let mut path = format!("/collections/{name}");
+        let file = if is_whole {
+            direct.snapshot(&host, name).await?
+        } else {
+            path = format!("{path}/shards/{shard}");
+            direct.download(&host, &format!("{path}/snapshot")).await?
+        };
+        direct.upload(&host, &path, "", &file).await
+    };
+    let failed = |why: anyhow::Error| {
+        Error::Failed(format!("upload a snapshot of {name}"), format!("{why:#}"))
+    };
+    round_trip.await.map(|()| true).map_err(failed)
+}
+
 async fn back_up(application: &Application<'_>) -> Result<bool, Error> {
     let Some(task) = client::serving(application.world).pop() else {
         return Ok(false);

@@ -37,6 +37,7 @@ pub(super) struct Tally {
     /// Points that a write without an answer left different, and that were written again.
     rewritten: usize,
     pub(super) backups: usize,
+    pub(super) uploads: usize,
     pub(super) streams: usize,
     pub(super) transfers: usize,
     pub(super) crashes: usize,
@@ -54,6 +55,7 @@ impl std::fmt::Display for Tally {
             checks,
             rewritten,
             backups,
+            uploads,
             streams,
             transfers,
             crashes,
@@ -64,7 +66,7 @@ impl std::fmt::Display for Tally {
         write!(
             f,
             "{requests} requests, {unanswered} without an answer, {rewritten} points written again; {checks} checks; \
-             {backups} backups, {streams} streams, {transfers} transfers, {crashes} crashes; \
+             {backups} backups, {uploads} uploads, {streams} streams, {transfers} transfers, {crashes} crashes; \
              {restores} restores, {recoveries} recoveries, {short} short"
         )
     }
@@ -132,6 +134,11 @@ impl<'w> Player<'w> {
                 return self.send(request, via).await;
             }
             Step::Check => return self.check().await,
+            // The snapshot must have every write, whichever replica it comes from.
+            Step::Upload { .. } => {
+                self.disturbances.end(&self.application).await?;
+                self.check().await?;
+            }
             Step::Stream { replica, millis } if *millis >= STALLING_MILLIS => {
                 let request = ballast(lock(&self.application.history).model(), &replica.collection);
                 if let Some(request) = request {

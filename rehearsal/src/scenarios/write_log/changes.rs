@@ -117,7 +117,7 @@ pub(super) async fn recovered(world: &World) -> Result<(), Failure> {
 }
 
 /// A user uploads another collection's snapshot, whose clocks are further, and all tasks die before the next backup.
-/// The collection comes back as it was before or after that, never as a mix.
+/// The collection comes back with that, and with the writes since.
 pub(super) async fn uploaded(world: &World) -> Result<(), Failure> {
     const OTHER: &str = "other";
     form(world).await?;
@@ -133,17 +133,18 @@ pub(super) async fn uploaded(world: &World) -> Result<(), Failure> {
     made(world).await?;
     direct.write(&host, NAME, 10, WEIGHT).await?;
     pass(WINDOW).await;
-    let states = [dump(world, NAME).await?, dump(world, OTHER).await?];
     let file = direct.snapshot(&host, OTHER).await?;
     direct
         .upload(&host, &format!("/collections/{NAME}"), "wait=true", &file)
         .await?;
-    pass(WINDOW / 2).await;
+    direct.write(&host, NAME, 200, WEIGHT).await?;
+    pass(WINDOW).await;
+    let before = dump(world, NAME).await?;
     replace_all(world).await?;
     let found = dump(world, NAME).await?;
     expect(
-        "the collection has a state that it had",
-        states.contains(&found),
+        "the upload is covered without a backup",
+        found == before && found.len() == 41,
         found.keys(),
     )
 }

@@ -1,14 +1,12 @@
-//! Tests that a collection snapshot covers the whole cluster, whichever node is asked.
+//! Tests that a collection snapshot covers the whole cluster, whichever node is asked, and what a node hands to its
+//! entrypoint. The scenario `uploads` tests the rest of the way.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cluster::points;
-use crate::snapshots::served;
 use crate::subject::{Answer, Lab, Node, s, until};
 
 const IN_SNAPSHOT: std::ops::Range<u64> = 0..300;
@@ -70,12 +68,6 @@ fn edited(file: &[u8], change: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>) -> Vec
     edited.into_inner().unwrap()
 }
 
-/// What an unpatched node with only these shards writes.
-fn with_shards(file: &[u8], shards: [char; 2]) -> Vec<u8> {
-    let is_kept = |path: &str| path.starts_with(shards) || !path.contains("/segments/");
-    edited(file, |path, data| is_kept(path).then_some(data))
-}
-
 fn ids_in(page: &Value) -> BTreeSet<u64> {
     let all = page["points"].as_array().unwrap().iter();
     all.map(|point| point["id"].as_u64().unwrap()).collect()
@@ -84,36 +76,6 @@ fn ids_in(page: &Value) -> BTreeSet<u64> {
 async fn ids(node: &Node, name: &str) -> BTreeSet<u64> {
     let path = format!("/collections/{name}/points/scroll");
     ids_in(&node.post(&path, json!({"limit": 100_000})).await.result())
-}
-
-/// Checks that each shard has this many Active replicas, which are equal, and returns the ids of all points.
-async fn ids_on_all_replicas(nodes: &[Node], name: &str, replicas: usize) -> BTreeSet<u64> {
-    until("equal replicas", s(10), async || {
-        let mut shards: BTreeMap<u64, Vec<BTreeSet<u64>>> = BTreeMap::new();
-        for node in nodes {
-            let placement = node
-                .get(&format!("/collections/{name}/cluster"))
-                .await
-                .result();
-            for replica in placement["local_shards"].as_array().unwrap() {
-                ensure!(replica["state"] == "Active", "{placement}");
-                let shard = replica["shard_id"].as_u64().unwrap();
-                let path = format!("/collections/{name}/shards/{shard}/points/scroll");
-                let page = node.post(&path, json!({"limit": 100_000})).await.result();
-                shards.entry(shard).or_default().push(ids_in(&page));
-            }
-        }
-        for (shard, all) in &shards {
-            ensure!(
-                all.len() == replicas,
-                "shard {shard} has {} replicas",
-                all.len()
-            );
-            ensure!(all.iter().all(|it| *it == all[0]), "shard {shard}: {all:?}");
-        }
-        Ok(shards.into_values().flatten().flatten().collect())
-    })
-    .await
 }
 
 /// A Qdrant without a cluster, which starts from this snapshot of `c`.
@@ -159,9 +121,10 @@ async fn peers_may_have_different_rest_ports(lab: Lab) {
     node.create(2, 1, 30).await;
     node.write(IN_SNAPSHOT).await;
     let file = snapshot(&node, "c").await;
-    node.write(LATER).await;
-    upload(&node, "c", "", &file).await.result();
-    assert_eq!(ids(&node, "c").await, IN_SNAPSHOT.collect());
+    assert_eq!(
+        ids(&single(&lab, &file).await, "c").await,
+        IN_SNAPSHOT.collect()
+    );
 }
 
 async fn no_snapshot_is_made_while_a_shard_is_unreachable(lab: Lab) {
@@ -174,127 +137,86 @@ async fn no_snapshot_is_made_while_a_shard_is_unreachable(lab: Lab) {
     assert_eq!(left.unwrap().count(), 0);
 }
 
-async fn a_snapshot_replaces_every_replica_under_writes(lab: Lab) {
-    let (nodes, file) = cluster_with_snapshot(&lab).await;
-    upload(&nodes[2], "copy", "", &file).await.result();
-    assert_eq!(
-        ids_on_all_replicas(&nodes, "copy", 3).await,
-        IN_SNAPSHOT.collect()
+/// Waits until every node reads exactly these points. Qdrant's own recovery answers before the other replicas have them.
+async fn until_all_read(nodes: &[Node], name: &str, expected: std::ops::Range<u64>) {
+    let (path, all) = (
+        format!("/collections/{name}/points/scroll"),
+        json!({"limit": 100_000}),
     );
-
-    // A write is part of the restored data if it began after a read had seen that data in all shards.
-    let is_over = Cell::new(false);
-    let restore = async {
-        upload(&nodes[3], "c", "", &file).await.result();
-        is_over.set(true);
-    };
-    let write = async {
-        let (mut promised, mut next) = (BTreeSet::new(), 1000);
-        while !is_over.get() || promised.is_empty() {
-            let node = &nodes[next as usize % nodes.len()];
-            let later = json!({"ids": Vec::from_iter(LATER)});
-            let later = node.post("/collections/c/points", later).await;
-            if node.try_write(next..next + 1).await && later.body["result"] == json!([]) {
-                promised.insert(next);
-            }
-            next += 1;
-        }
-        promised
-    };
-    let ((), promised) = tokio::join!(restore, write);
-    let kept = ids_on_all_replicas(&nodes, "c", 3).await;
-    assert!(kept.range(..1000).copied().eq(IN_SNAPSHOT), "{kept:?}");
-    assert_eq!(&promised - &kept, BTreeSet::new());
-}
-
-async fn a_file_that_lacks_shards_does_not_pass_for_a_whole_one(lab: Lab) {
-    let (nodes, file) = cluster_with_snapshot(&lab).await;
-    let halves = [
-        with_shards(&file, ['0', '1']),
-        with_shards(&file, ['2', '3']),
-    ];
-    for name in ["c", "new"] {
-        let refused = upload(&nodes[0], name, "", &halves[0]).await;
-        assert!(
-            refused.error().contains("lacks shard 2, shard 3"),
-            "{refused:?}"
-        );
-        assert_eq!(
-            upload(&nodes[0], name, "", &file[..file.len() / 2])
+    until("the whole snapshot", s(60), async || {
+        for node in nodes {
+            let placement = node
+                .get(&format!("/collections/{name}/cluster"))
                 .await
-                .status,
-            400
-        );
-    }
-    assert_eq!(ids(&nodes[0], "c").await, (0..LATER.end).collect());
-    assert_eq!(nodes[0].get("/collections/new").await.status, 404);
-
-    let source = json!({"location": served(halves[1].clone()).await, "priority": "snapshot"});
-    let (first, second) = tokio::join!(
-        upload(&nodes[0], "c", "?priority=snapshot", &halves[0]),
-        nodes[1].put("/collections/c/snapshots/recover", source),
-    );
-    for answer in [first, second] {
-        assert!(
-            answer.body["warning"].to_string().contains("lacks shards"),
-            "{answer:?}"
-        );
-        assert_eq!(answer.result(), false);
-    }
-    assert_eq!(
-        ids_on_all_replicas(&nodes, "c", 3).await,
-        IN_SNAPSHOT.collect()
-    );
-}
-
-async fn one_file_for_each_node_may_be_uploaded_at_once(lab: Lab) {
-    let (nodes, file) = cluster_with_snapshot(&lab).await;
-    let uploads = nodes
-        .iter()
-        .map(|node| upload(node, "new", "?priority=snapshot", &file));
-    for answer in join_all(uploads).await {
-        assert_eq!(answer.result(), true);
-    }
-    assert_eq!(
-        ids_on_all_replicas(&nodes, "new", 3).await,
-        IN_SNAPSHOT.collect()
-    );
-}
-
-async fn a_snapshot_with_a_corrupt_shard_changes_nothing(lab: Lab) {
-    let (nodes, file) = cluster_with_snapshot(&lab).await;
-    let corrupt = edited(&file, |path, data| {
-        let is_hit = path.starts_with("2/") && path.ends_with("/segment.json");
-        Some(if is_hit { b"{".to_vec() } else { data })
-    });
-    let refused = upload(&nodes[0], "c", "", &corrupt).await;
-    assert!(
-        refused.error().contains("`c` is unchanged: "),
-        "{refused:?}"
-    );
-    assert_eq!(
-        ids_on_all_replicas(&nodes, "c", 3).await,
-        (0..LATER.end).collect()
-    );
-}
-
-/// The returning node must not be revived from the log, which would keep its later points.
-async fn a_node_that_misses_a_recovery_keeps_no_old_replica(lab: Lab) {
-    let (mut nodes, file) = cluster_with_snapshot(&lab).await;
-    crate::cluster::leader_first(&mut nodes).await;
-    nodes[3].kill();
-    upload(&nodes[0], "c", "", &file).await.result();
-    nodes[3] = nodes[3].spec.start();
-    until("the node has no replica", s(60), async || {
-        let placement = nodes[3].call("GET", "/collections/c/cluster", None).await?;
-        ensure!(
-            placement.body["result"]["local_shards"] == json!([]),
-            "{placement:?}"
-        );
+                .result();
+            let mut replicas = placement["local_shards"].as_array().unwrap().iter();
+            ensure!(replicas.all(|it| it["state"] == "Active"), "{placement}");
+            let page = node.post(&path, all.clone()).await;
+            ensure!(page.status == 200, "{page:?}");
+            ensure!(
+                ids_in(&page.result()).into_iter().eq(expected.clone()),
+                "other points"
+            );
+        }
         Ok(())
     })
     .await;
-    assert_eq!(ids(&nodes[3], "c").await, IN_SNAPSHOT.collect());
+}
+
+async fn without_an_entrypoint_a_whole_snapshot_comes_back_whole(lab: Lab) {
+    let (nodes, file) = cluster_with_snapshot(&lab).await;
+    for name in ["copy", "c"] {
+        upload(&nodes[2], name, "", &file).await.result();
+        until_all_read(&nodes, name, IN_SNAPSHOT).await;
+    }
+}
+
+async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
+    let (sender, mut handed) = tokio::sync::mpsc::unbounded_channel();
+    let entrypoint = axum::routing::post(async move |axum::Json(body): axum::Json<Value>| {
+        sender.send(body).unwrap();
+        "false"
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().route("/", entrypoint)).into_future());
+    let node = lab.node(1).env("QDRANT_UPLOADS_URL", &url).start();
+    node.leads_itself().await;
+    node.create(2, 1, 30).await;
+    node.write(IN_SNAPSHOT).await;
+    let file = snapshot(&node, "c").await;
+    node.write(LATER).await;
+
+    let corrupt = edited(&file, |path, data| {
+        let is_hit = path.starts_with("1/") && path.ends_with("/segment.json");
+        Some(if is_hit { b"{".to_vec() } else { data })
+    });
+    for bad in [&corrupt, &file[..file.len() / 2]] {
+        assert_eq!(upload(&node, "c", "", bad).await.status, 400);
+    }
+    assert!(handed.is_empty() && !node.spec.dir.join("snapshots/c/a.snapshot").exists());
+    upload(&node, "c", "?wait=false", &corrupt).await;
+    let unheard = tokio::time::timeout(s(60), handed.recv())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        unheard["unheard"].to_string().contains("does not load"),
+        "{unheard}"
+    );
+
+    let answer = upload(&node, "c", "", &file).await;
+    assert!(
+        answer.body["warning"].to_string().contains("lacks shards"),
+        "{answer:?}"
+    );
+    let told = handed.try_recv().unwrap();
+    let points = told["file"]["points"].as_object().unwrap().values();
+    assert_eq!(
+        points.map(|it| it.as_u64().unwrap()).sum::<u64>(),
+        IN_SNAPSHOT.end
+    );
+    assert_eq!(ids(&node, "c").await, (0..LATER.end).collect());
 }
 
 async fn shard_keys_survive_the_way_to_a_single_qdrant_and_back(lab: Lab) {
@@ -325,10 +247,7 @@ async fn shard_keys_survive_the_way_to_a_single_qdrant_and_back(lab: Lab) {
     assert_eq!(ids(&single, "c").await, (10..120).collect());
     let file = snapshot(&single, "c").await;
     upload(&nodes[2], "back", "", &file).await.result();
-    assert_eq!(
-        ids_on_all_replicas(&nodes, "back", 2).await,
-        (10..120).collect()
-    );
+    until_all_read(&nodes, "back", 10..120).await;
     // A deletion goes only to the shard that a point's id hashes to.
     for (key, _, ids) in keys.into_iter().skip(1) {
         let deletion = json!({"shard_key": key, "points": Vec::from_iter(ids)});
@@ -340,24 +259,11 @@ async fn shard_keys_survive_the_way_to_a_single_qdrant_and_back(lab: Lab) {
     assert_eq!(ids(&nodes[0], "back").await, BTreeSet::new());
 }
 
-async fn a_snapshot_is_not_recovered_into_a_closed_name(lab: Lab) {
-    let node = lab.founder().await;
-    node.create(1, 1, 10).await;
-    let file = snapshot(&node, "c").await;
-    let record = "/cluster/metadata/keys/entrypoint.restore_job?wait=true";
-    node.put(record, json!({"closed": ["c"]})).await.result();
-    assert_eq!(upload(&node, "c", "", &file).await.status, 503);
-}
-
 super::proofs!("cluster-snapshots": [
     a_snapshot_from_any_node_opens_in_a_single_qdrant,
     peers_may_have_different_rest_ports,
     no_snapshot_is_made_while_a_shard_is_unreachable,
-    a_snapshot_replaces_every_replica_under_writes,
-    a_file_that_lacks_shards_does_not_pass_for_a_whole_one,
-    one_file_for_each_node_may_be_uploaded_at_once,
-    a_snapshot_with_a_corrupt_shard_changes_nothing,
-    a_node_that_misses_a_recovery_keeps_no_old_replica,
+    without_an_entrypoint_a_whole_snapshot_comes_back_whole,
+    only_a_file_that_loads_reaches_the_entrypoint,
     shard_keys_survive_the_way_to_a_single_qdrant_and_back,
-    a_snapshot_is_not_recovered_into_a_closed_name,
 ]);
