@@ -1657,7 +1657,7 @@ Resources:
   QdrantRestoreFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A restore is not making progress. docs/runbook.md#restore_fails"
+      AlarmDescription: "A restore is stuck or has failed. docs/runbook.md#restore_fails"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_restore_fails
       Statistic: Maximum

@@ -120,9 +120,9 @@ groups:
           severity: critical
           alarm: restore_fails
         annotations:
-          summary: "A restore is not making progress."
+          summary: "A restore is stuck or has failed."
           description: "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable."
-          action: "Follow the alarm message: choose another backup, or accept the loss."
+          action: "Follow the alarm message in the status of the task that raises it."
           runbook: docs/runbook.md#restore_fails
       - alert: QdrantDataForeign
         expr: "max by (name) (entrypoint_alarm{name=\"data_foreign\"}) == 1"

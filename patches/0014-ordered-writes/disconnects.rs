@@ -13,7 +13,7 @@ use actix_web::middleware::Next;
 
 /// The REST API's middleware.
 pub async fn rest(request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse<BoxBody>, Error> {
-    if request.method() == Method::GET || is_for_points(request.path()) {
+    if request.method() == Method::GET || is_for_points(request.path()) || is_recovery(request.path()) {
         return next.call(request).await;
     }
     let detached = actix_web::rt::spawn(async move { next.call(request).await });
@@ -23,4 +23,9 @@ pub async fn rest(request: ServiceRequest, next: Next<BoxBody>) -> Result<Servic
 fn is_for_points(path: &str) -> bool {
     let in_collection = path.strip_prefix("/collections/");
     in_collection.is_some_and(|path| path.split('/').nth(1) == Some("points"))
+}
+
+/// These run in a task of their own. Dropping the handler tells it that no client will hear of a failure.
+fn is_recovery(path: &str) -> bool {
+    path.ends_with("/snapshots/upload") || path.ends_with("/snapshots/recover")
 }

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use collection::operations::snapshot_ops::SnapshotPriority;
 use collection::operations::types::CollectionConfig;
+use collection::shards::local_shard::LocalShard;
 use collection::shards::shard::ShardId;
 use collection::shards::shard_path;
 use segment::types::PayloadIndexInfo;
@@ -40,6 +41,9 @@ pub async fn restore(
     let unpacked = tokio::task::spawn_blocking(move || unpack(snapshot, &temporary)).await??;
     let (config, indexes, shards, described) = match shard {
         // The restore deletes the collection, which waits for every reference to it. So none is kept.
+        Some(_) if !LocalShard::check_data(unpacked.path()) => {
+            return Err(StorageError::bad_input("The file is not a shard snapshot, or was cut off"));
+        }
         Some(shard) => {
             let state = toc.get_collection(pass).await?.state().await;
             (state.config, state.payload_index_schema, vec![(shard, unpacked.path().to_owned())], Value::Null)
@@ -114,6 +118,8 @@ async fn post(toc: &TableOfContent, body: Value) -> StorageResult<String> {
     match status {
         200 => Ok(description),
         400 => Err(StorageError::bad_input(description)),
+        // A client would repeat a cancelled upload after 503.
+        409 => Err(StorageError::bad_request(description)),
         404 => Err(StorageError::NotFound { description }),
         _ => Err(StorageError::ShardUnavailable { description }),
     }

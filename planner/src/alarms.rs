@@ -106,9 +106,9 @@ alarms! {
         "No task is ready.",
         "The alarm message gives the cause. Choose a backup on the status page or with `entrypoint restore --backup ID`, or put `identity.json` back into the store.";
     RestoreFails = "restore_fails", Critical,
-        "A restore is not making progress.",
+        "A restore is stuck or has failed.",
         "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable.",
-        "Follow the alarm message: choose another backup, or accept the loss.";
+        "Follow the alarm message in the status of the task that raises it.";
     DataForeign = "data_foreign", Critical,
         "The storage directory holds Qdrant data that this service did not write.",
         "The task does not start Qdrant and leaves the data untouched.",

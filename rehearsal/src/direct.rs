@@ -58,6 +58,9 @@ impl Direct {
             bail!("{status}: {start}");
         }
         let mut answer: Value = serde_json::from_str(&text).context("parse Qdrant's response")?;
+        if answer.get("status").is_some_and(|it| it == "accepted") {
+            return Ok(Value::Null);
+        }
         let result = answer.get_mut("result").map(Value::take);
         result.with_context(|| format!("the response has no result: {text}"))
     }

@@ -60,16 +60,12 @@ pub(crate) fn result(value: Value) -> Json<Value> {
 }
 
 #[derive(Debug, Default)]
-struct Servers {
-    routes: Mutex<BTreeMap<SocketAddr, Router>>,
-    /// The peers run for as long as a client has these.
-    disks: Option<Arc<TempDir>>,
-}
+struct Servers(Mutex<BTreeMap<SocketAddr, Router>>);
 
 impl Network for Servers {
     fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Bytes>>> {
         let to: SocketAddr = request.uri().authority().unwrap().as_str().parse().unwrap();
-        let server = self.routes.lock().unwrap().get(&to).cloned();
+        let server = self.0.lock().unwrap().get(&to).cloned();
         Box::pin(async move { Some(call(server?, request).await) })
     }
 }
@@ -85,21 +81,23 @@ pub(crate) struct Standins {
 
 impl Standins {
     pub(crate) async fn start(count: u8) -> Self {
-        let front = Arc::new(Servers {
-            disks: Some(Arc::new(directory())),
-            ..Servers::default()
+        let (front, between) = (Arc::<Servers>::default(), Arc::<Servers>::default());
+        let disks = directory();
+        let root = disks.path().to_owned();
+        // The peers write to their disks until the test's runtime ends.
+        tokio::spawn(async move {
+            let _disks = disks;
+            std::future::pending::<()>().await;
         });
-        let (disks, between) = (front.disks.as_ref().unwrap(), Arc::<Servers>::default());
         let mut peers: Vec<Peer> = Vec::new();
         for id in 1..=count {
-            let variables = variables(id, &disks.path().join(id.to_string()));
-            let (wire, disks) = (Wire::in_process(between.clone()), Arc::downgrade(disks));
-            let peer = Peer::start(&variables, wire, move || disks.strong_count() > 0);
+            let variables = variables(id, &root.join(id.to_string()));
+            let peer = Peer::start(&variables, Wire::in_process(between.clone()), || true);
             let peer = peer.await.unwrap();
             for servers in [&front, &between] {
                 let ports = [(REST, peer.rest.clone()), (P2P, peer.p2p.clone())];
                 let at = |(port, routes)| (SocketAddr::new(address(id), port), routes);
-                servers.routes.lock().unwrap().extend(ports.map(at));
+                servers.0.lock().unwrap().extend(ports.map(at));
             }
             peers.push(peer);
             let joined = async {
@@ -156,7 +154,7 @@ impl Standins {
     /// Lets `client` reach what `change` makes of a port's routes.
     pub(crate) fn intercept(&self, (peer, port): (u8, u16), change: impl FnOnce(Router) -> Router) {
         let at = SocketAddr::new(address(peer), port);
-        let mut routes = self.front.routes.lock().unwrap();
+        let mut routes = self.front.0.lock().unwrap();
         let changed = change(routes.remove(&at).unwrap());
         routes.insert(at, changed);
     }

@@ -346,6 +346,7 @@ impl CollectionRestore<'_> {
                     &view,
                     target_name,
                     manifest_entry,
+                    last_move.elapsed(),
                 )?)
             });
             let since = before.as_ref().map_or(began, |(_, at)| *at);

@@ -1,7 +1,7 @@
 //! Gives each step of a restore access to the cluster, the backups and the restore record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -61,6 +61,8 @@ pub(super) struct RestoreContext {
     pub(super) has_write_log: bool,
     /// How often disaster recovery has failed to write a fold in this term.
     pub(super) fold_errors: Arc<AtomicU32>,
+    /// The Raft term in which this task has last begun to restore collections, or 0. No earlier leader has touched those.
+    pub(super) claimed_in_term: Arc<AtomicU64>,
 }
 
 /// Identifies this cluster and its current generation.
@@ -185,7 +187,7 @@ impl RestoreContext {
         after: &impl Serialize,
     ) -> StepResult<()> {
         let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
-        let _turn = self.turn().take().await;
+        let mut turn = self.turn().take().await;
         match self.ensure_same_term_and_record(before).await {
             // An earlier attempt succeeded, but its response was lost.
             Err(StepError::StateChangedConcurrently(_))
@@ -198,8 +200,8 @@ impl RestoreContext {
             }
             checked => checked?,
         }
-        let written = MetadataKey::unversioned(before.key)
-            .write(&self.client, &value)
+        let written = turn
+            .write(&self.client, (before.key, before.term), value)
             .await;
         written.map_err(|error| transient(&error))
     }

@@ -2,6 +2,7 @@
 //! `planner::restore::job` decides each step.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use planner::ids::Token;
 use planner::names::CollectionName;
@@ -22,9 +23,6 @@ use crate::events;
 
 impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
-        if let Some(ended) = restore.recorded_end().await? {
-            return restore.write_record(&ended).await;
-        }
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
             JobStep::Fold(until) => restore.fold_until(until).await,
@@ -92,6 +90,8 @@ impl Restore<'_, RestoreJob> {
             }
             after = job::with_collection_state(&after, name, JobCollectionState::Restoring);
         }
+        let term = self.record_at_step_start.term;
+        self.context.claimed_in_term.store(term, Ordering::Relaxed);
         self.write_record(&after).await
     }
 

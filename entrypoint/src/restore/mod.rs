@@ -11,7 +11,7 @@
 //! | [`stored_choice`] | adopts the backup that an operator chose before the cluster formed |
 //! | [`job`] | the steps of a manual restore |
 //! | [`job_names`] | its steps that delete replaced collections and assign aliases |
-//! | [`job_end`] | the record of how it has ended |
+//! | [`job_end`] | the record of how it has ended, and the repair of a late write |
 //! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
@@ -139,6 +139,7 @@ impl Restorer {
                 backup_interval: config.backup_interval(),
                 has_write_log: config.write_log_keep().is_some(),
                 fold_errors: Default::default(),
+                claimed_in_term: Default::default(),
             },
             mode: config.repair_mode,
             wait_log: WaitReasonLog::default(),
@@ -176,6 +177,11 @@ impl Restorer {
                     Err(why) => return Err(why),
                 };
                 let job = metadata::MANUAL_RESTORE_JOB.parse(baseline.value.clone())?;
+                if let Some(job) = &job
+                    && job_end::put_back(&self.context, &baseline, job).await?
+                {
+                    return Ok(Step::Progressed);
+                }
                 self.job_running = job.as_ref().is_some_and(|job| !job.has_ended());
                 if !self.job_running {
                     self.rest_after(job).await;

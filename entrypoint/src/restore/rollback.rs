@@ -1,10 +1,12 @@
 //! The steps that undo a manual restore. `planner::restore::rollback` describes them.
 
+use std::sync::atomic::Ordering;
+
 use planner::backup::folder::RecordRead;
 use planner::names::CollectionName;
 use planner::records::backup::BackupManifest;
 use planner::records::{RestoreJob, RestoreJobState, UndoBackup};
-use planner::restore::{job, rollback, undo};
+use planner::restore::{job, protection, rollback, undo};
 
 use super::driver::Restore;
 use super::job::Deletion;
@@ -31,6 +33,9 @@ impl Restore<'_, RestoreJob> {
             }
             deleted.extend(old.map(|old| (name, old)));
         }
+        for (_, old) in &deleted {
+            self.wait_for_late_deletion(old).await?;
+        }
         let in_use = self.names_in_use().await?;
         deleted.retain(|(_, old)| !in_use.contains(*old));
         let manifest = match deleted.is_empty() {
@@ -56,6 +61,19 @@ impl Restore<'_, RestoreJob> {
             }
             None => self.end_rolled_back(why).await,
         }
+    }
+
+    /// Fails while an earlier leader may still delete `old`, which was to give up its name.
+    async fn wait_for_late_deletion(&self, old: &CollectionName) -> StepResult<()> {
+        let is_own =
+            self.context.claimed_in_term.load(Ordering::Relaxed) == self.record_at_step_start.term;
+        if is_own || self.identity(old).await?.is_none() {
+            return Ok(());
+        }
+        let view = self.context.read_cluster(&self.store_and_generation);
+        protection::may_reopen(&view.await?, old)?;
+        // A peer that has just thawed is still working off its requests.
+        self.context.wait_for_next_reconcile().await
     }
 
     /// `None` if the job has no undo backup, or that is gone.

@@ -4,20 +4,45 @@ use std::sync::Arc;
 
 use planner::operations::{Condition, Work};
 use qdrant_api::Client;
+use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::pause;
 use crate::config::RepairMode;
-use crate::qdrant::metadata::{self, MetadataError};
+use crate::qdrant::metadata::{self, MetadataError, MetadataKey};
 
 /// Held from reading an operation's record until its successor is written. The cluster metadata has no compare-and-set,
 /// and only the leader writes these records, so this takes its place.
 #[derive(Clone, Debug, Default)]
-pub struct Turn(Arc<Mutex<()>>);
+pub struct Turn(Arc<Mutex<LastWrite>>);
+
+/// The record of a restore as this task has last written it, and the Raft term of that write.
+#[derive(Debug, Default)]
+pub(crate) struct LastWrite(Option<(&'static str, u64, Value)>);
 
 impl Turn {
-    pub(crate) async fn take(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn take(&self) -> OwnedMutexGuard<LastWrite> {
         Arc::clone(&self.0).lock_owned().await
+    }
+}
+
+impl LastWrite {
+    /// Writes the record, and remembers it unless the result is unknown.
+    pub(crate) async fn write(
+        &mut self,
+        client: &Client,
+        (key, term): (&'static str, u64),
+        value: Value,
+    ) -> Result<(), MetadataError> {
+        self.0 = None;
+        MetadataKey::unversioned(key).write(client, &value).await?;
+        self.0 = Some((key, term, value));
+        Ok(())
+    }
+
+    pub(crate) fn of(&self, key: &str, term: u64) -> Option<Value> {
+        let (.., value) = self.0.as_ref().filter(|it| (it.0, it.1) == (key, term))?;
+        Some(value.clone())
     }
 }
 

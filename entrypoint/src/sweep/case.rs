@@ -51,8 +51,8 @@ pub(super) enum Fault {
     ChangeLeader,
     HangLeader,
     HangFollower,
-    /// An operator pauses once the others have ended the restore, before the former leader goes on.
-    HangLeaderAndPause,
+    /// An operator cancels meanwhile. If that ends the restore, the next one is requested before the leader goes on.
+    HangLeaderAndCancel,
     KillLeader,
     KillFollower,
     Cancel,
@@ -240,19 +240,26 @@ impl Case<'_> {
             }
             Fault::KillLeader => cluster.kill(1),
             Fault::KillFollower => cluster.kill(3),
-            Fault::HangLeader | Fault::HangFollower | Fault::HangLeaderAndPause => {
+            Fault::HangLeader | Fault::HangFollower | Fault::HangLeaderAndCancel => {
                 self.script.note(HANG.to_owned());
                 cluster
                     .network
                     .hung
                     .send_replace(Some(if fault == Fault::HangFollower { 3 } else { 1 }));
                 release();
-                tokio::time::sleep(OUTAGE).await;
+                tokio::time::sleep(OUTAGE / 2).await;
+                if fault == Fault::HangLeaderAndCancel {
+                    self.cancel(cluster).await;
+                }
+                tokio::time::sleep(OUTAGE / 2).await;
                 let has_ended = Cluster::job(&cluster.tasks[2]).is_some_and(|job| job.has_ended());
-                if fault == Fault::HangLeaderAndPause && has_ended {
-                    self.pause(cluster, DAY).await;
+                if fault == Fault::HangLeaderAndCancel && has_ended {
+                    self.restore(cluster, 3, json!({"collection": OTHER, "as": SECOND_COPY}))
+                        .await;
                 }
                 cluster.network.hung.send_replace(None);
+                // The leader finds a late write with its next poll.
+                tokio::time::sleep(2 * reconcile::INTERVAL).await;
             }
             Fault::Cancel => drop(self.cancel(cluster).await),
             Fault::Pause => self.pause(cluster, OUTAGE).await,

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use planner::backup::folder::RecordRead;
 use planner::ids::Token;
 use planner::records::backup::BackupManifest;
-use planner::records::{self, RestoreJob, RestoreJobState};
+use planner::records::{self, OperationKind, OperationPhase, RestoreJob};
 
 use super::case::{COPY, Case, Fault, HANG, OUTAGE, Operation, SECOND_COPY};
 use super::cluster::Cluster;
@@ -89,12 +89,13 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
     }
     // A request whose answer was lost may have been carried out, so the record counts and not the answer.
     let has_finished = |is_second: bool| {
-        let is_meant =
-            |job: &&RestoreJob| job.collections.contains_key(&SECOND_COPY.into()) == is_second;
-        written
+        let second = OperationKind::Restore(vec![SECOND_COPY.into()]);
+        let mut finished = records
             .iter()
-            .rfind(is_meant)
-            .is_some_and(|it| it.state == RestoreJobState::Finished)
+            .filter(|it| it.phase == OperationPhase::Finished);
+        finished.any(|it| {
+            matches!(it.kind, OperationKind::Restore(_)) && (it.kind == second) == is_second
+        })
     };
     ensure!(
         !(told.is_cancelled && has_finished(false)),

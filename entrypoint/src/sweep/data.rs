@@ -161,9 +161,12 @@ impl Cluster {
 
     /// What `name` serves; `None` if it is free. Fails unless it is open, and whole on every replica.
     pub(super) async fn version_of(&self, name: &str) -> Result<Option<Version>> {
-        let path = format!("/collections/{name}");
+        let (path, leader) = (
+            format!("/collections/{name}"),
+            self.leader().context("there is no leader")?.number,
+        );
         if self
-            .request((2, REST), Method::GET, &path, Value::Null)
+            .request((leader, REST), Method::GET, &path, Value::Null)
             .await
             .0
             == 404

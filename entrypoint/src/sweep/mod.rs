@@ -27,7 +27,7 @@ use crate::qdrant::standins::directory;
 /// How many kinds of failure are shown with their trace.
 const SHOWN: usize = 3;
 /// Unless `SWEEP` selects the cases, one in this many is run, besides those at a decisive call.
-const STRIDE: usize = 47;
+const STRIDE: usize = 41;
 
 /// Returns the operation's calls, or the failure and the trace.
 fn run(
@@ -61,10 +61,13 @@ fn events(operation: Operation) -> Vec<Fault> {
     }
     all.extend([SecondRestore, StopAll]);
     if operation != Operation::Backup {
-        all.extend([Cancel, PauseAndCancel, BackUpAndLoseAll]);
+        all.extend([
+            Cancel,
+            PauseAndCancel,
+            HangLeaderAndCancel,
+            BackUpAndLoseAll,
+        ]);
     }
-    // The pause would hold up a late request for an undo backup, as it should.
-    all.extend((operation == Operation::RestoreDeleted).then_some(HangLeaderAndPause));
     all
 }
 
@@ -100,7 +103,7 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
             Operation::Replace => changes_a_name,
             // The late write of a job would close the name again.
             Operation::RestoreDeleted => {
-                matches!(fault, Fault::HangLeader | Fault::HangLeaderAndPause)
+                matches!(fault, Fault::HangLeader | Fault::HangLeaderAndCancel)
                     && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
             }
             _ => false,

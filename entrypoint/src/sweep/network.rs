@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::script::{Effect, Script, Stage};
-use crate::qdrant::standins::address;
+use crate::qdrant::standins::{REST, address};
 
 pub(super) const CONTROL: u16 = 6336;
 /// How long a call waits for an event, which may itself be waiting for that call.
@@ -101,9 +101,13 @@ impl Network {
         let effect = caller.and_then(|caller| {
             let (method, path) = (request.method(), request.uri().path());
             // The id of an operation is random.
-            let path = match path.split_once(OPERATION_KEY_PREFIX) {
-                Some((keys, _)) => &format!("{keys}{OPERATION_KEY_PREFIX}ID"),
-                None => path,
+            let path = match (
+                path.split_once(OPERATION_KEY_PREFIX),
+                path.split_once("/sets/"),
+            ) {
+                (Some((keys, _)), _) => &format!("{keys}{OPERATION_KEY_PREFIX}ID"),
+                (_, Some((_, file))) => &format!("/sets/{file}"),
+                _ => path,
             };
             let text = format!("{caller} to {}:{} {method} {path}", to.0, to.1);
             self.script.on_call(text, is_change(&request))
@@ -132,6 +136,10 @@ impl Network {
         self.late_requests.fetch_add(1, Ordering::Relaxed);
         let mut hung = self.hung.subscribe();
         hung.wait_for(|it| *it != Some(to.0)).await.unwrap();
+        // A write does most harm once its Qdrant knows the new leader, to which it then passes it on.
+        if to.1 == REST {
+            tokio::time::sleep(HOLD / 2).await;
+        }
         let response = self.answer(to, request).await;
         self.late_requests.fetch_sub(1, Ordering::Relaxed);
         response

@@ -8,6 +8,7 @@
 //! No task becomes ready until the restore has finished, because clients would create the missing collections.
 
 use core::fmt;
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use derive_more::Display;
@@ -486,7 +487,8 @@ fn here(view: &ClusterView) -> usize {
 pub type ReplicaHolders = BTreeMap<ShardId, BTreeSet<PeerId>>;
 
 /// The peers that hold each shard of a newly created collection, once all replicas are in their final place. A replica
-/// must not move while its snapshot is being loaded.
+/// must not move while its snapshot is being loaded. If none has moved for a while, a majority of them is enough: repair
+/// waits minutes for the replacement of a lost task, and the collection's name may be closed meanwhile.
 ///
 /// # Errors
 /// The reason why placement is not finished.
@@ -494,8 +496,21 @@ pub fn replica_holders_once_placed(
     view: &ClusterView,
     name: &CollectionName,
     desired: &ManifestCollection,
+    since_last_move: Duration,
 ) -> Result<ReplicaHolders, Obstacle> {
-    holders_with_up_to(here(view), view, name, desired)
+    const PATIENCE: Duration = Duration::from_secs(10);
+    let factor = view
+        .collection(name)
+        .map(|it| it.replication_factor as usize);
+    let majority = factor
+        .filter(|_| since_last_move > PATIENCE)
+        .map(|it| it / 2 + 1);
+    holders_with_up_to(
+        here(view).min(majority.unwrap_or(usize::MAX)),
+        view,
+        name,
+        desired,
+    )
 }
 
 /// The peers that hold each shard of a restored collection. The collection may still be under-replicated: a peer that

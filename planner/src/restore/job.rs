@@ -124,7 +124,21 @@ pub fn with_recorded_end(job: &RestoreJob, record: &Operation) -> Option<Restore
         OperationPhase::Failed => RestoreJobState::Failed(record.outcome.clone()),
         OperationPhase::Waiting | OperationPhase::Running => return None,
     };
-    (record.id == job.token && !job.has_ended()).then(|| with_job_state(job, state))
+    Some(with_job_state(job, state))
+}
+
+/// Whether `found` is the late write of a deposed leader, given what this leader has last `written` in its term. Besides
+/// it, only a task of an earlier release writes the record: a new job after an end, or a cancellation.
+pub fn is_late_write(written: &RestoreJob, found: &RestoreJob) -> bool {
+    use RestoreJobState::{AssigningAliases, Failed, RollingBack, Running};
+    if found.token != written.token {
+        return !written.has_ended();
+    }
+    let is_cancellation = matches!(
+        (&written.state, &found.state),
+        (Running, RollingBack(_)) | (AssigningAliases, Failed(_))
+    ) && *found == with_job_state(written, found.state.clone());
+    found != written && !is_cancellation
 }
 
 /// Returns the restore job after its backup was found corrupt. The job is rolled back after [`MAX_CORRUPT_BACKUP_ATTEMPTS`] failures.

@@ -114,6 +114,22 @@ pub fn check_peers_respond(view: &ClusterView) -> Result<(), Obstacle> {
     }
 }
 
+/// Checks that a rollback may reopen a collection which an earlier leader was about to delete for its name. If that one
+/// is frozen, its request still takes effect when it thaws, unless it is removed from Raft first.
+///
+/// # Errors
+/// The peer that may still delete it.
+pub fn may_reopen(view: &ClusterView, name: &CollectionName) -> Result<(), Obstacle> {
+    match view.peers.iter().find(|(_, it)| it.liveness != Liveness::Alive) {
+        Some((id, peer)) => Err(format!(
+            "{name} stays closed until peer {id} responds or is removed, because it may still delete it; it is {}",
+            peer.liveness
+        )
+        .into()),
+        None => Ok(()),
+    }
+}
+
 /// Checks that the job may delete the collection whose name the restored collection `name` gets, before that is
 /// restored. `uuid` is that of the existing collection, freshly read.
 ///

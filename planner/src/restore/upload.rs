@@ -227,7 +227,11 @@ pub fn requester(backup: BackupId, unique: &str) -> Requester {
 
 /// Whether the failure of this job needs an alarm, because it is an upload's and no operator has asked for it.
 pub fn is_unwanted_failure(job: &RestoreJob, why: &str) -> bool {
-    job.requested_by.starts_with(OWNER_PREFIX) && !why.starts_with(super::rollback::CANCELLED_BY)
+    job.requested_by.starts_with(OWNER_PREFIX) && !is_cancellation(why)
+}
+
+pub fn is_cancellation(why: &str) -> bool {
+    why.contains(super::rollback::CANCELLED_BY)
 }
 
 /// Adds to the job's `upload` the files of the shards that it lacks and the replaced collection has. This comes before

@@ -1,6 +1,7 @@
 //! Tests the steps of disaster recovery, what it may delete, and when a collection counts as restored.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, ReplicaState, Transfer};
@@ -302,9 +303,27 @@ fn a_peer_that_joins_during_the_load_does_not_block_the_comparison() {
         shard.replicas.remove(&PeerId(3));
     }
     let entry = &backup.collections[0];
-    assert!(replica_holders_once_placed(&view, &articles, entry).is_err());
+    assert!(replica_holders_once_placed(&view, &articles, entry, Duration::ZERO).is_err());
     let holders = disaster_recovery::restored_replica_holders(&view, &articles, entry).unwrap();
     assert_eq!(holders[&ShardId(0)], [PeerId(1), PeerId(2)].into());
+}
+
+#[test]
+fn a_majority_of_replicas_is_loaded_once_repair_adds_no_more() {
+    let (mut view, articles, backup) = (cluster(), name("articles"), manifest());
+    for (lost, is_enough) in [(3, true), (2, false)] {
+        let shard = collection(&mut view, "articles")
+            .shards
+            .get_mut(&ShardId(0));
+        shard.unwrap().replicas.remove(&PeerId(lost));
+        let placed = replica_holders_once_placed(
+            &view,
+            &articles,
+            &backup.collections[0],
+            Duration::from_secs(11),
+        );
+        assert_eq!(placed.is_ok(), is_enough, "{placed:?}");
+    }
 }
 
 #[test]
@@ -312,7 +331,8 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let there = manifest();
     let entry = &there.collections[0];
     let articles: CollectionName = name("articles");
-    let holders = replica_holders_once_placed(&cluster(), &articles, entry).unwrap();
+    let holders =
+        replica_holders_once_placed(&cluster(), &articles, entry, Duration::ZERO).unwrap();
     let all: BTreeSet<PeerId> = (1..=3).map(PeerId).collect();
     assert_eq!(
         holders,
@@ -322,7 +342,8 @@ fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let refused = |change: &dyn Fn(&mut planner::cluster::view::ClusterView), why: &str| {
         let mut view = cluster();
         change(&mut view);
-        let refused = replica_holders_once_placed(&view, &articles, entry).unwrap_err();
+        let refused =
+            replica_holders_once_placed(&view, &articles, entry, Duration::ZERO).unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     };
     refused(

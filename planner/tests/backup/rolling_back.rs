@@ -129,3 +129,51 @@ fn no_name_is_given_up_while_a_peer_is_neither_alive_nor_dead() {
         assert_eq!(check_peers_respond(&view).is_ok(), may, "{liveness}");
     }
 }
+
+#[test]
+fn only_a_cancellation_or_the_next_job_may_replace_what_the_leader_has_written() {
+    use planner::restore::job::{is_late_write, with_job_state};
+    let running = deleting();
+    let with = |state| with_job_state(&running, state);
+    let (cancelled, finished) = (
+        with(RestoreJobState::RollingBack("cancelled".into())),
+        with(RestoreJobState::Finished),
+    );
+    let other = RestoreJob {
+        token: "other".into(),
+        ..running.clone()
+    };
+    for (written, found, is_late) in [
+        (&running, &running, false),
+        (&running, &cancelled, false),
+        (&finished, &other, false),
+        (&cancelled, &running, true),
+        (&finished, &cancelled, true),
+        (&running, &other, true),
+    ] {
+        assert_eq!(
+            is_late_write(written, found),
+            is_late,
+            "{written:?}, then {found:?}"
+        );
+    }
+}
+
+#[test]
+fn a_collection_is_not_reopened_while_a_silent_peer_may_delete_it() {
+    use planner::cluster::liveness::Liveness;
+    use planner::restore::protection::may_reopen;
+    let (mut view, name) = (crate::sample::cluster(), crate::sample::name("notes"));
+    assert_eq!(may_reopen(&view, &name), Ok(()));
+    let lasted = core::time::Duration::ZERO;
+    for liveness in [
+        Liveness::Hung { lasted },
+        Liveness::Dead {
+            witnesses: [].into(),
+            lasted,
+        },
+    ] {
+        view.peers.values_mut().next().unwrap().liveness = liveness;
+        assert!(may_reopen(&view, &name).is_err());
+    }
+}

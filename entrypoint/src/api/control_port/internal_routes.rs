@@ -7,6 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use planner::ids::PeerId;
+use planner::restore::upload::is_cancellation;
 use serde::Deserialize;
 
 use super::Shared;
@@ -89,17 +90,20 @@ pub(super) enum Upload {
 }
 
 pub(super) async fn upload(State(shared): State<Shared>, Json(upload): Json<Upload>) -> Response {
+    let failed = shared
+        .shared_state
+        .borrow()
+        .signals
+        .restore
+        .failed_upload
+        .clone();
     let file = match upload {
         Upload::File(file) => file,
         Upload::Unheard(why) => {
-            tracing::warn!(event = events::RESTORE_FAILED, "{why}");
-            shared
-                .shared_state
-                .borrow()
-                .signals
-                .restore
-                .failed_upload
-                .raise(why);
+            if !is_cancellation(&why) {
+                tracing::warn!(event = events::RESTORE_FAILED, "{why}");
+                failed.raise(why);
+            }
             return StatusCode::OK.into_response();
         }
     };

@@ -35,7 +35,10 @@ fn state(backup: &CatalogedBackup) -> String {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
             let kind = match (contents.is_undo_backup, contents.is_folded) {
-                _ if contents.is_upload => ", uploaded",
+                _ if contents.is_upload => {
+                    let delay = std::time::Duration::from_secs(contents.delay_seconds);
+                    &format!(", uploaded at {}", backup.id.time().plus(delay))
+                }
                 (true, _) => ", before a restore",
                 (_, true) => ", from the write log",
                 _ => "",

@@ -22,7 +22,7 @@ use planner::operations::Work;
 use planner::records::Usage;
 use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::{FORMAT, Operation, RestoreJob, RestoreJobState};
+use planner::records::{FORMAT, Operation, RESTORE_JOB_METADATA_KEY, RestoreJob, RestoreJobState};
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
 use planner::restore::protection::{RestoreSupport, with_protections};
@@ -32,7 +32,7 @@ use planner::restore::request::{
     resolve_collection,
 };
 use planner::restore::rollback::{CancelRefusal, with_job_cancelled};
-use qdrant_api::Client;
+use qdrant_api::{Client, Cluster};
 use tokio_util::sync::CancellationToken;
 
 pub use self::bodies::{AcceptedRequest, CancelRestore, RestoreRecords};
@@ -51,7 +51,7 @@ use crate::log::error_chain;
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
 use crate::runtime::operation_records;
-use crate::runtime::operations::{self, Turn};
+use crate::runtime::operations::{self, LastWrite, Turn};
 
 const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from the store yet";
 
@@ -187,7 +187,7 @@ impl RestoreRequests {
         check_capacity(&job, &manifest, &here.disks)?;
         if !request.dry_run {
             // Reading the store takes time, so check again.
-            let _turn = here.turn.take().await;
+            let mut turn = here.turn.take().await;
             self.catch_up().await?;
             self.admit(request, Work::BeginRestore).await?;
             if let Some(former) = self.job().await? {
@@ -199,11 +199,22 @@ impl RestoreRequests {
             if here.client_gone.is_cancelled() {
                 return conflict("the client has disconnected, so the restore was not started");
             }
-            metadata::MANUAL_RESTORE_JOB
-                .write(&self.qdrant, &job)
-                .await?;
+            self.write(&mut turn, &job).await?;
         }
         Ok((AcceptedRequest::ManualRestore(job), Some(manifest)))
+    }
+
+    async fn write(&self, turn: &mut LastWrite, job: &RestoreJob) -> Result<(), RequestError> {
+        let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
+            return conflict("Qdrant is not in cluster mode");
+        };
+        let (at, value) = (
+            (RESTORE_JOB_METADATA_KEY, info.raft.term),
+            serde_json::to_value(job),
+        );
+        Ok(turn
+            .write(&self.qdrant, at, value.map_err(MetadataError::from)?)
+            .await?)
     }
 
     /// Checks that nothing refuses `work`.
@@ -246,14 +257,12 @@ impl RestoreRequests {
         turn: &Turn,
     ) -> Result<RestoreJob, RequestError> {
         let by = owner(by)?;
-        let _turn = turn.take().await;
+        let mut turn = turn.take().await;
         self.catch_up().await?;
         let job = self.job().await?.ok_or(CancelRefusal::HasEnded);
         match job.and_then(|job| with_job_cancelled(&job, &by, is_stuck)) {
             Ok(job) => {
-                metadata::MANUAL_RESTORE_JOB
-                    .write(&self.qdrant, &job)
-                    .await?;
+                self.write(&mut turn, &job).await?;
                 Ok(job)
             }
             Err(why @ CancelRefusal::HasEnded) => Err(RequestError::NotFound(why.to_string())),

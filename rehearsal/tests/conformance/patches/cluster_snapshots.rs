@@ -205,6 +205,30 @@ async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
         "{unheard}"
     );
 
+    // The client leaves while the file is being downloaded.
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let source = json!({"location": format!("http://{}/", server.local_addr().unwrap())});
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let recover = format!(
+        "http://{}:6333/collections/c/snapshots/recover",
+        node.spec.ip
+    );
+    let download = tokio::select! {
+        download = server.accept() => download,
+        answer = client.put(recover).json(&source).send() => panic!("{answer:?}"),
+    };
+    crate::subject::holds("the download goes on", s(1), async || {
+        ensure!(handed.is_empty());
+        Ok(())
+    })
+    .await;
+    drop(download);
+    let unheard = tokio::time::timeout(s(60), handed.recv())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(unheard["unheard"].is_string(), "{unheard}");
+
     let answer = upload(&node, "c", "", &file).await;
     assert!(
         answer.body["warning"].to_string().contains("lacks shards"),
