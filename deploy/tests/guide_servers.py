@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import boto3
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug import Request, Response
 from werkzeug.serving import make_server
@@ -35,18 +36,30 @@ class Aws:
     def __init__(self) -> None:
         self._moto = DomainDispatcherApplication(create_backend_app)
         self.unsupported: dict[str, Any] = {}
+        self.restored: dict[str, Any] = {}
+        self.exit_code: int | None = 0
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Handles a WSGI request."""
         request = Request(environ)
+        operation = request.headers.get("X-Amz-Target", "").split(".")[-1]
         if request.path.endswith("/recovery-points/"):
             self.unsupported["vault"] = request.path.split("/")[2]
             body = {"RecoveryPoints": [{"CreationDate": 0, "Status": "COMPLETED", "RecoveryPointArn": POINT}]}
         elif request.path == "/restore-jobs":
             self.unsupported["restore"] = json.loads(request.data)
+            token = self.unsupported["restore"]["Metadata"]["CreationToken"]
+            self.restored = boto3.client("efs").create_file_system(CreationToken=token)
             body = {"RestoreJobId": "job"}
         elif request.path == "/restore-jobs/job":
-            body = {"Status": "COMPLETED"}
+            body = {"Status": "COMPLETED", "CreatedResourceArn": self.restored["FileSystemArn"]}
+        elif request.method == "PUT" and request.path.endswith(f"/file-systems/{self.restored.get('FileSystemId')}"):
+            body = self.unsupported["update"] = json.loads(request.data)
+        elif operation == "RunTask":
+            self.unsupported["task"] = json.loads(request.data)
+            body = {"tasks": [{"taskArn": "task", "lastStatus": "PROVISIONING"}]}
+        elif operation == "DescribeTasks":
+            body = {"tasks": [{"lastStatus": "STOPPED", "containers": [{"exitCode": self.exit_code}]}]}
         else:
             return self._moto(environ, start)
         return Response(json.dumps(body), content_type="application/json")(environ, start)

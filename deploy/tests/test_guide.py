@@ -7,7 +7,8 @@ The AWS CLI, OpenSSL, curl and rclone are real, and AWS is moto. These parts can
 * No task starts. curl reaches a local server instead of the load balancer, which presents the certificate that the
   guide imported. The lookup of the client's address returns a constant.
 * The smoke test is not started. The scenario `smoke-test` runs it against a cluster.
-* moto has no recovery points or restore jobs, so those calls are only recorded (guide_servers.py).
+* moto has no recovery points or restore jobs, so a job only creates an empty file system (guide_servers.py). The task
+  that moves the store is only recorded; test_protected_copy.py runs its command.
 * The commands that migrate an existing Qdrant are left out.
 """
 
@@ -26,6 +27,7 @@ import boto3
 import pytest
 from conftest import DEPLOY, REGION, Create
 from guide_servers import POINT, Aws, balancer_tls, echo, serving
+from missing import SELECTIONS
 from moto.acm.models import acm_backends
 from moto.core import DEFAULT_ACCOUNT_ID
 from moto.s3.models import s3_backends
@@ -39,7 +41,13 @@ SUBSTITUTES = r"""
 aws() { "$AWS_CLI" "$@"; }
 # For the provider AWS, rclone puts the bucket into the host name, which a server on loopback cannot have.
 rclone() { command rclone --retries 1 --low-level-retries 1 "${@/provider=AWS/provider=Other}"; }
-python3() { test -f "$1"; }
+python3() {
+    test -f "$1"
+    [ "$1" = deploy/smoke_test.py ] || PATH="${AWS_CLI%/*}:$PATH" command python3 -c 'import runpy, sys, time
+time.sleep = lambda _: None
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")' "$@"
+}
 curl() {
     case "$*" in
     *https://checkip.amazonaws.com) echo 203.0.113.7 ;;
@@ -195,21 +203,54 @@ def _recovery(session: Session) -> list[str]:
     return _blocks(RECOVERY, "Restore from the protected copy")
 
 
-def test_the_way_back_from_aws_backup(create: Create, session: Session) -> None:
-    outputs = create("cluster-full.yaml").outputs
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+def test_the_way_back_from_aws_backup(create: Create, session: Session, template: str) -> None:
+    outputs, efs, calls = create(template).outputs, boto3.client("efs"), session.aws.unsupported
     listing, restore, _ = _recovery(session)
-    assert session.run(restore, POINT=session.run(listing).split()[-1]) == "COMPLETED\n"
-    assert session.aws.unsupported["vault"] == outputs["CopyVault"]
-    job = session.aws.unsupported["restore"]
+    copy = session.run(restore, POINT=session.run(listing).split()[-1]).strip()
+    assert calls["vault"] == outputs["CopyVault"]
+    job = calls["restore"]
     assert (job["RecoveryPointArn"], job["IamRoleArn"]) == (POINT, outputs["CopyRoleArn"])
-    assert (job["Metadata"]["file-system-id"], job["Metadata"]["newFileSystem"]) == (outputs["BackupStore"], "false")
+    assert (job["Metadata"]["newFileSystem"], job["Metadata"]["Encrypted"]) == ("true", "true")
+    task = boto3.client("ecs").describe_task_definition(taskDefinition=calls["task"]["taskDefinition"])
+    assert task["taskDefinition"]["volumes"][0]["efsVolumeConfiguration"]["fileSystemId"] == copy
+    own = read(DEPLOY / template)["Resources"]["FileSystem"]["Properties"]
+    assert json.loads(efs.describe_file_system_policy(FileSystemId=copy)["Policy"]) == own["FileSystemPolicy"]
+    assert calls["update"] == {"ThroughputMode": own["ThroughputMode"]}
+    assert efs.describe_mount_targets(FileSystemId=copy)["MountTargets"] == []
+
+    boto3.client("cloudformation").delete_stack(StackName="search")
+    # moto deletes none of the resources that missing.py adds, and these have fixed names.
+    secrets = boto3.client("secretsmanager")
+    for secret in secrets.list_secrets()["SecretList"]:
+        if secret["Name"].startswith("search/"):
+            secrets.delete_secret(SecretId=secret["ARN"], ForceDeleteWithoutRecovery=True)
+    new = create(template, FileSystemId=copy, ApiKeySecretArn=outputs["ApiKeySecret"])
+    assert (new.outputs["BackupStore"], new.outputs["ApiKeySecret"]) == (copy, outputs["ApiKeySecret"])
+    assert SELECTIONS[new.physical("CopyPlan")]["Resources"][0].endswith(copy)
+    # Resuming the job now would delete a mount target of the new stack.
+    with pytest.raises(AssertionError, match="already in use"):
+        session.run(restore, POINT="job")
+
+
+def test_a_failed_move_cleans_up_and_can_be_resumed(create: Create, session: Session) -> None:
+    create("single.yaml")
+    restore, efs = _recovery(session)[1], boto3.client("efs")
+    session.aws.exit_code = None
+    with pytest.raises(AssertionError, match="Moving the store failed"):
+        session.run(restore, POINT=POINT)
+    copy = session.aws.restored["FileSystemId"]
+    assert efs.describe_mount_targets(FileSystemId=copy)["MountTargets"] == []
+    session.aws.exit_code = 0
+    assert session.run(restore, POINT="job").strip() == copy
 
 
 @pytest.mark.skipif(shutil.which("rclone") is None, reason="the way back from S3 versions needs rclone")
 def test_the_way_back_from_s3_versions(create: Create, session: Session) -> None:
     bucket, s3 = create("cluster-full.yaml", Store="s3").outputs["BackupStore"], boto3.client("s3")
     backups = [
-        f"cluster/{key}" for key in ("identity.json", "sets/1/manifest.json", "restic/config", "restic/data/0/0")
+        f"cluster/{key}"
+        for key in ("identity.json", "sets/1/manifest.json", "restic/config", "restic/data/0/0", "log/1/a-1")
     ]
     # The policy requires TLS, and moto serves plain HTTP.
     s3.delete_bucket_policy(Bucket=bucket)
@@ -227,3 +268,5 @@ def test_the_way_back_from_s3_versions(create: Create, session: Session) -> None
     assert {key: s3.get_object(Bucket="copy", Key=key)["Body"].read().decode() for key in keys} == {
         key: key for key in backups
     }
+    assert s3.get_bucket_versioning(Bucket="copy")["Status"] == "Enabled"
+    assert "write-log" in {rule["ID"] for rule in s3.get_bucket_lifecycle_configuration(Bucket="copy")["Rules"]}

@@ -1,7 +1,10 @@
 """The stack keeps a copy of its backups. test_rights.py keeps the tasks from it, and test_guide.py restores it."""
 
 import json
+import os
 import re
+import subprocess
+from pathlib import Path
 
 import boto3
 import pytest
@@ -10,6 +13,7 @@ from missing import SELECTIONS
 from resolved import resources
 
 from build import Value, read
+from restore_file_system import MOVE, NO_STORE
 
 
 def _resources(template: str, **parameters: str) -> Value:
@@ -72,3 +76,27 @@ def test_there_is_no_copy(template: str, parameters: dict[str, str], store: str)
 def test_a_replicated_bucket_stays_versioned_without_a_copy() -> None:
     stack = _resources("cluster-full.yaml", Store="s3", ReplicaBucket="replica", ProtectedCopyDays="0")
     assert stack["Bucket"]["Properties"]["VersioningConfiguration"] == {"Status": "Enabled"}
+
+
+def _move(root: Path) -> int:
+    command = ["/bin/sh", "-ec", MOVE, "move", str(os.getuid()), str(os.getgid())]
+    return subprocess.run(command, cwd=root, check=False).returncode  # noqa: S603
+
+
+def test_a_restored_store_moves_to_the_access_point(tmp_path: Path) -> None:
+    restored = tmp_path / "aws-backup-restore_2026-12-30T08-20-46-704373367Z"
+    # The recovery point also holds the directory of an earlier restore.
+    for folder in (restored, restored / "aws-backup-restore_earlier"):
+        (folder / "qdrant/.cluster/restic").mkdir(parents=True)
+        (folder / "qdrant/.cluster/restic/config").write_text(folder.name)
+    assert [_move(tmp_path), _move(tmp_path)] == [0, 0]
+    root = _resources("cluster-full.yaml")["AccessPoint"]["Properties"]["RootDirectory"]
+    moved = tmp_path / root["Path"].lstrip("/")
+    assert (moved / ".cluster/restic/config").read_text() == restored.name
+    assert moved.stat().st_mode & 0o777 == int(root["CreationInfo"]["Permissions"], 8)
+
+
+def test_a_recovery_point_without_backups_is_refused(tmp_path: Path) -> None:
+    assert _move(tmp_path) == NO_STORE
+    (tmp_path / "aws-backup-restore_1/qdrant/.cluster").mkdir(parents=True)
+    assert _move(tmp_path) == NO_STORE
