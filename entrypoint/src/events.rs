@@ -81,7 +81,8 @@ events! {
         overwritten or have no majority. `entrypoint saved-points list` shows them.";
     DIVERGENCE_OVER = "divergence.over": "The replicas no longer differ.";
     WANTED = "service.wanted": "The ECS service's desired revision or task count changed.";
-    WANTED_UNKNOWN = "service.unknown": "The desired revision and task count are unknown, because the ECS API is disabled or failing.";
+    WANTED_UNKNOWN = "service.unknown": "The desired revision and task count, or the states of tasks, are unknown, because the ECS API is disabled or failing.";
+    TASK_STOPPED = "service.task_stopped": "ECS reports an unreachable task as stopped, so no recovery waits for it to return.";
     PROTECTION_HELD = "protection.held": "ECS has enabled task protection.";
     PROTECTION_OFF = "protection.off": "This task has released its task protection.";
     PROTECTION_REFUSED = "protection.refused": "A task protection request failed and will be retried.";
@@ -127,9 +128,9 @@ events! {
     RESTORE_COUNTS = "restore.counts": "A restored shard's point count differs from the count at the time of the backup.";
     RESTORE_FAILED = "restore.failed": "A backup could not be restored.";
     RESTORE_ACCEPTED = "restore.accepted": "An operator accepted the loss of the data that could not be restored.";
-    RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery.";
+    RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery; or the controller restores lost shards.";
     RESTORE_REPLACED = "restore.replaced": "A collection was deleted and replaced by a restored one, as requested.";
-    RESTORE_DONE = "restore.done": "A manual restore has finished.";
+    RESTORE_DONE = "restore.done": "A manual restore, or that of lost shards, has finished.";
     RESTORE_UNDONE = "restore.undone": "A manual restore failed or was cancelled, and was rolled back.";
     RESTORE_FINISHED = "restore.finished": "Disaster recovery has finished, and the cluster can serve.";
     BACKUP_LENT = "set.lent": "This task served a backup file to a Qdrant that is restoring it.";

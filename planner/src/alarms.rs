@@ -75,8 +75,8 @@ macro_rules! alarms {
 alarms! {
     ShardLost = "shard_lost", Critical,
         "All replicas of a shard were on permanently failed nodes.",
-        "The shard's points are gone from the cluster, and the loss has been recorded.",
-        "Restore the collection from a backup, or delete the collection or its shard key.";
+        "Requests that need the shard fail until it is restored. The other shards keep serving.",
+        "None while its restore runs. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key.";
     ShardUnavailable = "shard_unavailable", Critical,
         "No reachable node has had an Active replica of a shard for two minutes.",
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
@@ -87,8 +87,8 @@ alarms! {
         "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
         "Raft cannot commit: a majority of the voters is not reachable.",
-        "Reads of available shards continue. Collections cannot be changed and no repairs run.",
-        "Bring the missing nodes back if you can. The alarm message states whether quorum recovery starts automatically and what blocks it.";
+        "Writes fail, collections cannot be changed and no repairs run. Reads of available shards continue.",
+        "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it.";
     QuorumRecovery = "quorum_recovery", Warning,
         "Quorum was lost, and the surviving nodes are forming a new generation with their data.",
         "The cluster recovers within seconds. The latest changes to collections, aliases and indexes may be missing.",

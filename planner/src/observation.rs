@@ -21,12 +21,26 @@ pub struct Observation {
     pub dns: Dns,
     /// The probe result for each address found in DNS or the store, excluding this task's own.
     pub probes: BTreeMap<IpAddr, Probe>,
+    /// The tasks that ECS has reported as STOPPED on Fargate. Of any other task, nothing is known.
+    pub stopped_tasks: BTreeSet<TaskId>,
     pub qdrant_process: QdrantProcess,
     /// A description of Qdrant's last exit, if it is in a crash loop on this disk.
     pub crash_loop_last_exit: Option<String>,
 }
 
 impl Observation {
+    /// The tasks that have a heartbeat record, but do not respond at its address.
+    pub fn silent_tasks(&self) -> impl Iterator<Item = (&TaskId, &HeartbeatRecord)> {
+        let records = self
+            .store
+            .known()
+            .into_iter()
+            .flat_map(|store| &store.heartbeat_records);
+        records.filter(|(task, record)| {
+            !matches!(self.probes.get(&record.address), Some(Probe::Reported { report, .. }) if report.task == **task)
+        })
+    }
+
     /// This task's peer id: from its Qdrant, or else from the Raft state on its disk.
     pub(crate) fn peer_id(&self) -> Option<PeerId> {
         match &self.qdrant_process {
@@ -110,6 +124,8 @@ pub struct Store {
     /// Whether any backup exists, in which case a lost cluster is restored instead of starting empty. `None` if this
     /// was not checked.
     pub has_backups: Option<bool>,
+    /// The store has restic snapshots, but no backup's manifest and no formed generation. False if this was not checked.
+    pub has_bare_repository: bool,
     /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
     pub clean_shutdown: Option<ObservedCleanShutdown>,
     /// An operator has chosen the backup to restore after the loss of the highest formed generation, and there has been

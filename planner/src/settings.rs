@@ -42,6 +42,8 @@ pub struct Settings {
     pub claim_timeout: Duration,
     /// A generation whose members have all been unreachable for this long is lost.
     pub generation_loss_timeout: Duration,
+    /// After this long, a lack of members is an outage, and those that ECS reports as stopped are lost.
+    pub dead_timeout: Duration,
     /// How long DNS responses that do not list this task must be stable before they are trusted. Must exceed the time
     /// that members need to recreate their records in a wiped store.
     pub dns_settle_time: Duration,

@@ -120,6 +120,8 @@ pub struct Situation<'a> {
     pub restore: Option<(usize, usize)>,
     /// Why disaster recovery waits for an operator.
     pub awaited_decision: Option<&'a str>,
+    /// Why writes fail for a lack of members, as any task reports it.
+    pub outage: Option<&'a str>,
     /// The controller's view, or why this task has none.
     pub cluster: Result<Cluster<'a>, &'a str>,
 }
@@ -187,6 +189,14 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
             "Choose a backup on the status page, or with `entrypoint restore --backup ID`.";
         let title = "The cluster is not serving: disaster recovery waits for an operator";
         return Some(Verdict::new(State::NeedsDecision, title, why, Some(action)));
+    }
+    if let (Some(why), Err(_)) = (situation.outage, situation.cluster) {
+        let action = match critical.iter().find(|it| it.name != AlarmName::QuorumLost) {
+            Some(alarm) => alarm.name.entry().operator_action,
+            None => "None, unless the recovery is blocked. Do not stop the remaining tasks.",
+        };
+        let title = "Writes fail: the cluster has lost its quorum";
+        return Some(Verdict::new(State::Unavailable, title, why, Some(action)));
     }
     let recovery = situation.restore.filter(|_| !situation.is_any_task_ready);
     match (first, recovery) {

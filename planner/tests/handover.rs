@@ -36,6 +36,7 @@ fn settings() -> Settings {
         suspect_removal_after_freeze: STEP * 10,
         claim_timeout: STEP * 60,
         generation_loss_timeout: STEP * 240,
+        dead_timeout: Duration::from_secs(20),
         dns_settle_time: STEP * 20,
         auto_quorum_recovery: true,
         auto_restore: true,
@@ -118,6 +119,7 @@ impl Scene {
                 store: Observed::Unknown("not read".to_owned()),
                 dns: Dns::NotConfigured,
                 probes: BTreeMap::new(),
+                stopped_tasks: Default::default(),
                 crash_loop_last_exit: None,
                 qdrant_process: QdrantProcess::Running(Observed::Known(Qdrant {
                     peer_id: PeerId(1),

@@ -38,6 +38,8 @@ mod restore;
 mod scene;
 #[path = "membership/stale_records.rs"]
 mod stale_records;
+#[path = "membership/stopped.rs"]
+mod stopped;
 #[path = "membership/stores.rs"]
 mod stores;
 #[path = "membership/survivors.rs"]

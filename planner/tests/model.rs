@@ -46,7 +46,7 @@ fn holds(tasks: u8, start: Start, faults: u8, ticks: u8, rest_every: u64) {
         tasks,
         faults,
         ticks,
-        ordered: tasks > 2 || matches!(start, Start::Gone { .. }),
+        ordered: tasks > 2 || matches!(start, Start::Gone { .. } | Start::Stopped { .. }),
         start,
         rest_every,
     };
@@ -122,6 +122,20 @@ fn a_lost_cluster_is_restored() {
     }
 }
 
+/// The same losses with ECS as a witness, whose answers can be late or absent.
+#[test]
+fn ecs_reports_the_lost_tasks() {
+    for (tasks, survivors, asleep) in [(1, 0, 0), (2, 0, 0), (2, 1, 0), (2, 1, 1), (3, 1, 1)] {
+        holds(
+            tasks,
+            Start::Stopped { survivors, asleep },
+            1,
+            7 + 2 * u8::from(deep()),
+            64,
+        );
+    }
+}
+
 #[test]
 fn seeded_schedules() {
     let count = depth::schedules(100_000);
@@ -184,6 +198,7 @@ fn deliberately_broken_rules_are_detected() {
         (Sabotage::NoRank, schedules::lost_schedule),
         (Sabotage::StartsAgain, schedules::lost_schedule),
         (Sabotage::Unmarked, schedules::lost_schedule),
+        (Sabotage::WrongWitness, schedules::schedule),
         (Sabotage::Blind, schedules::gone_schedule),
         (Sabotage::Hasty, schedules::gone_schedule),
     ] {

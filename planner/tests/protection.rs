@@ -39,6 +39,7 @@ fn seen(membership_stage: Option<Stage>, has_joined_raft: bool) -> Observation {
         dns: Dns::NotConfigured,
         probes: BTreeMap::new(),
         qdrant_process: QdrantProcess::Running(Observed::Unknown("loading".to_owned())),
+        stopped_tasks: Default::default(),
         crash_loop_last_exit: None,
     }
 }

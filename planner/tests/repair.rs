@@ -40,6 +40,8 @@ mod large;
 mod lineage;
 #[path = "repair/liveness.rs"]
 mod liveness;
+#[path = "repair/lost_shards.rs"]
+mod lost_shards;
 #[path = "repair/marked_drains.rs"]
 mod marked_drains;
 #[path = "repair/memories.rs"]

@@ -10,6 +10,7 @@ use planner::names::{CollectionName, ShardId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::write_log::collection_uuid;
 use crate::events;
 
 /// The name of the settings file in a restic snapshot.
@@ -25,6 +26,9 @@ pub(crate) struct ClusterSettings {
     /// because Qdrant does not store the replication factor of a shard key.
     #[serde(rename = "copies")]
     pub(crate) replica_counts_above_factor: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
+    /// Qdrant's uuid of each collection, which tells it from a later one of the same name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) uuids: BTreeMap<CollectionName, String>,
 }
 
 impl ClusterSettings {
@@ -43,6 +47,13 @@ impl ClusterSettings {
             ),
         }
         for (name, collection) in view.readable_collections() {
+            match collection_uuid(storage, name) {
+                Ok(uuid) => settings.uuids.extend(uuid.map(|uuid| (name.clone(), uuid))),
+                Err(why) => tracing::warn!(
+                    event = events::BACKUP_INCOMPLETE,
+                    "The backup omits the uuid of {name}: {why:#}"
+                ),
+            }
             for (id, shard) in &collection.shards {
                 let live_replicas = shard
                     .replicas

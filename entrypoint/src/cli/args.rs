@@ -295,7 +295,8 @@ fn time(text: &str) -> Result<planner::time::Utc, String> {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// The backup ID, or `latest` for the newest backup that contains the requested collections.
+    /// The backup ID, or `latest` for the newest backup that contains the requested collections. For a collection that is
+    /// deleted or has lost shards, `latest` adds the write log.
     #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
     pub backup: BackupOrLatest,
     /// Restore the state at this time, from the write log: 2027-01-05T14:02:59Z, "2027-01-05 15:02:59+01:00" or

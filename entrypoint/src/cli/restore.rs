@@ -88,6 +88,7 @@ async fn confirmed(port: &ControlPort, request: &RestoreRequest) -> Result<Confi
     request.dry_run = false;
     if let AcceptedRequest::ManualRestore(job) = &dry_run.accepted
         && request.until.is_none()
+        && !job.folds()
     {
         request.backup = Some(job.backup);
     }
@@ -154,6 +155,9 @@ fn describe_cancellation(job: &RestoreJob) -> String {
         RestoreJobState::Failed(why) => return why.clone(),
         other => return format!("The restore ended before it could be cancelled: {other:?}"),
     };
+    if job.lost_shards.is_some() {
+        return format!("{why}: the shards that are not loaded stay lost");
+    }
     let line = format!(
         "{why}: deleting the collections restored from backup {}",
         job.backup
@@ -208,6 +212,16 @@ fn describe_decision(decision: &OperatorRestoreDecision, dry_run: bool) -> Strin
 
 /// Describes a job, with one line per collection.
 fn job_lines(job: &RestoreJob) -> Vec<String> {
+    if let Some(name) = job
+        .collections
+        .keys()
+        .next()
+        .filter(|_| job.lost_shards.is_some())
+    {
+        return vec![format!(
+            "Only the lost shards of {name} are restored. Its other shards keep their writes, and keep serving."
+        )];
+    }
     let source = match job.until {
         Some(until) => format!("the write log up to {until}"),
         None => format!("backup {}{}", job.backup, job.source_store_message_suffix()),
@@ -303,6 +317,7 @@ mod tests {
             keeps_names: true,
             undo_backup: Some(UndoBackup::Made(undo)),
             until: None,
+            lost_shards: None,
         };
         let way_back = "deleted notes, that comes back from undo backup 20260301T000000Z";
         assert!(describe_cancellation(&job).contains(way_back));

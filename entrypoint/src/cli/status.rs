@@ -175,6 +175,9 @@ fn summary(overview: &Overview) -> Vec<[String; 2]> {
     if let Some(until) = backups.recoverable_until {
         row("recoverable until", until.to_string());
     }
+    if let Some(text) = &overview.past_recovery {
+        row("last recovery", text.clone());
+    }
     let actions = overview
         .plan
         .as_ref()

@@ -165,7 +165,8 @@ variables! {
     claim_timeout: Duration = CLAIM_TIMEOUT var("ENTRYPOINT_CLAIM_TIMEOUT", DocsSection::Advanced, || ms(60_000),
         "How long a bootstrapping task may go without renewing its lease before another task abandons its claim.");
     loss_timeout: Duration = LOSS_TIMEOUT var("ENTRYPOINT_LOSS_TIMEOUT", DocsSection::Common, || ms(240_000),
-        "How long all members must be unreachable before the cluster is considered lost.");
+        "How long all members must be unreachable before the cluster is considered lost, unless ECS reports \
+        them as stopped.");
     probe_timeout: Duration = PROBE_TIMEOUT var("ENTRYPOINT_PROBE_TIMEOUT", DocsSection::Advanced, || ms(1_000),
         "The timeout of a request to Qdrant or to another task.");
 
@@ -176,7 +177,7 @@ variables! {
         QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", DocsSection::Common, || QuorumRecoveryMode::Auto,
         "After quorum loss, whether the survivors recover once the loss timeout expires, or wait for an operator.");
     restore: RestoreMode = RESTORE var("ENTRYPOINT_RESTORE", DocsSection::Common, || RestoreMode::Auto,
-        "After a total loss, whether the latest backup is restored automatically, or the tasks wait for an operator.");
+        "Whether a lost cluster or shard is restored automatically, or waits for an operator.");
     restore_password: Option<Secret> = RESTORE_PASSWORD Var { docs_section: DocsSection::Common, ..api_key_var("ENTRYPOINT_RESTORE_PASSWORD",
         "The backup password of another cluster, for `entrypoint restore --from`. This cluster's password and the default are tried too.") };
     restore_password_file: Option<PathBuf> =
@@ -189,8 +190,8 @@ variables! {
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", DocsSection::Common, || ms(20_000),
         "How long a peer must be unreachable to be [considered dead](architecture.md#dead-and-hung-peers).");
     lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", DocsSection::Common, || ms(900_000),
-        "How long to wait for a dead peer that holds the last replica of a shard. After that, the loss is recorded \
-        and the peer is removed.");
+        "How long to wait for a dead peer that holds the last replica of a shard, unless ECS reports it as stopped \
+        or the write log has its writes. After that, the loss is recorded and the peer is removed.");
     replacement_wait: Duration = REPLACEMENT_WAIT var("ENTRYPOINT_REPLACEMENT_WAIT", DocsSection::Advanced, || ms(180_000),
         "How long a missing replica waits for the replacement task before it is placed on another task. There is no \
         wait if only one replica is left.");
@@ -239,7 +240,8 @@ variables! {
     agent_uri: Option<url::Url> = AGENT_URI var("ECS_AGENT_URI", DocsSection::Ecs, || None,
         "The ECS agent's task protection endpoint. ECS sets it in every container; do not set it yourself.");
     ecs_api: Auto = ECS_API var("ENTRYPOINT_ECS_API", DocsSection::Advanced, || Auto::Auto,
-        "Whether to query the ECS API for the desired revision and task count. `auto` enables it if a region and \
+        "Whether to query the ECS API for the desired revision and task count, and for stopped tasks. \
+        `auto` enables it if a region and \
         credentials are set. Requires ecs:DescribeServices; without it, the tasks rely on each other's node reports.");
     ecs_poll: Duration = ECS_POLL var("ENTRYPOINT_ECS_POLL", DocsSection::Advanced, || ms(15_000),
         "The interval at which the leader polls the ECS API; other tasks poll a quarter as often. A response \

@@ -51,6 +51,7 @@ impl Fixture {
             dns: Dns::Resolved(BTreeSet::new()),
             probes: BTreeMap::new(),
             qdrant_process: QdrantProcess::Stopped,
+            stopped_tasks: Default::default(),
             crash_loop_last_exit: None,
         };
         let mut runner = ActionRunner {

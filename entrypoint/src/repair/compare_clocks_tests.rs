@@ -83,6 +83,7 @@ pub(crate) fn leader_context() -> LeaderContext {
     LeaderContext {
         local_peer: ourselves,
         other_peers: BTreeMap::new(),
+        silent_peers: Default::default(),
         waiting_tasks: Default::default(),
         desired_revision: None,
         primary_deployment_id: None,

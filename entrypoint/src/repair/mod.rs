@@ -327,7 +327,7 @@ impl Controller {
         &mut self,
         mut view: ClusterView,
     ) -> Result<ClusterView, ClusterReadError> {
-        self.exclude_restoring(&mut view);
+        self.add_signals(&mut view);
         self.mark_backup(&mut view);
         let mut found = BTreeMap::new();
         self.findings.shared_state.send_if_modified(|shared_state| {
@@ -384,8 +384,9 @@ impl Controller {
         Ok(view)
     }
 
-    fn exclude_restoring(&self, view: &mut ClusterView) {
+    fn add_signals(&self, view: &mut ClusterView) {
         let shared_state = self.findings.shared_state.borrow();
+        view.service.log_reach = Arc::clone(&shared_state.signals.write_log_reach);
         for name in &shared_state.signals.restore.loading_collections {
             view.flag_collection_restoring(name);
         }

@@ -81,6 +81,7 @@ fn record(n: u8, counter: u64) -> HeartbeatRecord {
         generation: Some(generation()),
         has_quarantined_data: false,
         peer_id: Some(PeerId(n.into())),
+        voters: Default::default(),
         zone: None,
         revision: None,
     }
@@ -98,6 +99,7 @@ fn healthy() -> Observation {
         dns: Dns::Resolved((1..=3).map(address).collect()),
         probes: (2..=3).map(|n| (address(n), task(report(n)))).collect(),
         qdrant_process: QdrantProcess::Stopped,
+        stopped_tasks: Default::default(),
         crash_loop_last_exit: None,
     }
 }

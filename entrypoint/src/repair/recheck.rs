@@ -67,7 +67,7 @@ impl Controller {
                 return;
             }
         };
-        self.exclude_restoring(&mut view);
+        self.add_signals(&mut view);
         if changes
             .iter()
             .any(|planned| !planned.action.is_admission_or_drain())

@@ -9,7 +9,7 @@ use planner::backup::write_log::fold::{covers, reach};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::RestoreJob;
-use planner::records::backup::BackupManifest;
+use planner::records::backup::ManifestCollection;
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -20,16 +20,19 @@ use crate::qdrant::metadata::{MetadataError, MetadataKey};
 const KEY: MetadataKey<Announcement> = MetadataKey::unversioned("entrypoint.restore_reach");
 
 #[derive(Serialize, Deserialize)]
-struct Announcement {
+pub(super) struct Announcement {
     token: Token,
     reaches: BTreeMap<CollectionName, Utc>,
+    /// The uuid of the deleted collection whose last state the job restores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<String>,
 }
 
 /// The [`reach`] of each of the job's collections.
-fn reaches(job: &RestoreJob, fold: &BackupManifest) -> BTreeMap<CollectionName, Utc> {
+fn reaches(job: &RestoreJob, fold: &[ManifestCollection]) -> BTreeMap<CollectionName, Utc> {
     let names = job.collections.values().map(|it| &it.name_in_backup);
     let of = |name: &CollectionName| {
-        let entry = fold.collections.iter().find(|it| it.name == *name)?;
+        let entry = fold.iter().find(|it| it.name == *name)?;
         Some((name.clone(), reach(entry)?))
     };
     names.filter_map(of).collect()
@@ -39,24 +42,34 @@ fn reaches(job: &RestoreJob, fold: &BackupManifest) -> BTreeMap<CollectionName, 
 pub(super) async fn record(
     client: &Client,
     job: &RestoreJob,
-    preview: &BackupManifest,
+    preview: &[ManifestCollection],
+    deleted: Option<String>,
 ) -> Result<(), MetadataError> {
     let (token, reaches) = (job.token.clone(), reaches(job, preview));
-    KEY.write(client, &Announcement { token, reaches }).await
+    KEY.write(
+        client,
+        &Announcement {
+            token,
+            reaches,
+            deleted,
+        },
+    )
+    .await
 }
 
-/// Says where the fold lacks writes that the request has announced. A request to an earlier release has announced none.
-pub(super) async fn shortfall(
-    client: &Client,
-    job: &RestoreJob,
-    fold: &BackupManifest,
-) -> Result<Option<String>, MetadataError> {
-    let Some(announcement) = KEY.read(client).await?.filter(|it| it.token == job.token) else {
-        return Ok(None);
-    };
-    let actual = reaches(job, fold);
-    let mut announced = announcement.reaches.into_iter();
-    Ok(announced.find_map(|(name, time)| {
+impl Announcement {
+    /// A request to an earlier release has announced nothing.
+    pub(super) async fn of(
+        client: &Client,
+        job: &RestoreJob,
+    ) -> Result<Option<Self>, MetadataError> {
+        Ok(KEY.read(client).await?.filter(|it| it.token == job.token))
+    }
+
+    /// Says where the fold lacks writes that the request has announced.
+    pub(super) fn shortfall(self, job: &RestoreJob, fold: &[ManifestCollection]) -> Option<String> {
+        let actual = reaches(job, fold);
+        self.reaches.into_iter().find_map(|(name, time)| {
         let advice = match actual.get(&name) {
             Some(reached) if covers(*reached, time) => return None,
             Some(reached) => format!("it ends at {reached}, which --until can restore"),
@@ -65,5 +78,6 @@ pub(super) async fn shortfall(
         Some(format!(
             "the write log no longer reaches {time} for {name}, because it is damaged or its base was deleted: {advice}"
         ))
-    }))
+    })
+    }
 }

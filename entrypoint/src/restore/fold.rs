@@ -18,7 +18,7 @@ use planner::restore::fold::{FoldOrder, fold_order, has_failed, point_in_time_id
 use planner::time::Utc;
 
 use super::aliases_and_quotas::restore_quotas;
-use super::announced_reach;
+use super::announced_reach::Announcement;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::BackupCatalog;
@@ -131,6 +131,7 @@ impl Restore<'_, RestoreProgress> {
             id: &|reached| recovery_id(backups, interval, reached.min(now)),
             requester: None,
             selection: None,
+            deleted: None,
         };
         Ok(builder.write(&order).await?.is_some())
     }
@@ -159,17 +160,31 @@ impl Restore<'_, RestoreProgress> {
 }
 
 impl Restore<'_, RestoreJob> {
+    pub(super) fn requester(&self) -> Requester {
+        Requester {
+            request_token: self.record.token.clone(),
+            name: self.record.requested_by.clone(),
+        }
+    }
+
+    /// The job's backup, if an earlier step has folded it.
+    pub(super) async fn own_fold(&self) -> Result<Option<BackupManifest>> {
+        let existing = valid_record_or_absent(
+            self.context
+                .backup_store
+                .read_manifest(self.record.backup)
+                .await,
+        )?;
+        Ok(existing.filter(|it| it.requester == Some(self.requester())))
+    }
+
     /// Makes the job's backup, unless an earlier step has.
     pub(super) async fn fold_until(&self, until: Utc) -> StepResult<()> {
         let (store, job) = (&self.context.backup_store, &self.record);
-        let requester = Requester {
-            request_token: job.token.clone(),
-            name: job.requested_by.clone(),
-        };
-        let existing = valid_record_or_absent(store.read_manifest(job.backup).await)?;
-        let fold = if let Some(own) =
-            existing.filter(|it| it.requester.as_ref() == Some(&requester))
-        {
+        let announced = Announcement::of(&self.context.client, job)
+            .await
+            .map_err(|error| transient(&error))?;
+        let fold = if let Some(own) = self.own_fold().await? {
             own
         } else {
             let activity = format!("Folding the write log up to {until}");
@@ -201,7 +216,8 @@ impl Restore<'_, RestoreJob> {
             let request = FoldRequest {
                 store_id,
                 id: &|_| job.backup,
-                requester: Some(requester),
+                requester: Some(self.requester()),
+                deleted: announced.as_ref().and_then(|it| it.deleted.as_deref()),
                 selection: Some(&is_wanted),
             };
             let reference = newest_full_backup_by(backups, until);
@@ -225,8 +241,7 @@ impl Restore<'_, RestoreJob> {
         };
         let expiry = job.requested_at.plus(KEEP);
         store.write_expiry(job.backup, Some(expiry)).await?;
-        let shortfall = announced_reach::shortfall(&self.context.client, job, &fold).await;
-        if let Some(why) = shortfall.map_err(|error| transient(&error))? {
+        if let Some(why) = announced.and_then(|it| it.shortfall(job, &fold.collections)) {
             return self.abort(why).await;
         }
         let folded = RestoreJob {

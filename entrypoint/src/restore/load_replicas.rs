@@ -228,6 +228,7 @@ impl CollectionRestore<'_> {
             file_url_path: self.source.file_url_path(context, file),
             sha256: file.sha256.map(|hash| hash.to_string()),
             bytes: file.bytes,
+            lost_in: None,
         };
         let mut tries = 0;
         loop {
@@ -235,7 +236,7 @@ impl CollectionRestore<'_> {
             self.ensure_still_owns_collection(uuid).await?;
             let state = match caller {
                 Caller::Holder => {
-                    let state = self.load_through_holder(info, peer, uuid, &order).await;
+                    let state = context.load_through_holder(info, peer, uuid, &order).await;
                     // On an error, fail this peer's queued loads too, so that repair can replace the peer sooner.
                     state.inspect_err(|_| slots.close())?
                 }
@@ -261,9 +262,11 @@ impl CollectionRestore<'_> {
             }
         }
     }
+}
 
+impl RestoreContext {
     /// Asks the peer to load its replica, and polls until the load ends.
-    async fn load_through_holder(
+    pub(super) async fn load_through_holder(
         &self,
         info: &ClusterInfo,
         recipient: PeerId,
@@ -277,7 +280,7 @@ impl CollectionRestore<'_> {
             wait_for_shard: Some(order.shard),
         };
         loop {
-            let poll = || async { Ok(self.context.request_loads(info, &request).await?) };
+            let poll = || async { Ok(self.request_loads(info, &request).await?) };
             let loads = retry_briefly(poll).await?;
             let load = loads.and_then(|mut loads| loads.remove(&order.shard));
             match load.filter(|load| load.snapshot_url_path == order.file_url_path) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
+use planner::records::RestoreJob;
 use planner::records::write_log::Origin;
 use planner::restore::replicas::{
     self, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
@@ -23,7 +24,7 @@ use crate::backup::write_log::shipper::Shipper;
 use crate::config::Secret;
 use crate::log::error_chain;
 use crate::qdrant::other_qdrant::host_of_peer;
-use crate::restore::serve_file;
+use crate::restore::{lost_shards, serve_file};
 
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
 /// The maximum time that a response is delayed while a load is running.
@@ -60,6 +61,9 @@ pub(crate) struct LoadReplicaCommand {
     pub file_url_path: String,
     pub sha256: Option<String>,
     pub bytes: u64,
+    /// Set if the collection is live and has lost this shard: the job, as of the round that orders the load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_in: Option<RestoreJob>,
 }
 
 impl LoadReplicaCommand {
@@ -81,6 +85,10 @@ impl LoadReplicaCommand {
         match recovery.await {
             Ok(()) => SnapshotLoadState::Loaded,
             Err(error) if error.code().is_some() => SnapshotLoadState::Failed(error_chain(&error)),
+            // The connection to the local Qdrant ends only with its process, and no other collection can be begun instead.
+            Err(error) if self.lost_in.is_some() && !error.is_timeout() => {
+                SnapshotLoadState::Failed(error_chain(&error))
+            }
             Err(error) => SnapshotLoadState::Unknown(error_chain(&error)),
         }
     }
@@ -151,7 +159,8 @@ impl ReplicaLoader {
         let is_new = self.loads.send_if_modified(|all| {
             let loads = all.entry(key.clone()).or_default();
             let state = loads.get(&order.shard).map(|load| &load.state);
-            let is_new = matches!(state, None | Some(SnapshotLoadState::Failed(_)));
+            let is_new = matches!(state, None | Some(SnapshotLoadState::Failed(_)))
+                || (order.lost_in.is_some() && state == Some(&SnapshotLoadState::Loaded));
             if is_new {
                 let (snapshot_url_path, state) =
                     (order.file_url_path.clone(), SnapshotLoadState::Running);
@@ -168,10 +177,16 @@ impl ReplicaLoader {
         if is_new {
             let loader = self.clone();
             tokio::spawn(async move {
-                let state = order
-                    .run(&loader.qdrant, control_port, loader.key.as_ref())
-                    .await;
+                let load = order.run(&loader.qdrant, control_port, loader.key.as_ref());
+                let state = match &order.lost_in {
+                    Some(job) => {
+                        lost_shards::load_if_vacant(&loader.qdrant, job, &order, load).await
+                    }
+                    None => load.await,
+                };
+                // A live shard may have taken writes by now. Its log goes on from that of the lost replicas instead.
                 if state == SnapshotLoadState::Loaded
+                    && order.lost_in.is_none()
                     && let Some((backup, index, ..)) = serve_file::parse_path(&order.file_url_path)
                 {
                     let (shard, origin) =
@@ -235,6 +250,7 @@ mod tests {
             recipient: PeerId(1),
             collection_uuid: "u".to_owned(),
             load_to_start: Some(LoadReplicaCommand {
+                lost_in: None,
                 controller_term,
                 collection: CollectionName("c".to_owned()),
                 shard: ShardId(0),

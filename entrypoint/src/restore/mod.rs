@@ -14,6 +14,7 @@
 //! | [`job_end`] | the record of how it has ended, and the repair of a late write |
 //! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
+//! | [`lost_shards`] | the job that restores lost shards into their live collection |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`fold`], [`replay`] | folds the write log into a backup, and bounds the attempts to load that |
@@ -47,6 +48,7 @@ mod job_names;
 mod job_source;
 mod load_replicas;
 pub(crate) mod loader;
+mod lost_shards;
 mod missing_data;
 mod outcome;
 mod progress;
@@ -74,6 +76,7 @@ use tokio::time::Instant;
 
 use self::context::{RecordAtStepStart, RestoreContext};
 use self::driver::Restore;
+use self::lost_shards::AutomaticRestores;
 use self::retry::TRANSIENT_RETRY_PERIOD;
 use self::sources::RestoreSources;
 use crate::backup::commit_watch::RaftCommitWatch;
@@ -103,6 +106,7 @@ pub(crate) struct Restorer {
     stalled: Instant,
     /// Whether a manual restore was running when its record was last read.
     job_running: bool,
+    lost_shards: AutomaticRestores,
     idle: RaftCommitWatch,
 }
 
@@ -145,6 +149,7 @@ impl Restorer {
             wait_log: WaitReasonLog::default(),
             stalled: Instant::now(),
             job_running: false,
+            lost_shards: AutomaticRestores::new(config),
             idle: RaftCommitWatch::default(),
         }
     }
@@ -157,10 +162,13 @@ impl Restorer {
             .borrow()
             .as_ref()
             .map(|leader| leader.may_be_restoring);
+        let has_lost_shards = self.lost_shards.due(&self.context).is_some();
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,
-            Some(false) if self.idle.is_unchanged(&self.context.shared_state) => {
+            Some(false)
+                if !has_lost_shards && self.idle.is_unchanged(&self.context.shared_state) =>
+            {
                 return Ok(Step::Idle);
             }
             Some(false) => {
@@ -183,9 +191,20 @@ impl Restorer {
                     return Ok(Step::Progressed);
                 }
                 self.job_running = job.as_ref().is_some_and(|job| !job.has_ended());
+                if let Some(job) = &job {
+                    self.lost_shards.observe(job);
+                }
                 if !self.job_running {
-                    self.rest_after(job).await;
-                    return Ok(Step::Idle);
+                    let has_begun = self.rest_after(job).await
+                        && self
+                            .lost_shards
+                            .begin(&self.context, &baseline, self.mode)
+                            .await?;
+                    return Ok(if has_begun {
+                        Step::Progressed
+                    } else {
+                        Step::Idle
+                    });
                 }
                 job.map(|job| (baseline, job))
             }
@@ -221,17 +240,18 @@ impl Restorer {
         Ok(Step::Progressed)
     }
 
-    /// Stops polling until the next commit, once the end of the latest job is recorded.
-    async fn rest_after(&mut self, job: Option<RestoreJob>) {
+    /// Stops polling until the next commit, once the end of the latest job is recorded. Returns whether it is.
+    async fn rest_after(&mut self, job: Option<RestoreJob>) -> bool {
         let recorded = match job {
             Some(job) => job_end::record(&self.context.client, &job).await,
             None => Ok(()),
         };
-        match recorded {
+        match &recorded {
             Ok(()) => self.idle.record_no_operator_request(),
             // The job's own key still shows its end, and the next request records it before it replaces that.
             Err(why) => tracing::debug!("Cannot record the end of the restore yet: {why}"),
         }
+        recorded.is_ok()
     }
 
     /// Clears the restore's activity text and alarm from the task's status.

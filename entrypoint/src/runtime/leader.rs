@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use planner::alarms::ActiveAlarm;
 use planner::alarms::stalls::{JobRunnerRole, StallTracker};
-use planner::cluster::view::{NonMemberTask, Peer};
+use planner::cluster::view::{NonMemberTask, Peer, SilentPeer};
 use planner::ids::{PeerId, TaskId};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -28,6 +28,7 @@ pub(crate) use super::due::ProgressDeadline;
 pub(crate) struct LeaderContext {
     pub local_peer: Peer,
     pub other_peers: BTreeMap<PeerId, Peer>,
+    pub silent_peers: BTreeMap<PeerId, SilentPeer>,
     /// The service's tasks that are not Raft peers.
     pub waiting_tasks: BTreeMap<TaskId, NonMemberTask>,
     /// The desired task definition as `family:revision`, if known.

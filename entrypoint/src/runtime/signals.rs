@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::names::{CollectionName, ShardRef};
+use planner::records::backup::ids::BackupId;
+use planner::records::write_log::Millis;
 use planner::time::Utc;
 use tokio::time::Instant;
 
@@ -23,6 +25,8 @@ pub(crate) struct InterJobSignals {
     pub verification: VerificationSignals,
     /// Since when the write log has needed a new backup as its base.
     pub write_log_needs_backup_since: Option<Utc>,
+    /// The time up to which the store has each shard's writes.
+    pub write_log_reach: Arc<BTreeMap<ShardRef, Millis>>,
     pub comparisons: ComparisonResultQueue,
     /// Shared with the control port, and never reset.
     pub turn: Turn,
@@ -55,6 +59,8 @@ pub(crate) struct RestoreSignals {
     /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
     pub allows_rebalancing: bool,
     pub failed_upload: FailedUpload,
+    /// The backup that the restore of lost shards has pinned last. The scheduler raises its alarm.
+    pub last_pinned: Option<BackupId>,
 }
 
 /// The latest failure of an upload that no client may have heard of.

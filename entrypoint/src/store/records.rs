@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use planner::ids::{GenerationId, StoreId, TaskId};
 use planner::observation::{Generation, ObservedCleanShutdown, Store};
 use planner::observed::Observed;
+use planner::records::backup::ids::Sha256;
 use planner::records::backup::layout;
 use planner::records::{
     Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, HeartbeatRecord,
@@ -218,12 +219,15 @@ impl StoreRecords {
             has_backups,
             clean_shutdown: None,
             has_restore_choice: false,
+            has_bare_repository: false,
         };
         if depth == ReadScope::Full {
             store.clean_shutdown = self.ended(&store, newest.as_ref()).await?;
             let lost = store.current_cluster_identity().map(|it| &it.generation);
             store.has_restore_choice = listed.contains(&restore_choice::key(lost)?)
                 && self.restore_choice(lost).await?.is_some();
+            let is_unused = newest.is_none() && store.current_cluster_identity().is_none();
+            store.has_bare_repository = is_unused && self.has_restic_snapshots().await?;
         }
         Ok((store, own))
     }
@@ -304,6 +308,20 @@ impl StoreRecords {
             }
         }
         Ok(None)
+    }
+
+    /// Whether `restic/`, or the store itself, is a repository with snapshots.
+    async fn has_restic_snapshots(&self) -> Result<bool, StoreError> {
+        for folder in ["restic/snapshots", "snapshots"] {
+            let files = self.store.list(&Prefix::new(folder)?).await?;
+            if files
+                .iter()
+                .any(|file| file.name().parse::<Sha256>().is_ok())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Only a manifest's existence matters here, and it may exceed the size limit for records.

@@ -61,6 +61,7 @@ fn member(state: NodeState) -> HeartbeatRecord {
         generation: None,
         has_quarantined_data: false,
         peer_id: None,
+        voters: Default::default(),
         zone: None,
         revision: None,
     }
@@ -409,4 +410,17 @@ async fn a_first_backup_that_ends_during_a_scan_is_found() {
     let newest = records.newest_backup().await.unwrap();
     assert!(matches!(newest, Some(Newest::Backup(name)) if name == "20260228T091500Z"));
     ending.join().unwrap();
+}
+
+#[tokio::test]
+async fn a_repository_without_records_is_not_an_unused_store() {
+    for folder in ["restic/snapshots", "snapshots"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut a, snapshots) = (records(dir.path(), "a"), dir.path().join(folder));
+        std::fs::create_dir_all(&snapshots).unwrap();
+        std::fs::write(snapshots.join("notes.snapshot"), "").unwrap();
+        assert!(!look(&mut a).await.has_bare_repository);
+        std::fs::write(snapshots.join("ab".repeat(32)), "").unwrap();
+        assert!(look(&mut a).await.has_bare_repository);
+    }
 }

@@ -42,6 +42,7 @@ pub(super) enum Operation {
     KeepNameFromOtherStore,
     /// Of a snapshot with these shards.
     Upload(&'static [u32]),
+    LostShard,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +104,10 @@ impl Case<'_> {
         };
         let (tasks, calls) = clock::simulated::run("2026-03-01T11:00:00Z".parse()?, async {
             let cluster = Cluster::start(self.root, generation, Arc::clone(&self.script)).await;
-            let tasks = self.play(&cluster).await?;
+            let tasks = match self.operation {
+                Operation::LostShard => self.play_with_lost_shard(&cluster).await?,
+                _ => self.play(&cluster).await?,
+            };
             let calls = self.script.end();
             if tasks == Tasks::Running {
                 check::serving_cluster(&cluster, self).await?;
@@ -119,6 +123,17 @@ impl Case<'_> {
             })?;
         }
         Ok(calls)
+    }
+
+    async fn play_with_lost_shard(&self, cluster: &Cluster) -> Result<Tasks> {
+        cluster.lose_shard(self.root).await?;
+        let mut play = self.play(cluster).boxed_local();
+        tokio::select! {
+            biased;
+            tasks = &mut play => return tasks,
+            () = cluster.mark_shard() => self.told.lock().unwrap().is_marked = true,
+        }
+        play.await
     }
 
     async fn play(&self, cluster: &Cluster) -> Result<Tasks> {
@@ -197,6 +212,7 @@ impl Case<'_> {
                 None
             }
             Operation::RestoreAs => Some(json!({"collection": NOTES, "as": COPY})),
+            Operation::LostShard => Some(json!({"collection": NOTES, "set": null})),
             Operation::RestoreDeleted => Some(json!({"collection": NOTES})),
             Operation::Switch => Some(json!({"collection": NOTES, "as": COPY, "switch": true})),
             Operation::Replace => Some(json!({"collection": NOTES, "replace": true})),
@@ -300,7 +316,7 @@ impl Case<'_> {
 
     async fn restore(&self, cluster: &Cluster, task: u8, mut request: Value) {
         request["owner"] = "ann".into();
-        if request.get("until").is_none() {
+        if request.get("until").is_none() && request.get("set").is_none() {
             request["set"] = json!(self.sources.backup);
         }
         let answer = self

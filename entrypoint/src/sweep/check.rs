@@ -26,6 +26,8 @@ pub(super) struct Told {
     pub has_final_backup: bool,
     /// The status of the answer to an upload.
     pub upload: Option<u16>,
+    /// A write to the lost shard was acknowledged.
+    pub is_marked: bool,
 }
 
 /// What each name serves before the operation, and once it has finished.
@@ -42,7 +44,9 @@ fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Versio
         | Operation::Replace
         | Operation::KeepName
         | Operation::KeepNameFromOtherStore => [restored, restored, live, None],
-        Operation::ReplaceFromLog => [Some(Logged), Some(Logged), live, None],
+        Operation::ReplaceFromLog | Operation::LostShard => {
+            [Some(Logged), Some(Logged), live, None]
+        }
         Operation::KeepAllNames => [restored, restored, restored, None],
     };
     let before = live.filter(|_| operation != Operation::RestoreDeleted);
@@ -116,6 +120,31 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
             has_finished || case.fault.is_some(),
             "the upload fails without a fault"
         );
+    }
+    if case.operation == Operation::LostShard {
+        // The shard's only replica may be lost again.
+        let has_all_tasks = cluster.living().count() == cluster.tasks.len();
+        let serves = cluster
+            .serves_lost_shard(told.is_marked && has_all_tasks)
+            .await?;
+        ensure!(
+            serves == has_finished(false) || !(has_all_tasks || serves),
+            "the shard serves: {serves}, but its restore says otherwise"
+        );
+        let is_accepted = told.restores.iter().any(|it| it.lost_shards.is_some());
+        ensure!(
+            is_accepted || case.fault.is_some(),
+            "the restore is refused without a fault"
+        );
+        ensure!(
+            !is_accepted || told.is_cancelled || has_finished(false),
+            "one fault has ended the restore"
+        );
+        ensure!(
+            cluster.version_of(OTHER).await? == Some(Live),
+            "{OTHER} has changed"
+        );
+        return Ok(());
     }
     let is_done = has_finished(false)
         || matches!(

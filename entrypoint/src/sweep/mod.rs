@@ -7,6 +7,7 @@ mod case;
 mod check;
 mod cluster;
 mod data;
+mod lost_shard;
 mod network;
 mod reconcile;
 mod script;
@@ -213,4 +214,9 @@ fn an_upload_of_a_collection() {
 #[test]
 fn an_upload_of_one_shard() {
     sweep(Operation::Upload(&[0]));
+}
+
+#[test]
+fn a_restore_of_a_lost_shard() {
+    sweep(Operation::LostShard);
 }

@@ -62,6 +62,7 @@ impl Cluster {
     fn peer(&self, number: u8) -> Peer {
         let details = NodeDetails {
             supports_restic_repository: true,
+            restores_shards: true,
             ..NodeDetails::default()
         };
         let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);
@@ -135,6 +136,7 @@ impl Cluster {
         self.leads(task).then(|| LeaderContext {
             local_peer: self.peer(task.number),
             other_peers: self.other_peers(task),
+            silent_peers: Default::default(),
             waiting_tasks: BTreeMap::new(),
             desired_revision: None,
             primary_deployment_id: None,

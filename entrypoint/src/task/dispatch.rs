@@ -128,6 +128,7 @@ impl Task {
             healthy_leader.then_some(LeaderContext {
                 local_peer,
                 other_peers,
+                silent_peers: self.silent_peers.latest.clone(),
                 waiting_tasks,
                 desired_revision: desired.revision,
                 primary_deployment_id: desired.primary_deployment_id,

@@ -9,6 +9,7 @@ mod planner_settings;
 mod publish;
 mod rescue;
 mod shutdown;
+mod silent_peers;
 mod start;
 
 pub(crate) use self::node_orders::NodeAction;
@@ -137,6 +138,7 @@ pub(crate) struct Task {
     pub(crate) stop_budget: StopBudget,
     pub(crate) decision_log: decision_log::DecisionLog,
     pub(crate) peer_liveness: PeerLivenessTracker,
+    pub(crate) silent_peers: silent_peers::SilentPeers,
     pub(crate) leadership: watch::Sender<Option<LeaderContext>>,
     pub(crate) leader_job_driver: JobDriver,
     pub(crate) protection: Option<ProtectionKeeper>,
@@ -352,10 +354,13 @@ impl Task {
             reads_all_member_records,
             admission_requesters: &knocked,
         };
-        let observation = self
+        let mut observation = self
             .observer
             .observe(disk, &mut self.store_records, &mut self.qdrant, desired)
             .await;
+        observation.stopped_tasks = self
+            .silent_peers
+            .observe(&observation, &self.settings.service);
         let now = Instant::now();
         let wakes = self.qdrant.suspension().freeze_count();
         let passed = ElapsedTime {
@@ -423,6 +428,7 @@ impl Task {
             generation: self.generation.clone(),
             has_quarantined_data: disk.has_quarantined_data,
             peer_id: disk.peer_id,
+            voters: disk.voters.clone(),
             zone: self.identity.zone.clone(),
             revision: self.identity.revision.clone(),
         };

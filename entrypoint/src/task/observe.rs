@@ -141,6 +141,7 @@ impl Observer {
             dns,
             probes,
             qdrant_process,
+            stopped_tasks: Default::default(),
             crash_loop_last_exit: qdrant.last_exit_if_crash_looping(),
         }
     }

@@ -19,6 +19,7 @@ pub(super) fn controller_settings(
         max_peer_status_age: config.heartbeat,
         dead_timeout: config.dead_timeout,
         lost_replica_timeout: config.lost_copy_timeout,
+        loss_timeout: config.loss_timeout,
         replacement_task_wait: config.replacement_wait,
         drained_task_stop_timeout: config.release_timeout,
         // The desired count from ECS expires after three poll intervals.
@@ -48,6 +49,7 @@ pub(super) fn membership_settings(config: &Config, identity: &Identity) -> Setti
         suspect_removal_after_freeze: freeze_threshold(config),
         claim_timeout: config.claim_timeout,
         generation_loss_timeout: config.loss_timeout,
+        dead_timeout: config.dead_timeout,
         dns_settle_time: config.dns_settle,
         auto_quorum_recovery: config.quorum_recovery == QuorumRecoveryMode::Auto,
         auto_restore: config.restore == RestoreMode::Auto,

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName, keep_messages_stable};
 use planner::decision::Decision;
 use planner::ids::PeerId;
+use planner::membership::outage;
 use planner::observation::{Dns, Observation, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
@@ -193,6 +194,11 @@ impl Task {
             status.details.qdrant_restarts = restarts;
             status.details.commit_index = decision.commit_index;
             status.details.quorum_lost = decision.quorum_lost;
+            status.details.outage = outage::describe(&self.settings, &self.membership, decision);
+            status.details.log_due = self.shipper.due();
+            if let Observed::Known(store) = &observation.store {
+                status.observations.past_recovery = outage::past_quorum_recovery(store);
+            }
             status
                 .details
                 .recovery

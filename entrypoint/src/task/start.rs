@@ -28,6 +28,7 @@ use crate::task::decision_log;
 use crate::verify;
 
 use super::planner_settings::{controller_settings, membership_settings};
+use super::silent_peers::SilentPeers;
 use super::{BackupHandles, Task, TaskDependencies};
 
 /// Builds a closure that clones the named values on each call and then evaluates `$job`.
@@ -104,6 +105,7 @@ impl Task {
                 supports_restic_repository: true,
                 can_restore_from_other_stores: true,
                 closes_names: Some(qdrant.has_patch("closed-for-restore")),
+                restores_shards: true,
                 supports_replica_comparison: true,
                 supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
                 acks_after_all_replicas: qdrant.acks_after_all_replicas(),
@@ -223,6 +225,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
         let task = Self {
             health: QdrantHealthTracker::new(config.dead_timeout),
             rescue: None,
+            silent_peers: SilentPeers::new(&config, ecs.clone()),
             set_aside_replicas: Default::default(),
             queued_orders,
             config,

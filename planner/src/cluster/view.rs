@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::cluster::lineage::CopyLineagesByShard;
 use crate::cluster::liveness::Liveness;
@@ -9,6 +10,7 @@ use crate::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::observed::Observed;
+use crate::records::write_log::Millis;
 use crate::records::{AdmissionAndDrain, NodeDetails, NodeState, ScaleInProtectionState};
 
 /// The cluster state observed in one iteration.
@@ -59,6 +61,10 @@ pub struct ServiceView {
     /// Peers that are not in Raft but on which Qdrant still lists replicas, each with how long this has lasted on the
     /// local clock.
     pub replica_holders_outside_raft: BTreeMap<PeerId, Duration>,
+    /// The peers that do not respond, also those that are no longer in Raft.
+    pub silent_peers: BTreeMap<PeerId, SilentPeer>,
+    /// The time up to which the store has each shard's writes, when that was last checked.
+    pub log_reach: Arc<BTreeMap<ShardRef, Millis>>,
     /// The extra replicas that the controller created to replace unreachable ones.
     pub extra_replicas: ExtraReplicas,
     /// Which replicas were copied from each other since their shard was last found equal.
@@ -86,6 +92,15 @@ impl ServiceView {
         let ids = own.zip(self.primary_deployment_id.as_ref());
         Some(other_revision || ids.is_some_and(|(ids, primary)| ids.own != *primary))
     }
+}
+
+/// What is known of a peer that does not respond.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SilentPeer {
+    /// ECS reports its task as stopped, so its disk is gone.
+    pub has_stopped: bool,
+    /// [`NodeDetails::log_due`] in its last report.
+    pub log_due: Option<Millis>,
 }
 
 /// A reachable task that is not a Raft member.

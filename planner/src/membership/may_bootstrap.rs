@@ -45,6 +45,7 @@ fn desired_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRe
             Err(ClaimRefusal::not_yet(Reason::StoreInconclusive(why)))
         }
         Some(true) if !adopts_store(settings, store) => Ok(ClaimMode::Restore),
+        Some(false) if store.has_bare_repository => Err(restore_needed(None, BARE_REPOSITORY)),
         Some(_) => Ok(ClaimMode::Bootstrap),
     }
 }
@@ -203,6 +204,7 @@ pub(crate) fn may_bootstrap(
     }
 }
 
+const BARE_REPOSITORY: &str = "the store has only a restic repository: copy identity.json, sets/, log/ and restic/ from the original store";
 const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator to choose a backup";
 
 fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusal {

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence;
+use crate::membership::{evidence, stopped_members};
 use crate::observation::Observation;
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
@@ -22,7 +22,7 @@ pub(crate) fn advance_capped(sum: Duration, step: Duration, limit: Duration) -> 
 /// How long all possible members of a generation have shown no sign of life.
 ///
 /// Both loss rules use this timer. For a total loss (R7) it watches every task with data, and for a quorum loss (R8)
-/// every task with data except the survivors.
+/// every task with data except the survivors. It runs out after the dead timeout if ECS reports them as stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct UnreachableTimer {
     watched: WatchedNodes,
@@ -48,6 +48,8 @@ pub(crate) struct LivenessEvidence {
     pub(crate) own_heartbeat_seen: bool,
     /// A description of any other sign of life, from DNS or a probe.
     pub(crate) other_sign_of_life: Option<String>,
+    /// ECS reports all of the watched tasks as stopped.
+    pub(crate) have_stopped: bool,
 }
 
 impl LivenessEvidence {
@@ -71,6 +73,9 @@ impl LivenessEvidence {
         Ok(Self {
             heartbeat_counters,
             own_heartbeat_seen: store.own_heartbeat_seen,
+            have_stopped: generation
+                .as_ref()
+                .is_some_and(|it| stopped_members::has_generation_stopped(observation, it)),
             other_sign_of_life: evidence::possible_live_member(
                 settings,
                 observation,
@@ -116,6 +121,9 @@ impl UnreachableTimer {
         match (hindrance, step) {
             (None, Some(step)) => {
                 self.lasted = advance_capped(self.lasted, step, settings.generation_loss_timeout);
+                if watched.have_stopped && self.lasted >= settings.dead_timeout {
+                    self.lasted = settings.generation_loss_timeout;
+                }
                 self.hindrance = None;
             }
             (why, _) => {
@@ -135,6 +143,20 @@ impl UnreachableTimer {
     /// How long there has been no sign of life.
     pub fn unreachable_for(&self) -> Duration {
         self.lasted
+    }
+
+    /// Says when the recovery that waits for this timer begins.
+    pub(crate) fn describe_wait(&self, settings: &Settings, recovery: &str) -> String {
+        let left = settings
+            .generation_loss_timeout
+            .saturating_sub(self.lasted)
+            .as_secs();
+        match &self.hindrance {
+            Some(why) => format!("{recovery} begins {left} s after the last sign of life ({why})"),
+            None => format!(
+                "{recovery} begins in {left} s, or as soon as ECS reports the missing tasks as stopped"
+            ),
+        }
     }
 
     /// What reset the timer in this iteration, if anything.

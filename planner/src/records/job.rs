@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{StoreId, Token};
-use crate::names::CollectionName;
+use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
@@ -58,6 +58,40 @@ pub struct RestoreJob {
     /// The time up to which the write log is to be folded into `backup`. It is removed once that backup exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Utc>,
+    /// Set if the job restores only these shards, into its one collection, which is live.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_shards: Option<LostShards>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LostShards {
+    /// Qdrant's uuid of the collection.
+    pub uuid: String,
+    pub shards: BTreeSet<ShardId>,
+    pub source: ShardSource,
+    /// How many rounds of loads have begun from that source. Only the latest may start a load.
+    pub round: u32,
+}
+
+impl LostShards {
+    pub fn new(uuid: String, shards: BTreeSet<ShardId>) -> Self {
+        Self {
+            uuid,
+            shards,
+            source: ShardSource::BackupAndLog,
+            round: 0,
+        }
+    }
+}
+
+/// What lost shards are folded from. Each is tried if the one before does not load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ShardSource {
+    BackupAndLog,
+    EarlierBackupAndLog,
+    BackupAlone,
 }
 
 /// The backup that a job makes before it deletes a collection.
@@ -174,6 +208,36 @@ pub enum RestoreJobState {
 }
 
 impl RestoreJob {
+    /// A job that has not begun, and has no protections yet.
+    pub fn new(
+        token: Token,
+        (requested_by, requested_at): (String, Utc),
+        backup: BackupId,
+        collections: BTreeMap<CollectionName, JobCollection>,
+    ) -> Self {
+        Self {
+            format: super::FORMAT,
+            token,
+            requested_by,
+            requested_at,
+            backup,
+            source_store: None,
+            collections,
+            times_found_corrupt: 0,
+            state: RestoreJobState::Running,
+            closed: BTreeSet::new(),
+            keeps_names: false,
+            undo_backup: None,
+            until: None,
+            lost_shards: None,
+        }
+    }
+
+    /// Whether a new job makes its own backup from the write log.
+    pub fn folds(&self) -> bool {
+        self.until.is_some() || self.lost_shards.is_some()
+    }
+
     /// Whether the job has finished or failed.
     pub fn has_ended(&self) -> bool {
         matches!(

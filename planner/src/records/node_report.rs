@@ -79,6 +79,15 @@ pub struct NodeDetails {
     /// Whether the task's Qdrant can close names during a restore (patch 0012). Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes_names: Option<bool>,
+    /// The task can restore a lost shard into its live collection. Older images cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub restores_shards: bool,
+    /// A write log that reaches this time, in Unix milliseconds by the task's clock, lacks at most its last seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_due: Option<u64>,
+    /// Why writes fail for a lack of members, and when the recovery begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "mixes_tls")]
@@ -152,7 +161,7 @@ pub struct NodeDetails {
     #[serde(default)]
     #[serde(rename = "commit")]
     pub commit_index: Option<u64>,
-    /// Whether the task's probe writes have failed to commit for the entire loss timeout.
+    /// Whether the task's probe writes have failed to commit until the missing peers count as lost.
     #[serde(default)]
     pub quorum_lost: bool,
     /// Why the task's data is not being served, and what the task is waiting for.
@@ -321,6 +330,9 @@ pub struct HeartbeatRecord {
     pub has_quarantined_data: bool,
     /// The peer id of the task's Qdrant, if it has one.
     pub peer_id: Option<PeerId>,
+    /// The voters in the task's Raft state. Older images do not record them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub voters: BTreeSet<PeerId>,
     /// The Availability Zone.
     pub zone: Option<String>,
     /// `family:revision` of the task definition.

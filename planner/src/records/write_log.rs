@@ -19,6 +19,9 @@ pub type Millis = u64;
 /// An idle task records a poll this often, so that silence can be told from a failure.
 pub const IDLE: Millis = 60_000;
 
+/// The last seconds of a task's writes, which a healthy log may lack.
+pub const UNSHIPPED: Millis = 5_000;
+
 pub fn millis(time: Utc) -> Millis {
     time.unix_seconds() * 1000
 }

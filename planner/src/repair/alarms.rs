@@ -67,7 +67,7 @@ pub enum RepairAlarm {
     )]
     ClusterUnreadable,
     /// The shard is recorded as lost; only a restore brings its data back.
-    #[display("all replicas of shard {_0} are lost: restore or delete its collection")]
+    #[display("all replicas of shard {_0} are lost")]
     ShardLost(ShardRef),
     /// No live peer has an Active replica of the shard.
     #[display(

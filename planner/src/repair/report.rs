@@ -38,7 +38,7 @@ pub struct ClusterReport {
     pub zone_imbalanced_shards: usize,
     /// Shards without a healthy replica.
     pub unavailable_shards: Vec<ShardRef>,
-    /// The shards in `unavailable` that are recorded as lost; their collections need a restore.
+    /// The shards in `unavailable` that are recorded as lost, and need a restore.
     pub lost_shards: Vec<ShardRef>,
     pub unreadable_collections: Vec<CollectionName>,
     /// Collections whose replication factor is below the one configured for the service.

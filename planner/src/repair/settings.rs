@@ -11,6 +11,8 @@ pub struct ControllerSettings {
     pub dead_timeout: Duration,
     /// How long a dead peer stays in Raft if it holds a shard's last replica.
     pub lost_replica_timeout: Duration,
+    /// How long such a peer must be unreachable instead, if the write log has its writes.
+    pub loss_timeout: Duration,
     /// The grace period for replicas on a peer that is not a Raft member. It is needed because the peer list and the
     /// replicas are read in separate requests.
     pub outside_raft_grace_period: Duration,
@@ -52,6 +54,7 @@ impl Default for ControllerSettings {
             max_peer_status_age: Duration::from_secs(2),
             dead_timeout: Duration::from_secs(20),
             lost_replica_timeout: Duration::from_secs(15 * 60),
+            loss_timeout: Duration::from_secs(4 * 60),
             outside_raft_grace_period: Duration::from_secs(2),
             replacement_task_wait: Duration::from_secs(3 * 60),
             unresponsive_grace_period: Duration::from_secs(2 * 60),

@@ -11,8 +11,8 @@ use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{
-    JobCollectionState, NameTakeover, Operation, OperationPhase, RestoreJob, RestoreJobState,
-    UndoBackup,
+    JobCollectionState, LostShards, NameTakeover, Operation, OperationPhase, RestoreJob,
+    RestoreJobState, UndoBackup,
 };
 use crate::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
@@ -29,6 +29,8 @@ pub enum JobStep {
     Ended,
     /// Make the job's backup from earlier ones and the write log up to this time.
     Fold(Utc),
+    /// Restore these shards into their live collection ([`super::lost_shards`]).
+    RestoreLostShards(CollectionName, LostShards),
     /// Verify the backup, then close the collections that give up their names.
     CloseReplacedCollections,
     /// Make the undo backup.
@@ -50,6 +52,11 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     let needs_backup = job.undo_backup == Some(UndoBackup::Pending);
     if let (RestoreJobState::Running, Some(until)) = (&job.state, job.until) {
         return JobStep::Fold(until);
+    }
+    if let (RestoreJobState::Running, Some(name), Some(lost)) =
+        (&job.state, job.collections.keys().next(), &job.lost_shards)
+    {
+        return JobStep::RestoreLostShards(name.clone(), lost.clone());
     }
     let batch = |desired| {
         let pieces = (job.collections.iter()).filter(|(_, piece)| piece.state == desired);
@@ -107,7 +114,7 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     }
     if job.has_ended() {
         (job.source_store, job.undo_backup, job.keeps_names) = (None, None, false);
-        job.until = None;
+        (job.until, job.lost_shards) = (None, None);
         job.closed.clear();
         for piece in job.collections.values_mut() {
             piece.existing_collection = None;

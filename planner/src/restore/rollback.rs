@@ -25,6 +25,8 @@ pub enum CancelRefusal {
     RestoresUndoBackup,
     #[display("it has begun to delete what it replaces, and has no undo backup")]
     HasNoWayBack,
+    #[display("it is already loading the lost shards, which then serve at once")]
+    LoadsLostShards,
 }
 
 /// Returns the job after an operator has cancelled it. Past its point of no return that would leave a name without
@@ -51,6 +53,9 @@ pub fn with_job_cancelled(
         RestoreJobState::AssigningAliases => Err(CancelRefusal::SwitchesNames),
         RestoreJobState::RollingBack(_) if job.restores_undo_backup() && !is_stuck => {
             Err(CancelRefusal::RestoresUndoBackup)
+        }
+        RestoreJobState::Running if job.lost_shards.iter().any(|it| it.round > 0) && !is_stuck => {
+            Err(CancelRefusal::LoadsLostShards)
         }
         RestoreJobState::Running if may_have_deleted && job.undo_backup.is_none() && !is_stuck => {
             Err(CancelRefusal::HasNoWayBack)

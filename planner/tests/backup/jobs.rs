@@ -76,6 +76,7 @@ fn job() -> RestoreJob {
         keeps_names: false,
         undo_backup: None,
         until: None,
+        lost_shards: None,
     }
 }
 

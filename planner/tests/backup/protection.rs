@@ -80,6 +80,7 @@ pub(crate) fn plan(
         keeps_names: false,
         undo_backup: None,
         until: None,
+        lost_shards: None,
     };
     with_protections(job, request, existing.support, are_backups_enabled)
 }

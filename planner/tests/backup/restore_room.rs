@@ -40,6 +40,7 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
         keeps_names: false,
         undo_backup: None,
         until: None,
+        lost_shards: None,
     };
     let disk = |free| Usage {
         used_bytes: (1000 - free) * MIB,

@@ -210,6 +210,7 @@ fn an_observation() -> impl Strategy<Value = Observation> {
                 dns,
                 probes: scene.seen.probes,
                 qdrant_process,
+                stopped_tasks: Default::default(),
                 crash_loop_last_exit: None,
             }
         },

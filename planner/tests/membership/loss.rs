@@ -365,3 +365,12 @@ fn quarantined_data_on_a_joiner_of_a_lost_generation_raises_an_alarm() {
     waits(&decision, "is reachable (no activity");
     assert!(alarmed(&decision, |a| *a == Alarm::QuarantineBlocksBootstrap));
 }
+
+#[test]
+fn no_empty_cluster_starts_on_a_bare_restic_repository() {
+    let mut scene = Scene::empty();
+    scene.identity("store", crate::scene::SERVICE, None);
+    assert!(claims(&scene.clone().rounds(COMPLETE)));
+    scene.store().has_bare_repository = true;
+    waits(&scene.rounds(COMPLETE), "only a restic repository");
+}

@@ -97,6 +97,7 @@ pub fn record(n: u8, state: NodeState, generation: Option<GenerationId>) -> Hear
         generation,
         has_quarantined_data: false,
         peer_id: None,
+        voters: Default::default(),
         zone: None,
         revision: None,
     }
@@ -191,6 +192,7 @@ impl Scene {
                 suspect_removal_after_freeze: SLEEP,
                 claim_timeout: CLAIM_TIMEOUT,
                 generation_loss_timeout: LOSS_TIMEOUT,
+                dead_timeout: Duration::from_secs(20),
                 dns_settle_time: SETTLE,
                 auto_quorum_recovery: true,
                 auto_restore: true,
@@ -206,6 +208,7 @@ impl Scene {
                 dns: Dns::Resolved([address(1)].into()),
                 probes: [].into(),
                 qdrant_process: QdrantProcess::Stopped,
+                stopped_tasks: Default::default(),
                 crash_loop_last_exit: None,
             },
             begun: false,

@@ -56,6 +56,7 @@ fn member(counter: u64) -> HeartbeatRecord {
         generation: Some(generation(1)),
         has_quarantined_data: false,
         peer_id: Some(PeerId(9)),
+        voters: Default::default(),
         zone: None,
         revision: None,
     }
@@ -92,6 +93,7 @@ fn store(heartbeat: u64) -> Store {
         has_backups: Some(false),
         clean_shutdown: None,
         has_restore_choice: false,
+        has_bare_repository: false,
     }
 }
 

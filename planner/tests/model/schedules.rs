@@ -110,6 +110,9 @@ pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
 }
 
 fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
+    if rng.random() {
+        world = world.with_ecs();
+    }
     let mut path = Vec::new();
     for _ in 0..LENGTH {
         let step = pick(&world, &mut rng, calm);

@@ -23,6 +23,8 @@ pub enum Start {
     },
     /// All tasks were lost while backups exist, and then `warm` ticks passed without faults.
     Gone { asleep: u64, warm: u8 },
+    /// All tasks except `survivors` were lost a moment ago, and ECS reports those that are not `asleep`.
+    Stopped { survivors: u8, asleep: u64 },
 }
 
 /// The bounds of one search.
@@ -42,6 +44,16 @@ impl Bounds {
         let empty = || World::new(self.tasks, 0, Sabotage::None);
         let mut world = match self.start {
             Start::Empty => empty(),
+            Start::Stopped { survivors, asleep } => {
+                let world = match survivors {
+                    0 => World::gone(self.tasks, asleep, 0, Sabotage::None),
+                    _ => World::half_lost(self.tasks, survivors, asleep, 0, Sabotage::None),
+                };
+                world
+                    .with_ecs()
+                    .run_without_faults(1)
+                    .expect("no invariant is violated without faults")
+            }
             Start::Formed => empty().converged().expect("empty tasks become a cluster"),
             Start::Lost {
                 survivors,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use planner::ids::TaskId;
 use planner::observation::{
     Disk, Dns, Generation, Observation, ObservedCleanShutdown, Probe, Qdrant, QdrantProcess, Store,
 };
@@ -70,8 +71,20 @@ impl World {
             dns,
             probes,
             qdrant_process: self.child(i),
+            stopped_tasks: self.stopped_tasks(task),
             crash_loop_last_exit: None,
         }
+    }
+
+    fn stopped_tasks(&self, asker: &Task) -> BTreeSet<TaskId> {
+        let runs = |task: &&Task| task.awake() || self.sabotage != Sabotage::WrongWitness;
+        let is_gone = |id: &&TaskId| self.tasks.iter().filter(runs).all(|task| task.id() != **id);
+        let recorded = self
+            .store
+            .members
+            .keys()
+            .filter(|_| asker.hears_ecs == Some(true));
+        recorded.filter(is_gone).cloned().collect()
     }
 
     fn dns(&self, task: &Task) -> Dns {
@@ -116,6 +129,7 @@ impl World {
             has_backups: Some(files.backups && self.sabotage != Sabotage::Blind),
             clean_shutdown: files.ended(),
             has_restore_choice: false,
+            has_bare_repository: false,
         })
     }
 

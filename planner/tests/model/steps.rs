@@ -37,6 +37,8 @@ pub enum Fault {
     Cut,
     DnsFrozen,
     DnsFails,
+    /// ECS gives the task no answers, or outdated ones.
+    EcsSilent,
     /// DNS stops listing the task.
     Unlisted,
     /// The task's peer is removed from Raft while it is alive.
@@ -78,17 +80,19 @@ pub enum LastingFault {
     CutOff,
     BadDns,
     NotListed,
+    NoEcs,
 }
 
-pub const LASTING_FAULTS: [LastingFault; 5] = [
+pub const LASTING_FAULTS: [LastingFault; 6] = [
     LastingFault::Asleep,
     LastingFault::NoStore,
     LastingFault::CutOff,
     LastingFault::BadDns,
     LastingFault::NotListed,
+    LastingFault::NoEcs,
 ];
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::Crash { reuse: false },
     Fault::Crash { reuse: true },
     Fault::Restart,
@@ -99,6 +103,7 @@ const FAULTS: [Fault; 10] = [
     Fault::DnsFrozen,
     Fault::DnsFails,
     Fault::Unlisted,
+    Fault::EcsSilent,
 ];
 
 impl World {
@@ -169,6 +174,7 @@ impl World {
             Fault::Pause => task.awake(),
             Fault::StoreOut => task.store,
             Fault::Cut => !task.cut,
+            Fault::EcsSilent => task.hears_ecs == Some(true),
             Fault::Unlisted => !task.unlisted,
             Fault::DnsFrozen | Fault::DnsFails => task.dns == DnsMode::Fresh,
             // A paused new task could join before the restarted peer has formed the next generation, and would then be
@@ -308,6 +314,12 @@ impl World {
     }
 
     fn heartbeat(&mut self, i: usize) {
+        // Without ECS nothing reads them, and they would only multiply the states.
+        let group = self.tasks[i].group.filter(|_| self.has_ecs);
+        let voters = group
+            .into_iter()
+            .flat_map(|it| self.groups[it].voters.keys().copied())
+            .collect();
         let task = &mut self.tasks[i];
         // A heartbeat is only compared with its previous value, so a counter modulo 4 is enough.
         task.heartbeat = (task.heartbeat + 1) % 4;
@@ -319,6 +331,7 @@ impl World {
             generation: task.generation.clone(),
             has_quarantined_data: task.disk.has_quarantined_data,
             peer_id: task.disk.peer_id,
+            voters,
             zone: None,
             revision: None,
         };
@@ -380,6 +393,7 @@ impl World {
             Fault::Pause => self.tasks[i].paused = Some(0),
             Fault::StoreOut => self.tasks[i].store = false,
             Fault::Cut => self.tasks[i].cut = true,
+            Fault::EcsSilent => self.tasks[i].hears_ecs = Some(false),
             Fault::Unlisted => {
                 self.tasks[i].unlisted = true;
                 self.tasks[i].listed = false;
@@ -463,6 +477,7 @@ impl World {
             }
             LastingFault::NoStore => task.store = true,
             LastingFault::CutOff => task.cut = false,
+            LastingFault::NoEcs => task.hears_ecs = Some(true),
             LastingFault::BadDns => task.dns = DnsMode::Fresh,
             LastingFault::NotListed => task.unlisted = false,
         }
@@ -549,6 +564,7 @@ impl Task {
             LastingFault::Asleep => !self.awake(),
             LastingFault::NoStore => !self.store,
             LastingFault::CutOff => self.cut,
+            LastingFault::NoEcs => self.hears_ecs == Some(false),
             LastingFault::BadDns => self.dns != DnsMode::Fresh,
             LastingFault::NotListed => self.unlisted,
         }

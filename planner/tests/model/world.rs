@@ -24,6 +24,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// The claim timeout in ticks. `LOSS_TIMEOUT` is in ticks too.
 pub const CLAIM_TIMEOUT: u8 = 3;
 pub const LOSS_TIMEOUT: u8 = 5;
+const DEAD_TIMEOUT: u32 = 2;
 /// The number of fault-free iterations after which other tasks must have noticed a task.
 pub const STEADY: u8 = 2;
 
@@ -55,6 +56,8 @@ pub enum Sabotage {
     Hasty,
     /// A clean shutdown is not recorded on the task's disk.
     Undead,
+    /// ECS reports a paused task as stopped.
+    WrongWitness,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -80,6 +83,8 @@ pub struct World {
     pub ordered: bool,
     /// Whether the only peer may shut down cleanly.
     pub ends: bool,
+    /// Whether ECS answers a new task.
+    pub has_ecs: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -96,6 +101,8 @@ pub struct Task {
     /// Whether DNS omits the task until that fault is healed.
     pub unlisted: bool,
     pub dns: DnsMode,
+    /// Whether ECS tells this task which tasks are gone; `None` in a world without ECS.
+    pub hears_ecs: Option<bool>,
     pub disk: Disk,
     /// The Raft cluster that the peer on this disk belongs to.
     pub group: Option<usize>,
@@ -222,6 +229,7 @@ impl World {
             sabotage,
             ordered: false,
             ends: false,
+            has_ecs: false,
         };
         for _ in 0..tasks {
             let task = world.launch(None);
@@ -242,6 +250,7 @@ impl World {
             cut: false,
             unlisted: false,
             dns: DnsMode::Fresh,
+            hears_ecs: self.has_ecs.then_some(true),
             disk: Disk::EMPTY,
             group: None,
             up: false,
@@ -283,6 +292,7 @@ impl World {
             suspect_removal_after_freeze: Duration::MAX,
             claim_timeout: TICK * u32::from(CLAIM_TIMEOUT),
             generation_loss_timeout: TICK * u32::from(loss),
+            dead_timeout: TICK * DEAD_TIMEOUT,
             dns_settle_time: TICK * 2,
             auto_quorum_recovery: true,
             auto_restore: true,
@@ -352,6 +362,28 @@ impl World {
         world.budget = budget;
         world.ends = true;
         world
+    }
+
+    /// Lets ECS answer from now on.
+    pub fn with_ecs(mut self) -> Self {
+        self.has_ecs = true;
+        self.tasks
+            .iter_mut()
+            .for_each(|task| task.hears_ecs = Some(true));
+        for record in self.store.members.values_mut() {
+            let has_it = |group: &&Group| {
+                record
+                    .peer_id
+                    .is_some_and(|it| group.voters.contains_key(&it))
+            };
+            record.voters = self
+                .groups
+                .iter()
+                .filter(has_it)
+                .flat_map(|it| it.voters.keys().copied())
+                .collect();
+        }
+        self
     }
 
     /// The addresses that a fresh DNS lookup returns.

@@ -306,7 +306,7 @@ fn a_dead_learner_is_removed() {
 }
 
 /// Peer 3 holds the only Active replica of `c/1`, and the shard is recorded as lost.
-fn lost() -> ClusterView {
+pub fn lost() -> ClusterView {
     let mut view = good();
     unhold(&mut view, 1, ONE);
     hold(&mut view, 1, THREE, true);

@@ -8,10 +8,12 @@ use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use planner::alarms::AlarmName;
+use planner::cluster::liveness::Liveness;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NameTakeover, RestoreJob};
 use planner::restore::decision::RestoreChoice;
+use planner::restore::lost_shards;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
@@ -30,7 +32,8 @@ use crate::restore::request::{
 #[serde(deny_unknown_fields)]
 pub(super) struct StartRestore {
     owner: String,
-    /// The backup. Defaults to the newest one that has the requested collections.
+    /// The backup. Defaults to the newest one that has the requested collections, or the write log for one that is
+    /// deleted or has lost a shard.
     #[schema(value_type = Option<String>, pattern = "^[0-9]{8}T[0-9]{6}Z$")]
     set: Option<BackupId>,
     /// Restore the state at this time instead, from the write log: `2027-01-05T14:02:59Z`, or `10m ago`.
@@ -84,7 +87,7 @@ struct StartedRestore {
     deletes: Option<Vec<CollectionToDelete>>,
     /// In a dry run, the points in the backup, by the name of the restored collection.
     points: Option<BTreeMap<String, u64>>,
-    /// With `until`: for each restored collection, pairs of a shard and the time up to which it has all writes.
+    /// From the write log: for each restored collection, pairs of a shard and the time up to which it has all writes.
     #[schema(value_type = Option<Object>)]
     reaches: Option<Value>,
 }
@@ -154,11 +157,18 @@ pub(super) async fn start(
             .observations
             .peers
             .iter()
-            .flat_map(|peers| peers.values());
+            .flat_map(|peers| peers.iter());
+        let unreachable = peers
+            .clone()
+            .filter(|(_, peer)| peer.liveness != Liveness::Alive);
+        let peers = peers.map(|(_, peer)| peer);
+        let restores_shards = lost_shards::is_supported(peers.clone());
         let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         LocalView {
             disks: tasks.map(|task| task.resources.disk()).collect(),
+            unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
+            restores_shards,
             store_id: status.store_id.clone(),
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
             member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),

@@ -41,6 +41,9 @@ pub(crate) struct Overview {
     pub now: Timestamp,
     pub service: String,
     pub generation: Option<u64>,
+    /// What this generation may lack, if it began with a quorum recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub past_recovery: Option<String>,
     pub told_by: Reporter,
     /// Why this is not the leader's view.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,6 +167,7 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
         now: Timestamp::now(),
         service: status.service.clone(),
         generation: status.generation.as_ref().map(|it| it.number),
+        past_recovery: status.observations.past_recovery.clone(),
         told_by: Reporter {
             task: status.task.clone(),
             version: status.version.clone(),

@@ -3,7 +3,7 @@
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::Peer;
 use planner::ids::{PeerId, TaskId};
-use planner::records::{NodeDetails, NodeResources};
+use planner::records::{NodeDetails, NodeResources, NodeState};
 use serde::{Deserialize, Serialize};
 
 use super::entry_of;
@@ -98,28 +98,44 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
             .and_then(|seen| seen.view.peers.get(id));
         listed(*id, peer, leader, view.is_some_and(|other| other.draining))
     });
-    let outside = status
-        .controller
-        .cluster
-        .iter()
-        .flat_map(|seen| &seen.view.service.non_member_tasks);
-    let outside = outside.map(|(task, other)| Node {
-        task: Some(task.clone()),
-        peer: None,
-        zone: other.zone.as_ref().map(|zone| zone.0.clone()),
-        state: "outside".to_owned(),
-        state_text: format!("{:?}", other.state).to_lowercase(),
-        ..details(&other.details)
+    let mut nodes: Vec<_> = [ourselves].into_iter().chain(peers).collect();
+    let cluster = status.controller.cluster.iter();
+    let waiting = cluster.flat_map(|seen| &seen.view.service.non_member_tasks);
+    let waiting = waiting.map(|(task, it)| {
+        (
+            task,
+            it.zone.as_ref().map(|zone| &zone.0),
+            it.state,
+            &it.details,
+        )
     });
-    [ourselves]
-        .into_iter()
-        .chain(peers)
-        .chain(outside)
-        .map(|node| Node {
-            replicas: node.peer.and_then(|peer| replica_count(status, peer)),
-            ..node
-        })
-        .collect()
+    // During an outage there is no controller.
+    let reports = status.observations.other_node_reports.values();
+    let reports = reports.map(|it| (&it.task, it.zone.as_ref(), it.state, &it.details));
+    for (task, zone, state, of_task) in waiting.chain(reports) {
+        if !nodes
+            .iter()
+            .any(|it| it.task.as_ref() == Some(task) && it.state != "dead")
+        {
+            nodes.push(Node {
+                task: Some(task.clone()),
+                zone: zone.cloned(),
+                state: if state == NodeState::Member {
+                    "alive"
+                } else {
+                    "outside"
+                }
+                .to_owned(),
+                state_text: format!("{state:?}").to_lowercase(),
+                ready: of_task.is_admitted_to_serve,
+                ..details(of_task)
+            });
+        }
+    }
+    for node in &mut nodes {
+        node.replicas = node.peer.and_then(|peer| replica_count(status, peer));
+    }
+    nodes
 }
 
 fn replica_count(status: &Status, peer: PeerId) -> Option<usize> {

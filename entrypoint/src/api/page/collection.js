@@ -65,7 +65,10 @@ function collectionGraphs({ backups, points }, now) {
  */
 function collectionHistory(collection, selection, now) {
   const { backups, exists, points } = collection;
-  const facts = soft(exists === false ? 'It is not in the cluster.' : `It has ${pointsText(points)} now.`);
+  const facts =
+    exists === false
+      ? div('row', soft('It is not in the cluster.'), lastStateButton(collection.name, 'Restore its last state'))
+      : soft(`It has ${pointsText(points)} now.`);
   if (!backups.length) return [facts, soft('No backup has it yet.')];
   const good = backups.find((one) => one.drops_to !== null);
   /** @param {CollectionBackup} one */

@@ -27,6 +27,7 @@ function render() {
   setText('name', overview.service);
   setText('life', overview.generation === null ? 'no generation yet' : `generation ${overview.generation}`);
   drawVerdict(headline);
+  setText('past', overview.past_recovery ?? '');
   for (const section of [
     drawTiles,
     drawAlarms,

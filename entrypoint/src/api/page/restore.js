@@ -54,11 +54,14 @@ function acceptRestores(restores) {
  * @param {Partial<Restores>} progress
  * @returns {Operation}
  */
-function restoreOperation({ token, by, set, pieces, state: phase }, { activity = '', bytes: count }) {
+function restoreOperation(
+  { token, by, set, pieces, lost_shards: lost, state: phase },
+  { activity = '', bytes: count },
+) {
   const names = Object.entries(pieces).map(([name, { from, then }]) =>
     then === 'nothing' && name !== from ? `${from} as ${name}` : from,
   );
-  const what = `${names.join(', ')} from backup ${set}, requested by ${by}.`;
+  const what = `${lost ? 'the lost shards of ' : ''}${names.join(', ')} from backup ${set}, requested by ${by}.`;
   /** @type {Pick<Operation, 'id' | 'kind'>} */
   const base = { id: `restore ${token}`, kind: 'restore' };
   if (phase === 'finished') return { ...base, tone: 'ok', title: 'Restore finished', lines: [`Restored ${what}`] };
@@ -193,11 +196,12 @@ async function planRestore(target, knownSize) {
   });
   if (!job) throw new Error('A disaster recovery is in progress. Wait until it has finished.');
   const [[name, piece]] = Object.entries(job.pieces);
+  const times = (reaches?.[name] ?? []).map(([, time]) => time).sort();
+  const asOf = times.length ? utcText(times[0]) : backupTime(job.set);
+  if (job.lost_shards) return lostShardsPlan(name, job.lost_shards, asOf);
   const replaced = typeof piece.then === 'object' ? (piece.present ?? piece.from) : undefined;
   // If the name is an alias by now, the cluster may choose another collection of the backup.
   const size = piece.from === target.collection ? knownSize : '';
-  const times = (reaches?.[name] ?? []).map(([, time]) => time).sort();
-  const asOf = times.length ? utcText(times[0]) : backupTime(job.set);
   /** @type {Child[]} */
   const does = [[code(piece.from), `${size} is restored as of ${asOf} into the new collection `, code(name), '.']];
   if (times[0] !== times.at(-1)) does.push(`Some of its shards reach up to ${utcText(times.at(-1) ?? '')}.`);
@@ -217,7 +221,7 @@ async function planRestore(target, knownSize) {
     loses,
     verb: replaced ? 'Replace' : 'Restore',
     typed: replaced,
-    subject: [job.set, job.pieces],
+    subject: [job.until ?? job.set, job.pieces],
     async run(owner) {
       // Without `replace`, the cluster refuses if a client has created the collection since the dry run.
       const consent = replaced ? { replace: true, expected_lost: [replaced] } : { keep_name: undefined };
@@ -226,6 +230,38 @@ async function planRestore(target, knownSize) {
       if (started.job) followRestore(started.job);
     },
   };
+}
+
+/**
+ * @param {string} collection
+ * @param {LostShards} lost
+ * @param {string} asOf
+ * @returns {Plan}
+ */
+function lostShardsPlan(collection, lost, asOf) {
+  return {
+    does: [
+      [`Shard ${lost.shards.join(', ')} of `, code(collection), ` is restored as of ${asOf}.`],
+      'The other shards keep their writes, and keep serving.',
+    ],
+    loses: ['Any later writes to the restored shards stay lost.'],
+    verb: 'Restore',
+    subject: lost,
+    async run(owner) {
+      /** @type {RestoreAnswer} */
+      const started = await requestJson('POST', 'restores', { collection, owner });
+      if (started.job) followRestore(started.job);
+    },
+  };
+}
+
+/**
+ * Restores a deleted collection, or the lost shards of a live one, with the least loss.
+ * @param {string} collection
+ * @param {string} label
+ */
+function lastStateButton(collection, label) {
+  return actionButton(label, () => ({ title: `Restore ${collection}`, plan: () => planRestore({ collection }, '') }));
 }
 
 /** @returns {Action} */
@@ -252,7 +288,7 @@ function cancelRestoreAction() {
             ? 'It is in its last step, and stops only if that is stuck. One that it replaces may already be deleted.'
             : live,
         ],
-        loses: naming ? [] : created,
+        loses: naming || job.lost_shards ? [] : created,
         verb: 'Cancel restore',
         subject: [job.token, naming],
         async run(owner) {

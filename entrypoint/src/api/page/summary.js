@@ -74,7 +74,11 @@ function drawTiles(overview) {
 }
 
 /** @param {Overview} overview */
-function drawAlarms({ alarms }) {
+function drawAlarms(overview) {
+  const { alarms } = overview;
+  const lost = (collectionsOf(overview) ?? [])
+    .filter(({ shards }) => shards?.some((shard) => shard.lost))
+    .map(({ name }) => name);
   /** @param {Alarm} alarm */
   const card = (alarm) =>
     div(
@@ -82,6 +86,11 @@ function drawAlarms({ alarms }) {
       para(words(alarm.text)),
       soft(alarm.meaning),
       para(el('b', null, 'Action: '), words(alarm.action)),
+      alarm.name === 'shard_lost' &&
+        div(
+          'buttons',
+          lost.map((name) => lastStateButton(name, `Restore the lost shards of ${name}`)),
+        ),
       alarm.name === 'restore_waits' && div('buttons', actionButton('Choose a backup', chooseBackupAction)),
       el(
         'small',
@@ -90,7 +99,7 @@ function drawAlarms({ alarms }) {
         alarm.tasks && ` · raised by ${alarm.tasks.map((task) => nodeName({ task, peer: null })).join(', ')}`,
       ),
     );
-  draw('alarms', [alarms, state.access], () => alarms.length > 0 && [el('h2', null, 'Alarms'), alarms.map(card)]);
+  draw('alarms', [alarms, lost, state.access], () => alarms.length > 0 && [el('h2', null, 'Alarms'), alarms.map(card)]);
 }
 
 /**

@@ -15,6 +15,7 @@ interface Overview {
   now: string;
   service: string;
   generation: number | null;
+  past_recovery?: string;
   unknown?: string;
   verdict?: Verdict;
   links?: { name: string; url: string }[];
@@ -286,6 +287,12 @@ interface RestoreJob {
   closed?: string[];
   keeps_names?: boolean;
   undo?: 'pending' | { made: string };
+  until?: string;
+  lost_shards?: LostShards;
+}
+
+interface LostShards {
+  shards: number[];
 }
 
 interface RestorePiece {

@@ -118,6 +118,8 @@ struct ClusterContext {
 /// The state that the scheduler keeps between iterations.
 struct SchedulerState {
     left_out: Option<String>,
+    /// The last pin of a restore that the catalog has been reloaded for.
+    last_pinned: Option<BackupId>,
     clock: BackupSchedule,
     idle: RaftCommitWatch,
     /// The catalog of backups, reloaded after every change that this scheduler makes to the store.
@@ -194,6 +196,10 @@ impl BackupScheduler {
             bail!("backups and retention are suspended while the cluster is being restored");
         }
         self.add_password();
+        let pinned = self.shared_state.borrow().signals.restore.last_pinned;
+        if std::mem::replace(&mut state.last_pinned, pinned) != pinned {
+            state.catalog.invalidate();
+        }
         // Before any backup is deleted, always check whether an operator has paused the controller.
         let prunes = self.pruner.has_deletion_backlog() || !state.catalog.is_fresh(Instant::now());
         let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
@@ -471,6 +477,7 @@ impl LeaderJob for BackupScheduler {
                     reloaded_for: None,
                     last_plan_failure: None,
                     left_out: None,
+                    last_pinned: None,
                 });
                 let done = self.iterate(now, &mut state).await;
                 self.state = Some(state);

@@ -33,7 +33,8 @@ use crate::events;
 use crate::store::CreateOutcome;
 
 /// How many corrupt objects and bases a fold steps around before it gives up.
-const MAX_PLANS: usize = 64;
+pub(super) const MAX_PLANS: usize = 64;
+pub(super) const TOO_CORRUPT: &str = "too many objects of the write log or backups are corrupt";
 const COLLECTIONS_AT_ONCE: usize = 2;
 
 /// Chooses collections by their names and aliases.
@@ -47,6 +48,8 @@ pub(crate) struct FoldRequest<'a> {
     pub requester: Option<Requester>,
     /// `None` for all collections.
     pub selection: Option<Selection<'a>>,
+    /// The uuid of a collection that was deleted just after the fold's time, and keeps its writes up to then.
+    pub deleted: Option<&'a str>,
 }
 
 /// The store has changed since the catalog was read.
@@ -60,7 +63,7 @@ pub(crate) enum StaleCatalog {
 
 /// The log and the backups, as read for one fold.
 pub(crate) struct FoldBuilder {
-    log: Log,
+    pub(super) log: Log,
     pub history: History,
     pub sources: Sources,
 }
@@ -163,16 +166,24 @@ impl FoldBuilder {
         let Some(manifest) = manifest.filter(|it| !it.collections.is_empty()) else {
             return Ok(None);
         };
+        self.store(&manifest).await?;
+        Ok(Some(manifest))
+    }
+
+    /// Makes the files that have been written a backup.
+    pub(crate) async fn store(&self, manifest: &BackupManifest) -> Result<()> {
         let (store, backup) = (&self.log.store, manifest.backup);
-        let settings = match self.sources.reference() {
+        let mut settings = match self.sources.reference() {
             Some(reference) => store.read_cluster_settings(reference).await?,
             None => ClusterSettings::default(),
         };
+        // A collection may have been created again since the reference.
+        settings.uuids.clear();
         if store.list_backup_ids().await?.contains(&backup) {
             bail!(StaleCatalog::IdTaken(backup));
         }
-        store.create_restic_snapshot(&manifest, &settings).await?;
-        if store.create_record(&manifest).await? != CreateOutcome::OursStored {
+        store.create_restic_snapshot(manifest, &settings).await?;
+        if store.create_record(manifest).await? != CreateOutcome::OursStored {
             bail!("another task has written backup {backup} at the same time");
         }
         let files = manifest.collections.iter().flat_map(|it| &it.files);
@@ -181,7 +192,7 @@ impl FoldBuilder {
             event = events::LOG_FOLDED,
             "Folded the write log into backup {backup}, which has all writes before {reached}"
         );
-        Ok(Some(manifest))
+        Ok(())
     }
 
     /// Writes one shard into the repository, for a test restore. Also returns the entries that may have been logged
@@ -240,26 +251,37 @@ impl FoldBuilder {
         request: &FoldRequest<'_>,
         writes: bool,
     ) -> Result<Option<BackupManifest>> {
+        if let Some(uuid) = request.deleted {
+            self.history.keep_last_writes(uuid);
+        }
         for _ in 0..MAX_PLANS {
             let Some(fold) = self.plan() else {
                 return Ok(None);
             };
             match self.manifest(&fold, request, writes).await {
                 Ok(manifest) => return Ok(Some(manifest)),
-                Err(FoldError::CorruptBlock(location)) => {
-                    // An object that is cut short or gone has a block for every shard.
-                    self.history.discard(&location);
-                    for other in self.history.blocks_in(&location.object) {
-                        if self.log.block(&other).await?.is_none() {
-                            self.history.discard(&other);
-                        }
-                    }
-                }
-                Err(FoldError::CorruptBase(tree)) => self.sources.discard_tree(tree),
-                Err(FoldError::Other(why)) => return Err(why),
+                Err(error) => self.step_around(error).await?,
             }
         }
-        bail!("too many objects of the write log or backups are corrupt")
+        bail!(TOO_CORRUPT)
+    }
+
+    /// Stops using what is corrupt, and returns any other error.
+    pub(super) async fn step_around(&mut self, error: FoldError) -> Result<()> {
+        match error {
+            FoldError::CorruptBlock(location) => {
+                // An object that is cut short or gone has a block for every shard.
+                self.history.discard(&location);
+                for other in self.history.blocks_in(&location.object) {
+                    if self.log.block(&other).await?.is_none() {
+                        self.history.discard(&other);
+                    }
+                }
+            }
+            FoldError::CorruptBase(tree) => self.sources.discard_tree(tree),
+            FoldError::Other(why) => return Err(why),
+        }
+        Ok(())
     }
 
     async fn manifest(
@@ -369,7 +391,7 @@ impl FoldBuilder {
         }
     }
 
-    async fn description(
+    pub(super) async fn description(
         &self,
         listed: &LoggedCollection,
         id: DescriptionId,
@@ -384,7 +406,7 @@ impl FoldBuilder {
         Ok(serde_json::from_slice(&block)?)
     }
 
-    async fn file(
+    pub(super) async fn file(
         &self,
         listed: &LoggedCollection,
         chain: &Chain<'_>,
@@ -425,7 +447,10 @@ impl FoldBuilder {
     }
 }
 
-fn empty_entry(name: &CollectionName, index: CollectionDirectoryIndex) -> ManifestCollection {
+pub(super) fn empty_entry(
+    name: &CollectionName,
+    index: CollectionDirectoryIndex,
+) -> ManifestCollection {
     ManifestCollection {
         directory_index: index,
         name: name.clone(),

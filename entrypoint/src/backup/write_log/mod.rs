@@ -11,6 +11,7 @@
 //! | `object` | the names and the layout of the objects |
 //! | `read` | reads the objects' headers and blocks |
 //! | [`fold`] | writes a folded backup |
+//! | `fold_lost` | writes one that has only the lost shards of a collection |
 //! | `fold_shard` | writes one shard of it |
 //! | `vector_filter` | fits its entries to the final vectors |
 //! | `replays` | counts how often disaster recovery has begun to replay it |
@@ -18,6 +19,7 @@
 
 mod entry;
 pub(crate) mod fold;
+mod fold_lost;
 mod fold_shard;
 mod object;
 mod read;
@@ -34,6 +36,8 @@ pub(crate) mod watch;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use planner::records::write_log::Millis;
+
+pub(super) use self::storage::collection_uuid;
 
 fn now_millis() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -12,12 +12,12 @@ use planner::backup::write_log::upkeep::quarter;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::records::write_log::{
-    Event, FORMAT, IDLE, LoggedShard, Millis, ObjectHeader, Origin, Poll, Ticks, second,
+    Event, FORMAT, IDLE, LoggedShard, Millis, ObjectHeader, Origin, Poll, Ticks, UNSHIPPED, second,
 };
 use qdrant_api::{Client, Cluster};
 use repository::Repository;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::now_millis;
 use super::object::{self, UnsealedObject};
@@ -41,7 +41,20 @@ enum Command {
 
 /// The way to the thread. Until [`Shipper::start`], and so without the write log, its calls do nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Shipper(Arc<OnceLock<(mpsc::Sender<Command>, LocalQdrant)>>);
+pub(crate) struct Shipper(Arc<OnceLock<Started>>);
+
+struct Started {
+    commands: mpsc::Sender<Command>,
+    local: LocalQdrant,
+    caught_up: watch::Receiver<CaughtUp>,
+}
+
+/// When the store last had all that this task has logged, and the last poll that it had then.
+#[derive(Clone, Copy, Default)]
+struct CaughtUp {
+    at: Millis,
+    last_poll: Millis,
+}
 
 /// This task and its Qdrant.
 #[derive(Clone)]
@@ -69,14 +82,19 @@ impl Shipper {
         let (runtime, own) = (Handle::current(), local.clone());
         let clocks = move |name: &CollectionName, shard| runtime.block_on(own.clocks(name, shard));
         let worker = Worker::new(local.clone(), store, Box::new(clocks));
+        let caught_up = worker.caught_up.subscribe();
         let thread = std::thread::Builder::new().name("write-log".to_owned());
         thread.spawn(move || worker.run(&received))?;
-        self.0.get_or_init(|| (commands, local));
+        self.0.get_or_init(|| Started {
+            commands,
+            local,
+            caught_up,
+        });
         Ok(())
     }
 
     fn send(&self, command: Command) {
-        if let Some((commands, _)) = self.0.get() {
+        if let Some(Started { commands, .. }) = self.0.get() {
             let _the_thread_has_finished = commands.send(command);
         }
     }
@@ -93,7 +111,7 @@ impl Shipper {
         shard: LoggedShard,
         origin: Origin,
     ) {
-        let Some((_, local)) = self.0.get() else {
+        let Some(Started { local, .. }) = self.0.get() else {
             return;
         };
         let position = async {
@@ -109,6 +127,16 @@ impl Shipper {
                 "The write log of {name} needs a new backup: {why:#}"
             ),
         }
+    }
+
+    /// The time that the log must reach to lack at most this task's last seconds. An idle task records few polls.
+    pub(crate) fn due(&self) -> Option<Millis> {
+        let (CaughtUp { at, last_poll }, now) = (*self.0.get()?.caught_up.borrow(), now_millis());
+        Some(if now <= at + UNSHIPPED {
+            last_poll
+        } else {
+            now
+        })
     }
 
     /// Ships the rest after Qdrant has stopped for good.
@@ -149,6 +177,7 @@ pub(crate) struct Worker {
     empty_at: Option<RaftProgress>,
     /// An object that the store has not confirmed. No poll is made meanwhile.
     unwritten: Option<(Key, Vec<u8>)>,
+    caught_up: watch::Sender<CaughtUp>,
     waits: WaitReasonLog,
 }
 
@@ -163,6 +192,7 @@ impl Worker {
             sequence: None,
             empty_at: None,
             unwritten: None,
+            caught_up: watch::Sender::default(),
             waits: WaitReasonLog::default(),
         }
     }
@@ -197,6 +227,19 @@ impl Worker {
         let mut problem = None;
         let stepped = self.step(&now_millis, is_last, &mut problem);
         let has_more = matches!(stepped, Ok(true));
+        if stepped.is_ok()
+            && problem.is_none()
+            && let Some(sequence) = self
+                .sequence
+                .as_ref()
+                .filter(|it| it.draft.polls.is_empty())
+            && let Some(poll) = &sequence.recorded
+        {
+            self.caught_up.send_replace(CaughtUp {
+                at: sequence.previous,
+                last_poll: poll.began,
+            });
+        }
         if let Some(why) = stepped.err().or(problem).map(|why| format!("{why:#}"))
             && self.waits.should_log(why.clone())
         {

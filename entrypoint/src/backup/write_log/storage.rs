@@ -301,3 +301,13 @@ pub(super) fn read_collections(
     }
     Ok((all, problem))
 }
+
+/// `None` if the collection has no uuid, or has just been deleted.
+pub(crate) fn collection_uuid(storage: &Path, name: &CollectionName) -> Result<Option<String>> {
+    let path = storage
+        .join("collections")
+        .join(&name.0)
+        .join("config.json");
+    let config: Option<serde_json::Value> = read_json(&path)?;
+    Ok(config.and_then(|it| Some(it.get("uuid")?.as_str()?.to_owned())))
+}

@@ -1,6 +1,8 @@
 //! The leader's job that reads the write log as a recovery would. It publishes how far that would get, asks for a backup
 //! if the log has a gap, and deletes the objects that have expired.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -10,8 +12,9 @@ use planner::backup::schedule::Interval;
 use planner::backup::write_log::fold::Sources;
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::upkeep::{QUARTER, may_delete_quarter, window};
+use planner::names::ShardRef;
 use planner::operations::Work;
-use planner::records::write_log::{millis, second};
+use planner::records::write_log::{Millis, millis, second};
 use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
@@ -135,10 +138,30 @@ impl LogWatch {
         // Without a backup, a new cluster would start empty.
         let until = fold.as_ref().filter(|_| reference.is_some());
         let until = until.map(|it| second(it.reached).min(now));
-        self.shared_state
-            .send_modify(|it| it.status.write_log.recoverable_until = until);
+        let reach = Arc::new(self.reach_of_shards());
+        self.shared_state.send_modify(|it| {
+            it.status.write_log.recoverable_until = until;
+            it.signals.write_log_reach = reach;
+        });
         let is_archive = (self.sources.reference()).is_some_and(|it| !it.is_in_restic_repository());
         Ok(is_archive || fold.is_some_and(|it| it.needs_base || reference.is_none()))
+    }
+
+    fn reach_of_shards(&self) -> BTreeMap<ShardRef, Millis> {
+        let listing = self.history.listing().into_iter();
+        let mut all = BTreeMap::new();
+        for listed in listing.flat_map(|(it, _)| it.collections.values()) {
+            for (shard, chain) in self.sources.shard_by_shard(&self.history, listed) {
+                all.insert(
+                    ShardRef {
+                        collection: listed.name.clone(),
+                        shard,
+                    },
+                    chain.reached,
+                );
+            }
+        }
+        all
     }
 
     fn ask_for_backup(&mut self, needs_base: bool, now: Utc) {
@@ -229,6 +252,7 @@ impl LeaderJob for LogWatch {
         self.shared_state.send_modify(|shared_state| {
             shared_state.status.write_log.recoverable_until = None;
             shared_state.signals.write_log_needs_backup_since = None;
+            shared_state.signals.write_log_reach = Arc::default();
         });
     }
 }

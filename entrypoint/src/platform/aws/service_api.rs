@@ -1,8 +1,9 @@
-//! A client for the ECS API that reads the service's desired state and stops tasks.
+//! A client for the ECS API that reads the service's desired state, and finds and stops tasks.
 //!
 //! It calls `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the task role's credentials.
 //! <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_DescribeServices.html>
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use qdrant_api::wire::{Broken, Connections, Wire};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::described_task::DescribedTask;
 use crate::config::partition::aws_service_url;
 use crate::config::{AsciiWord, Auto, Config, LogSafeText, Secret};
 use crate::events;
@@ -26,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit for a response. A real service description, including its last 100 events, takes a few tens of
 /// kilobytes.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+/// The limit of one `DescribeTasks` call.
+const MAX_DESCRIBED_TASKS: usize = 100;
 /// Ten years, which no task lives.
 const UNLIMITED_GRACE_SECONDS: u64 = 10 * 365 * 86_400;
 const DESCRIBE_SERVICES: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
@@ -101,6 +105,8 @@ struct TaskRole {
 struct Described {
     #[serde(default)]
     services: Vec<Service>,
+    #[serde(default)]
+    tasks: Vec<DescribedTask>,
 }
 
 #[derive(Deserialize)]
@@ -216,21 +222,40 @@ impl EcsApi {
         self.deployment.get()?.clone()
     }
 
-    async fn describe_own_task(&self) -> Result<String, ApiError> {
-        let request = json!({"cluster": self.cluster, "tasks": [self.task]});
+    async fn describe_tasks(&self, tasks: &[&str]) -> Result<Vec<DescribedTask>, ApiError> {
+        let request = json!({"cluster": self.cluster, "tasks": tasks});
         let (status, text) = self.call(DESCRIBE_TASKS, &request.to_string()).await?;
         if status != 200 {
             return Err(refusal(status, &text));
         }
-        let described: serde_json::Value =
+        let described: Described =
             serde_json::from_str(&text).map_err(|error| unexpected(error.to_string()))?;
-        // For a task that belongs to a service, `startedBy` is the deployment ID.
-        let id = described
-            .pointer("/tasks/0/startedBy")
-            .and_then(|id| id.as_str());
-        id.map(str::to_owned).ok_or_else(|| {
+        Ok(described.tasks)
+    }
+
+    async fn describe_own_task(&self) -> Result<String, ApiError> {
+        let own = self.describe_tasks(&[&self.task]).await?.pop();
+        own.and_then(|task| task.started_by).ok_or_else(|| {
             unexpected("DescribeTasks did not return this task's deployment".to_owned())
         })
+    }
+
+    /// Those of `tasks` that have stopped for good, in this task's own cluster.
+    pub(crate) async fn stopped_among(
+        &self,
+        tasks: &BTreeSet<TaskId>,
+    ) -> Result<BTreeSet<TaskId>, ApiError> {
+        let ids: Vec<_> = tasks.iter().map(|it| it.0.as_str()).collect();
+        let mut stopped = BTreeSet::new();
+        for ids in ids.chunks(MAX_DESCRIBED_TASKS) {
+            let described = self.describe_tasks(ids).await?;
+            stopped.extend(
+                described
+                    .iter()
+                    .filter_map(|it| it.id_if_stopped_beside(&self.task)),
+            );
+        }
+        Ok(stopped)
     }
 
     /// Stops a task in our ECS cluster, which destroys its disk. Succeeds if the task has already stopped.

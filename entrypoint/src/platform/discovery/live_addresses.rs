@@ -89,6 +89,7 @@ mod tests {
             generation: None,
             has_quarantined_data: false,
             peer_id: None,
+            voters: Default::default(),
             zone: None,
             revision: None,
         };

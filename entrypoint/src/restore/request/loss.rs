@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use planner::names::{CollectionName, ShardId};
-use planner::records::backup::BackupManifest;
+use planner::records::backup::ManifestCollection;
 use planner::restore::decision::OperatorRestoreDecision;
 use planner::time::Utc;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub(crate) struct RestoreResponse {
     /// The points in the backup, by the name of the restored collection. Only a dry run has this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub points: BTreeMap<CollectionName, u64>,
-    /// For a restore to a point in time: the second up to which each shard has all writes.
+    /// For a restore from the write log: the second up to which each shard has all writes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reaches: BTreeMap<CollectionName, Vec<(ShardId, Utc)>>,
 }
@@ -82,7 +82,7 @@ impl RestoreRequests {
     pub(super) async fn response(
         &self,
         accepted: AcceptedRequest,
-        manifest: Option<&BackupManifest>,
+        collections: &[ManifestCollection],
         request: &RestoreRequest,
     ) -> Result<RestoreResponse, RequestError> {
         let mut response = RestoreResponse::from(accepted);
@@ -93,12 +93,13 @@ impl RestoreRequests {
             return Ok(response);
         };
         for (name, piece) in &job.collections {
-            let entry =
-                manifest.and_then(|it| it.collection_by_name_or_alias(&piece.name_in_backup.0));
+            let entry = collections
+                .iter()
+                .find(|it| it.name == piece.name_in_backup);
             if let Some(points) = entry.and_then(|it| it.points()).filter(|_| request.dry_run) {
                 response.points.insert(name.clone(), points);
             }
-            if let Some(entry) = entry.filter(|_| request.until.is_some()) {
+            if let Some(entry) = entry.filter(|_| request.until.is_some() || job.folds()) {
                 let times = entry.files.iter().map(|file| (file.shard, file.started));
                 response.reaches.insert(name.clone(), times.collect());
             }

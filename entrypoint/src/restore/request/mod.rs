@@ -5,6 +5,7 @@
 
 mod bodies;
 mod error;
+mod least_loss;
 mod loss;
 mod operator_decision;
 mod source_backup;
@@ -15,14 +16,14 @@ use std::collections::BTreeSet;
 
 use planner::backup::folder::RecordRead;
 use planner::backup::schedule::Interval;
-use planner::ids::{StoreId, TaskId, Token};
+use planner::ids::{PeerId, StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::operations::Work;
 use planner::records::Usage;
-use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::{FORMAT, Operation, RESTORE_JOB_METADATA_KEY, RestoreJob, RestoreJobState};
+use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::records::{Operation, RESTORE_JOB_METADATA_KEY, RestoreJob, SourceStore};
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
 use planner::restore::protection::{RestoreSupport, with_protections};
@@ -32,6 +33,7 @@ use planner::restore::request::{
     resolve_collection,
 };
 use planner::restore::rollback::{CancelRefusal, with_job_cancelled};
+use planner::time::Utc;
 use qdrant_api::{Client, Cluster};
 use tokio_util::sync::CancellationToken;
 
@@ -70,9 +72,42 @@ pub struct LocalView {
     pub support: RestoreSupport,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
+    /// The peers whose Qdrant does not respond.
+    pub unreachable_peers: BTreeSet<PeerId>,
+    /// Every member can restore lost shards.
+    pub restores_shards: bool,
     /// Cancelled once the client, or its load balancer, no longer waits for the answer.
     pub client_gone: CancellationToken,
     pub turn: Turn,
+}
+
+/// The backup that a manual restore reads.
+struct Source {
+    manifest: BackupManifest,
+    store: Option<SourceStore>,
+    /// Set if it is a fold up to this time, which has yet to be written.
+    until: Option<Utc>,
+    /// The uuid of the deleted collection whose last state that fold has.
+    deleted: Option<String>,
+}
+
+impl From<BackupManifest> for Source {
+    fn from(manifest: BackupManifest) -> Self {
+        Self {
+            manifest,
+            store: None,
+            until: None,
+            deleted: None,
+        }
+    }
+}
+
+struct PlannedRestore {
+    job: RestoreJob,
+    /// What the job's backup has, or will have.
+    collections: Vec<ManifestCollection>,
+    /// As in [`Source`].
+    deleted: Option<String>,
 }
 
 /// Handles restore requests for the control port.
@@ -83,6 +118,7 @@ pub struct RestoreRequests {
     sources: RestoreSources,
     mode: RepairMode,
     url_recovery: bool,
+    has_write_log: bool,
     backup_interval: Option<Interval>,
 }
 
@@ -95,6 +131,7 @@ impl RestoreRequests {
             sources,
             mode: config.repair_mode,
             url_recovery: config.qdrant.url_recovery,
+            has_write_log: config.write_log_keep().is_some(),
             backup_interval: config.backup_interval(),
         }
     }
@@ -110,17 +147,17 @@ impl RestoreRequests {
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<RestoreResponse, RequestError> {
-        let (accepted, manifest) = self.accept(&request, here, expected_lost).await?;
-        self.response(accepted, manifest.as_ref(), &request).await
+        let (accepted, collections) = self.accept(&request, here, expected_lost).await?;
+        self.response(accepted, &collections, &request).await
     }
 
-    /// Also returns the manifest of a manual restore's backup.
+    /// Also returns the collections in a manual restore's backup.
     async fn accept(
         &self,
         request: &RestoreRequest,
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
-    ) -> Result<(AcceptedRequest, Option<BackupManifest>), RequestError> {
+    ) -> Result<(AcceptedRequest, Vec<ManifestCollection>), RequestError> {
         let requested_by = validate(request)?;
         self.admit(request, Work::Restore).await?;
         let requested_at = now_utc().ok_or_else(|| {
@@ -138,14 +175,14 @@ impl RestoreRequests {
                 .decide(request, record, &here, requested_by, requested_at)
                 .await?;
             let accepted = self.record_decision(request, decision, expected_lost);
-            return Ok((accepted.await?, None));
+            return Ok((accepted.await?, Vec::new()));
         }
         if request.accept_loss {
             let decision = self
                 .accept_earlier_loss(&here, requested_by, requested_at)
                 .await?;
             let accepted = self.record_decision(request, decision, expected_lost);
-            return Ok((accepted.await?, None));
+            return Ok((accepted.await?, Vec::new()));
         }
         if !self.url_recovery {
             return conflict(
@@ -153,38 +190,11 @@ impl RestoreRequests {
             );
         }
         self.admit(request, Work::BeginRestore).await?;
-        let existing = self.existing(here.support).await?;
-        let (manifest, source_store, until) = match (&request.source_store_url, request.until) {
-            (Some(url), _) => {
-                let (manifest, source) = self.manifest_in_other_store(url, request, &here).await?;
-                (manifest, source, None)
-            }
-            (None, Some(until)) => {
-                let (manifest, is_fold) = self
-                    .manifest_until(until, request, &here, &existing)
-                    .await?;
-                (manifest, None, is_fold.then_some(until))
-            }
-            (None, None) => (self.manifest(request, &here, &existing).await?, None, None),
-        };
-        let job = RestoreJob {
-            format: FORMAT,
-            token: Token(uuid::Uuid::new_v4().simple().to_string()),
-            requested_by,
-            requested_at,
-            backup: manifest.backup,
-            source_store,
-            collections: plan_job_collections(request, &manifest, &existing)?,
-            times_found_corrupt: 0,
-            state: RestoreJobState::Running,
-            closed: BTreeSet::new(),
-            keeps_names: false,
-            undo_backup: None,
-            until,
-        };
-        let job = with_protections(job, request, here.support, self.backup_interval.is_some())?;
+        let planned = self
+            .plan(request, &here, (requested_by, requested_at))
+            .await?;
+        let job = &planned.job;
         loss::ensure_losses_expected(job.replaced_collections(), expected_lost)?;
-        check_capacity(&job, &manifest, &here.disks)?;
         if !request.dry_run {
             // Reading the store takes time, so check again.
             let mut turn = here.turn.take().await;
@@ -194,14 +204,65 @@ impl RestoreRequests {
                 job_end::record(&self.qdrant, &former).await?;
             }
             if job.until.is_some() {
-                announced_reach::record(&self.qdrant, &job, &manifest).await?;
+                announced_reach::record(&self.qdrant, job, &planned.collections, planned.deleted)
+                    .await?;
             }
             if here.client_gone.is_cancelled() {
                 return conflict("the client has disconnected, so the restore was not started");
             }
-            self.write(&mut turn, &job).await?;
+            self.write(&mut turn, job).await?;
         }
-        Ok((AcceptedRequest::ManualRestore(job), Some(manifest)))
+        Ok((
+            AcceptedRequest::ManualRestore(planned.job),
+            planned.collections,
+        ))
+    }
+
+    /// Chooses what a manual restore reads, and what it creates.
+    async fn plan(
+        &self,
+        request: &RestoreRequest,
+        here: &LocalView,
+        owner: (String, Utc),
+    ) -> Result<PlannedRestore, RequestError> {
+        let existing = self.existing(here.support).await?;
+        let token = Token(uuid::Uuid::new_v4().simple().to_string());
+        if let Some(planned) = self
+            .plan_lost_shards(request, here, &existing, (&token, &owner))
+            .await?
+        {
+            return Ok(planned);
+        }
+        let source = match (&request.source_store_url, request.until) {
+            (Some(url), _) => {
+                let (manifest, store) = self.manifest_in_other_store(url, request, here).await?;
+                Source {
+                    store,
+                    ..Source::from(manifest)
+                }
+            }
+            (None, Some(until)) => {
+                self.source_until((until, None), request, here, &existing)
+                    .await?
+            }
+            (None, None) => match self.last_state(request, here, &existing).await? {
+                Some(source) => source,
+                None => self.manifest(request, here, &existing).await?.into(),
+            },
+        };
+        let collections = plan_job_collections(request, &source.manifest, &existing)?;
+        let job = RestoreJob {
+            source_store: source.store,
+            until: source.until,
+            ..RestoreJob::new(token, owner, source.manifest.backup, collections)
+        };
+        let job = with_protections(job, request, here.support, self.backup_interval.is_some())?;
+        check_capacity(&job, &source.manifest, &here.disks)?;
+        Ok(PlannedRestore {
+            job,
+            collections: source.manifest.collections,
+            deleted: source.deleted,
+        })
     }
 
     async fn write(&self, turn: &mut LastWrite, job: &RestoreJob) -> Result<(), RequestError> {

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use planner::backup::catalog::BackupContents;
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::CollectionName;
-use planner::records::backup::BackupManifest;
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::fold::point_in_time_id;
 use planner::restore::protection::RestoreSupport;
@@ -14,7 +13,8 @@ use planner::restore::request::{ExistingCollections, check_qdrant_version, resol
 use planner::time::Utc;
 
 use super::{
-    LocalView, RequestError, RestoreRequest, RestoreRequests, STORE_ID_UNKNOWN, bad, conflict,
+    LocalView, RequestError, RestoreRequest, RestoreRequests, STORE_ID_UNKNOWN, Source, bad,
+    conflict,
 };
 use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
 
@@ -56,14 +56,14 @@ pub(crate) fn parse_time(text: &str, now: Timestamp) -> Result<Utc, String> {
 }
 
 impl RestoreRequests {
-    /// The manifest of the backup with the state at `until`, and whether that is a fold which has yet to be written.
-    pub(super) async fn manifest_until(
+    /// The backup with the state at `until`. See [`FoldRequest::deleted`].
+    pub(super) async fn source_until(
         &self,
-        until: Utc,
+        (until, deleted): (Utc, Option<String>),
         request: &RestoreRequest,
         here: &LocalView,
         existing: &ExistingCollections,
-    ) -> Result<(BackupManifest, bool), RequestError> {
+    ) -> Result<Source, RequestError> {
         if here.support == RestoreSupport::Basic {
             return conflict(
                 "--until needs this version on every task: retry after the rolling update",
@@ -92,6 +92,7 @@ impl RestoreRequests {
             id: &|_| id,
             requester: None,
             selection: Some(&is_wanted),
+            deleted: deleted.as_deref(),
         };
         let mut fold = FoldBuilder::preview(&self.backup_store, backups, until, &order).await;
         let mut reference = newest_full_backup_by(backups, until);
@@ -140,7 +141,11 @@ impl RestoreRequests {
             let contents = BackupContents::from_manifest(&manifest, &[], running);
             check_qdrant_version(manifest.backup, &contents, request)?;
         }
-        Ok((manifest, is_fold))
+        Ok(Source {
+            until: is_fold.then_some(until),
+            deleted,
+            ..Source::from(manifest)
+        })
     }
 }
 

@@ -68,6 +68,7 @@ pub(crate) fn leader() -> LeaderContext {
             details: Default::default(),
         },
         other_peers: BTreeMap::new(),
+        silent_peers: Default::default(),
         waiting_tasks: BTreeMap::new(),
         desired_revision: None,
         primary_deployment_id: None,
@@ -174,6 +175,8 @@ impl Recovery {
             ..RestoreRequest::default()
         };
         let here = LocalView {
+            unreachable_peers: Default::default(),
+            restores_shards: true,
             client_gone: Default::default(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),

@@ -89,6 +89,8 @@ impl Staging {
 
     async fn submit(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
         let here = LocalView {
+            unreachable_peers: Default::default(),
+            restores_shards: true,
             client_gone: self.client_gone.clone(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),

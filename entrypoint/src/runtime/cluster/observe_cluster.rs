@@ -102,6 +102,7 @@ pub(crate) async fn read_cluster_reusing(
             is_desired_count_from_ecs: context.is_desired_state_from_ecs,
             ecs_cannot_start_task: context.is_at_ecs_task_limit,
             is_restoring: context.may_be_restoring,
+            silent_peers: context.silent_peers.clone(),
             reached_initial_size: cluster_identity
                 .is_some_and(|cluster_identity| cluster_identity.reached_initial_size),
             quorum_recovery_survivors: cluster_identity
@@ -322,6 +323,13 @@ async fn collections(
     all
 }
 
+pub(crate) fn replica_state(state: &qdrant_api::ReplicaState) -> ReplicaState {
+    match state {
+        qdrant_api::ReplicaState::Active => ReplicaState::Active,
+        other => ReplicaState::Other(format!("{other:?}")),
+    }
+}
+
 fn missing_params() -> String {
     "Qdrant did not return the collection's parameters".to_owned()
 }
@@ -342,10 +350,7 @@ fn collection(
             qdrant_api::ReplicaState::Active | qdrant_api::ReplicaState::Unknown(_)
         );
         let copy = Replica {
-            state: match replica.state {
-                qdrant_api::ReplicaState::Active => ReplicaState::Active,
-                other => ReplicaState::Other(format!("{other:?}")),
-            },
+            state: replica_state(replica.state),
             disk_bytes: None,
             estimated_memory_bytes: None,
             inactive_for: timers.inactive_for((name.clone(), shard, peer), untimed),

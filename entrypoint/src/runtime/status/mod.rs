@@ -227,6 +227,8 @@ pub struct Observations {
     pub other_node_reports: Arc<BTreeMap<IpAddr, NodeReport>>,
     /// The highest formed generation in the store, if it is known.
     pub highest_formed_generation: Option<GenerationId>,
+    /// What that generation may lack, if it began with a quorum recovery.
+    pub past_recovery: Option<String>,
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<ActiveAlarm>,
     pub load: LoadHistory,

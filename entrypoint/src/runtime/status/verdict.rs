@@ -35,7 +35,12 @@ impl Status {
         });
         let restore = &self.restore;
         let progress = restore.restored_and_total_collections.unwrap_or_default();
+        let reports = self.observations.other_node_reports.values();
+        let mut all = [&self.details]
+            .into_iter()
+            .chain(reports.map(|it| &it.details));
         verdict::decide(&Situation {
+            outage: all.find_map(|it| it.outage.as_deref()),
             alarms: &self.cluster_alarms(),
             is_any_task_ready,
             restore: (!restore.activity.is_empty()).then_some(progress),

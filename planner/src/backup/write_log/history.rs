@@ -300,7 +300,7 @@ impl History {
         }
     }
 
-    fn listings(&self) -> impl Iterator<Item = &Listing> {
+    pub(super) fn listings(&self) -> impl Iterator<Item = &Listing> {
         self.sessions.values().filter_map(|it| it.listing.as_ref())
     }
 

@@ -20,6 +20,13 @@ pub struct LoggedCollection {
     pub description: DescriptionId,
 }
 
+impl LoggedCollection {
+    /// Whether `name` is its name or an alias of it.
+    pub fn is_named(&self, name: &CollectionName) -> bool {
+        self.name == *name || self.aliases.contains(&name.0)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Listing {
     pub generation: GenerationId,
@@ -136,6 +143,17 @@ impl Listing {
         };
         let change = self.split_at(time).0.iter().rfind(lacks_it)?;
         Some(change.began)
+    }
+
+    /// When the poll ended that last changed or removed a collection with this name or alias, and what that was before.
+    pub(super) fn last_change_of(
+        &self,
+        name: &CollectionName,
+    ) -> Option<(Millis, &LoggedCollection)> {
+        self.changes.iter().rev().find_map(|change| {
+            let mut former = change.collections.values().flatten();
+            Some((change.ended, former.find(|it| it.is_named(name))?))
+        })
     }
 
     pub(super) fn has_changed_after(&self, time: Millis) -> bool {

@@ -12,6 +12,7 @@
 pub mod chain;
 pub mod fold;
 pub mod history;
+mod last_state;
 pub mod listing;
 mod moment;
 pub mod upkeep;

@@ -62,6 +62,15 @@ impl Sources {
         }
     }
 
+    /// Each shard of a collection as far as its own log goes. That of a lost shard ends before the others'.
+    pub fn shard_by_shard<'a>(
+        &'a self,
+        history: &'a History,
+        listed: &LoggedCollection,
+    ) -> BTreeMap<ShardId, Chain<'a>> {
+        self.chains(history, listed, history.until, &mut false)
+    }
+
     /// The furthest chain of each shard that has one.
     fn chains<'a>(
         &'a self,
@@ -156,6 +165,16 @@ impl Sources {
 }
 
 impl Chain<'_> {
+    /// Its backup alone, if it has one.
+    pub fn without_log(self) -> Option<Self> {
+        let base = self.base.file()?;
+        Some(Self {
+            sections: Vec::new(),
+            reached: millis(base.started),
+            ..self
+        })
+    }
+
     /// Whether it has a later write of any clock that `other` replays.
     fn goes_beyond(&self, other: &Self) -> bool {
         let mut reached = Ticks::default();

@@ -5,8 +5,9 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use crate::backup::catalog::CatalogedBackup;
+use crate::backup::catalog::{BackupContents, CatalogedBackup};
 use crate::backup::schedule::Interval;
+use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, ManifestSnapshotEntry};
 use crate::time::Utc;
@@ -36,6 +37,25 @@ fn ended_by(
 pub fn newest_full_backup_by(backups: &[CatalogedBackup], until: Utc) -> Option<BackupId> {
     let mut ended = ended_by(backups, until);
     (ended.find(|it| it.contents().is_some_and(|it| it.covers_all_collections))).map(|it| it.id)
+}
+
+/// The backups that were taken of the running cluster and have all of a collection, newest first.
+pub fn backups_with<'a>(
+    backups: &'a [CatalogedBackup],
+    name: &'a CollectionName,
+) -> impl Iterator<Item = BackupId> {
+    let has_it = |contents: &BackupContents| {
+        !contents.is_made_by_a_restore()
+            && contents
+                .collections
+                .get(name)
+                .is_some_and(|it| it.is_restorable())
+    };
+    backups
+        .iter()
+        .rev()
+        .filter(move |it| it.contents().is_some_and(has_it))
+        .map(|it| it.id)
 }
 
 /// The first quarter that a fold reads, and the backups that may be its bases.

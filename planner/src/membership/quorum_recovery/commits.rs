@@ -22,32 +22,37 @@ pub(crate) fn count_time_without_commit(
     observation: &Observation,
     label: &DataLabel,
 ) {
-    let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
-        // Qdrant is not responding. With at most half of the voters reachable, it could not commit anyway.
-        let few = answering(settings, observation, label) * 2 <= observation.disk.voters.len();
-        if (observation.disk.has_collections || observation.disk.cannot_vote(settings.address))
-            && few
-        {
-            memory.without_commit_for = advance_capped(
-                memory.without_commit_for,
-                memory.timer_step,
-                settings.generation_loss_timeout,
-            );
+    let is_minority = is_minority(settings, observation, label);
+    let fails = match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) => {
+            let is_doubtful = doubtful(settings, observation, label, qdrant);
+            if qdrant.can_commit.unwrap_or(!is_doubtful) {
+                memory.without_commit_for = Duration::ZERO;
+                return;
+            }
+            // A probe write takes ten seconds to fail.
+            qdrant.can_commit == Some(false) || !qdrant.has_leader || is_minority
         }
-        return;
+        // Qdrant is not responding, and could not commit anyway.
+        _ => {
+            is_minority
+                && (observation.disk.has_collections
+                    || observation.disk.cannot_vote(settings.address))
+        }
     };
-    let fails = qdrant.can_commit == Some(false) || !qdrant.has_leader;
-    if qdrant.can_commit == Some(true) {
-        memory.without_commit_for = Duration::ZERO;
-    } else if fails {
-        memory.without_commit_for = advance_capped(
-            memory.without_commit_for,
-            memory.timer_step,
-            settings.generation_loss_timeout,
-        );
-    } else if !doubtful(settings, observation, label, qdrant) {
-        memory.without_commit_for = Duration::ZERO;
+    let limit = settings.generation_loss_timeout;
+    if fails {
+        memory.without_commit_for =
+            match is_minority && memory.quorum_loss_timer.has_reached_loss_timeout(settings) {
+                true => limit,
+                false => advance_capped(memory.without_commit_for, memory.timer_step, limit),
+            };
     }
+}
+
+/// Whether at most half of the voters are reachable.
+fn is_minority(settings: &Settings, observation: &Observation, label: &DataLabel) -> bool {
+    answering(settings, observation, label) * 2 <= observation.disk.voters.len()
 }
 
 /// Whether a probe write is needed: a peer is unreachable, there is no leader, or this node is not a voter.
@@ -86,7 +91,8 @@ pub(crate) fn is_empty_and_cannot_commit(
 }
 
 /// Requests a probe write if the quorum is in doubt. After the loss timeout, a node without collections reports `Stuck`
-/// and no longer blocks a new cluster, and a node with data raises the quorum loss alarm.
+/// and no longer blocks a new cluster, and a node with data raises the quorum loss alarm. Among a minority, it does so
+/// after the dead timeout.
 pub(crate) fn report_suspected_quorum_loss(
     settings: &Settings,
     memory: &MembershipState,
@@ -119,15 +125,19 @@ pub(crate) fn report_suspected_quorum_loss(
         .known()
         .is_some_and(|s| s.open_claim().is_some());
     decision.make_probe_write = doubtful(settings, observation, label, qdrant) || claimed;
-    if observation.disk.has_collections
-        && memory.without_commit_for >= settings.generation_loss_timeout
-    {
+    let is_due = memory.without_commit_for >= settings.generation_loss_timeout;
+    let is_evident = memory.without_commit_for >= settings.dead_timeout
+        && is_minority(settings, observation, label);
+    if observation.disk.has_collections && (is_due || is_evident) {
         decision.alarms.push(Alarm::QuorumLost {
             generation: label.generation.clone(),
             answering: answering(settings, observation, label),
             voters: qdrant.peers.len(),
             next: match may_claim::may_claim(settings, memory, observation, label) {
                 Ok(_) => "starting quorum recovery".to_owned(),
+                Err(_) if !is_due && settings.auto_quorum_recovery => {
+                    "quorum recovery waits until the others count as lost".to_owned()
+                }
                 Err(why) => format!("automatic quorum recovery is blocked: {why}"),
             },
         });

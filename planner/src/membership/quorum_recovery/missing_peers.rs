@@ -6,9 +6,9 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::evidence;
 use crate::membership::quorum_recovery::survivors::{SurvivorView, generation_to_rejoin};
 use crate::membership::unreachable_timer::{LivenessEvidence, WatchedNodes};
+use crate::membership::{evidence, stopped_members};
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
@@ -69,10 +69,12 @@ pub(crate) fn evidence_about_missing_peers(
         .filter(|(_, member)| !yields_to_survivors(member.state, member.generation.as_ref(), &view))
         .map(|(task, member)| (task.clone(), member.counter))
         .collect();
+    let missing_peers = view.missing_peers(&survivors);
     Ok(LivenessEvidence {
+        have_stopped: stopped_members::have_stopped(observation, &missing_peers),
         watched: WatchedNodes {
             generation: Some(view.generation.clone()),
-            missing_peers: view.missing_peers(&survivors),
+            missing_peers,
         },
         heartbeat_counters,
         own_heartbeat_seen: store.own_heartbeat_seen,

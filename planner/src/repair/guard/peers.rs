@@ -7,6 +7,7 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
+use crate::records::write_log::UNSHIPPED;
 use crate::repair::guard::checks::{
     collection_if_not_busy, has_healthy_replica, known_shard, refusal_for_live_peer,
 };
@@ -58,7 +59,7 @@ pub(super) fn may_remove_stopping_peer(view: &ClusterView, peer: PeerId) -> Resu
     }
 }
 
-/// Shards may be recorded as lost once every peer with an Active replica has been dead for `lost_copy_timeout`.
+/// Shards may be recorded as lost once no peer with an Active replica is waited for.
 pub(super) fn may_record_lost_shards(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -126,7 +127,7 @@ pub(super) fn may_remove_replicas_outside_raft(
 }
 
 /// The remaining time to wait for a peer that is not a Raft member: a short grace period for any peer, and
-/// `lost_copy_timeout` for a survivor of a quorum recovery.
+/// `lost_copy_timeout` for a survivor of a quorum recovery that has not stopped.
 pub(crate) fn remaining_rejoin_wait(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -137,16 +138,39 @@ pub(crate) fn remaining_rejoin_wait(
         .replica_holders_outside_raft
         .get(&peer)
         .copied();
-    let timeout = match view.service.quorum_recovery_survivors.contains(&peer) {
+    let is_survivor = view.service.quorum_recovery_survivors.contains(&peer);
+    let timeout = match is_survivor && !has_stopped(view, peer) {
         true => settings.lost_replica_timeout,
         false => settings.outside_raft_grace_period,
     };
     timeout.saturating_sub(lasted.unwrap_or_default())
 }
 
+fn has_stopped(view: &ClusterView, peer: PeerId) -> bool {
+    view.service
+        .silent_peers
+        .get(&peer)
+        .is_some_and(|it| it.has_stopped)
+}
+
+/// Whether the write log has a shard's writes up to the last seconds of each of its `holders`.
+fn is_logged(
+    view: &ClusterView,
+    shard: &ShardRef,
+    mut holders: impl Iterator<Item = PeerId>,
+) -> bool {
+    let due = |peer| view.service.silent_peers.get(&peer)?.log_due;
+    view.service.log_reach.get(shard).is_some_and(|reach| {
+        holders.all(|peer| due(peer).is_some_and(|due| due <= reach.saturating_add(UNSHIPPED)))
+    })
+}
+
 /// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
 /// disk may still hold the data, so the same timeout applies.
+///
+/// That wait can gain nothing from a task that has stopped, and only seconds if the write log has the shard. The loss
+/// timeout is then enough, which a quorum recovery has already waited for.
 pub(crate) fn ensure_shard_permanently_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -161,29 +185,29 @@ pub(crate) fn ensure_shard_permanently_lost(
         .replicas
         .iter()
         .filter(|(_, replica)| replica.is_active());
-    for holder in active.map(|(holder, _)| *holder).chain([peer]) {
-        match view.liveness(holder) {
-            Some(Liveness::Dead { lasted, .. }) => {
-                let left = settings.lost_replica_timeout.saturating_sub(*lasted);
-                if !left.is_zero() {
-                    return Err(Refusal::TooSoon { left });
-                }
+    let holders = active.map(|(holder, _)| *holder);
+    let is_logged = is_logged(view, shard, holders.clone());
+    let longest = settings.lost_replica_timeout;
+    for holder in holders.chain([peer]) {
+        let left = match view.liveness(holder) {
+            Some(Liveness::Dead { .. }) if has_stopped(view, holder) => Duration::ZERO,
+            Some(Liveness::Dead { lasted, .. }) if is_logged => {
+                let timeout = settings.loss_timeout.saturating_sub(settings.dead_timeout);
+                timeout.min(longest).saturating_sub(*lasted)
+            }
+            Some(Liveness::Dead { lasted, .. }) => longest.saturating_sub(*lasted),
+            None if is_logged || has_stopped(view, holder) => {
+                remaining_rejoin_wait(settings, view, holder)
             }
             None => {
-                let lasted = view
-                    .service
-                    .replica_holders_outside_raft
-                    .get(&holder)
-                    .copied();
-                let left = settings
-                    .lost_replica_timeout
-                    .saturating_sub(lasted.unwrap_or_default());
-                if !left.is_zero() {
-                    return Err(Refusal::TooSoon { left });
-                }
+                let lasted = view.service.replica_holders_outside_raft.get(&holder);
+                longest.saturating_sub(lasted.copied().unwrap_or_default())
             }
             Some(Liveness::Alive) => return Err(Refusal::PeerAlive(holder)),
             Some(_) => return Err(Refusal::ReplicaMayReturn(shard.clone(), holder)),
+        };
+        if !left.is_zero() {
+            return Err(Refusal::TooSoon { left });
         }
     }
     Ok(())

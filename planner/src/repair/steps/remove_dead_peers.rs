@@ -1,7 +1,7 @@
 //! Steps: drop the replicas of dead peers and remove the peers from Raft; clean up the replicas of former members.
 //!
 //! A peer is removed as soon as it is dead: unreachable for `ENTRYPOINT_DEAD_TIMEOUT` and confirmed by a second signal
-//! (`liveness_tracker.rs`). A peer with a shard's last replica stays for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
+//! (`liveness_tracker.rs`). A peer with a shard's last replica stays for up to `ENTRYPOINT_LOST_COPY_TIMEOUT`.
 
 use core::time::Duration;
 

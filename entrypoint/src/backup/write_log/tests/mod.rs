@@ -209,6 +209,7 @@ async fn write(builder: &mut FoldBuilder) -> anyhow::Result<BackupManifest> {
         id: &BackupId::from_time,
         requester: None,
         selection: None,
+        deleted: None,
     };
     Ok(builder.write(&order).await?.unwrap())
 }

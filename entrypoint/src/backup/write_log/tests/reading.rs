@@ -93,6 +93,7 @@ impl LongLog {
             id: &BackupId::from_time,
             requester: None,
             selection: None,
+            deleted: None,
         };
         let fold = FoldBuilder::preview(store, &self.backups, self.until, &request).await?;
         Ok(fold.is_some_and(|it| it.collections.len() == 1 && reaches(&it, self.until)))

@@ -1,0 +1,73 @@
+//! Keeps the load of a lost shard from overwriting a replica that serves, or adding one that lacks its writes.
+
+use std::time::Duration;
+
+use planner::cluster::view::ReplicaState;
+use planner::names::ShardId;
+use planner::records::RestoreJob;
+use planner::restore::lost_shards::may_load;
+use planner::restore::replicas::SnapshotLoadState;
+use qdrant_api::{Client, CollectionCluster};
+
+use crate::qdrant::{metadata, probe_commit};
+use crate::restore::loader::LoadReplicaCommand;
+use crate::restore::outcome::{StepResult, transient};
+use crate::restore::retry::{retry_briefly, retry_for};
+use crate::runtime::cluster::observe_cluster::replica_state;
+
+/// Outlasts a quorum recovery.
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3600);
+
+pub(in crate::restore) fn replica_states(
+    cluster: &CollectionCluster,
+    shard: ShardId,
+) -> Vec<ReplicaState> {
+    let replicas = cluster.replicas().filter(|it| it.shard_id == shard.0);
+    replicas.map(|it| replica_state(it.state)).collect()
+}
+
+/// Runs `load` if that is still safe. The caller must already report it as running.
+pub(in crate::restore) async fn load_if_vacant(
+    qdrant: &Client,
+    job: &RestoreJob,
+    order: &LoadReplicaCommand,
+    load: impl Future<Output = SnapshotLoadState>,
+) -> SnapshotLoadState {
+    let catch_up = || async {
+        probe_commit(qdrant)
+            .await
+            .map_err(|error| transient(&error))
+    };
+    let check = || async {
+        catch_up().await?;
+        let name = &order.collection.0;
+        let recorded = metadata::MANUAL_RESTORE_JOB
+            .read(qdrant)
+            .await
+            .map_err(|error| transient(&error))?;
+        let mut identities = qdrant
+            .collection_identities()
+            .await
+            .map_err(|error| transient(&error))?;
+        let uuid = identities.remove(name).and_then(|it| it.uuid);
+        let cluster = qdrant
+            .collection_cluster(name)
+            .await
+            .map_err(|error| transient(&error))?;
+        StepResult::Ok(may_load(
+            job,
+            recorded.as_ref(),
+            uuid.as_deref(),
+            &replica_states(&cluster, order.shard),
+        ))
+    };
+    if let Err(why) = retry_briefly(check).await.and_then(|verdict| Ok(verdict?)) {
+        return SnapshotLoadState::Failed(why.into_message());
+    }
+    let state = load.await;
+    // Qdrant does not wait for the activation that it proposes. Once a later proposal is applied, that one is settled.
+    match retry_for(ACTIVATION_TIMEOUT, catch_up).await {
+        Ok(()) => state,
+        Err(why) => SnapshotLoadState::Unknown(why.into_message()),
+    }
+}
