@@ -51,6 +51,8 @@ pub(crate) const LOSS: Duration = Duration::from_secs(6);
 pub(crate) const STOP: Duration = Duration::from_secs(10);
 /// The delay from a task's exit to the launch of its replacement (tens of seconds on real ECS).
 pub(crate) const REPLACE: Duration = Duration::from_millis(300);
+/// The delay from a task's exit to its status STOPPED, while its network interface is deleted.
+pub(crate) const DEPROVISION: Duration = Duration::from_secs(1);
 /// The delay from a task's removal from the load balancer to its SIGTERM (15 to 30 s in production).
 pub(crate) const DRAIN: Duration = Duration::from_millis(300);
 /// Interval of load balancer and container health checks (AWS minimum: 5 s).

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use axum::Router;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::deployment::Percent;
+use super::described_tasks::{self, LaunchedTask, MAX_TASKS};
 use super::metadata;
 use crate::lock;
 
@@ -82,8 +84,8 @@ pub(crate) struct Api {
 struct Shared {
     mode: Mutex<Mode>,
     described: Mutex<Option<Description>>,
-    /// The deployment of each task, by its ARN.
-    launched: Mutex<HashMap<String, u32>>,
+    /// By ARN.
+    launched: Mutex<HashMap<String, LaunchedTask>>,
     /// The handler for `StopTask`, or `None` if the task role lacks the `ecs:StopTask` permission.
     stop_task: Mutex<Option<StopTask>>,
 }
@@ -133,7 +135,19 @@ impl Api {
     }
 
     pub(super) fn launched(&self, arn: String, deployment: u32) {
-        lock(&self.shared.launched).insert(arn, deployment);
+        lock(&self.shared.launched).insert(
+            arn,
+            LaunchedTask {
+                deployment,
+                exited: None,
+            },
+        );
+    }
+
+    pub(super) fn exited(&self, arn: &str) {
+        if let Some(task) = lock(&self.shared.launched).get_mut(arn) {
+            task.exited = Some(Instant::now());
+        }
     }
 
     pub(super) fn on_stop_task(&self, stop: StopTask) {
@@ -191,6 +205,13 @@ struct ApiRequest {
     tasks: Vec<String>,
 }
 
+impl ApiRequest {
+    fn is_of_own_cluster(&self) -> bool {
+        let cluster = self.cluster.as_deref().unwrap_or("default");
+        cluster == metadata::CLUSTER || cluster == metadata::cluster_arn()
+    }
+}
+
 async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: String) -> Response {
     let mode = *lock(&shared.mode);
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -216,14 +237,15 @@ async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Strin
             "the task role is not authorized to perform: ecs:DescribeServices",
         ),
         (Mode::Answers, Err(_)) => bad("SerializationException", "the body cannot be read"),
-        (Mode::Answers, Ok(asked)) if target == DESCRIBE_TASKS => {
-            let launched = lock(&shared.launched);
-            let task = |arn| {
-                Some(json!({"taskArn": arn, "startedBy": deployment_id(*launched.get(arn)?)}))
-            };
-            Json(json!({"tasks": asked.tasks.iter().filter_map(task).collect::<Vec<_>>()}))
-                .into_response()
+        (Mode::Answers, Ok(asked)) if asked.tasks.len() > MAX_TASKS => {
+            bad("InvalidParameterException", "too many tasks")
         }
+        (Mode::Answers, Ok(asked)) if target == DESCRIBE_TASKS => Json(described_tasks::answer(
+            &lock(&shared.launched),
+            asked.is_of_own_cluster(),
+            &asked.tasks,
+        ))
+        .into_response(),
         (Mode::Answers, Ok(asked)) if target == STOP_TASK => match lock(&shared.stop_task).as_ref()
         {
             Some(stop) => match asked.task.and_then(|task| stop(&task)) {
@@ -259,11 +281,9 @@ fn signed(header: &str) -> bool {
 
 fn answer(description: &Description, asked: &ApiRequest) -> Value {
     let (mut services, mut failures) = (Vec::new(), Vec::new());
-    let cluster = asked.cluster.as_deref().unwrap_or("default");
-    let here = cluster == metadata::CLUSTER || cluster == metadata::cluster_arn();
     for name in &asked.services {
         let named = name.rsplit('/').next() == Some(&description.service);
-        match here && named {
+        match asked.is_of_own_cluster() && named {
             true => services.push(service(description)),
             false => failures.push(json!({"arn": name, "reason": "MISSING"})),
         }
@@ -271,7 +291,7 @@ fn answer(description: &Description, asked: &ApiRequest) -> Value {
     json!({"services": services, "failures": failures})
 }
 
-fn deployment_id(number: u32) -> String {
+pub(super) fn deployment_id(number: u32) -> String {
     format!("ecs-svc/{number:019}")
 }
 

@@ -154,6 +154,7 @@ impl Shared {
         task.destroy();
         self.failed(task);
         task.set_ended(exit);
+        self.api.exited(&metadata::task_arn(&task.id));
         self.names.deregister(&task.id);
         let zone = self.zone(&task.zone).unwrap_or(0);
         lock(&self.state).free.push((zone, task.address));

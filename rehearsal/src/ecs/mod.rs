@@ -11,6 +11,7 @@ pub(crate) mod cut;
 pub(crate) mod deployment;
 #[cfg(test)]
 mod deployment_tests;
+mod described_tasks;
 pub(crate) mod disks;
 pub(crate) mod health;
 mod launch;

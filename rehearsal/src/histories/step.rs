@@ -46,7 +46,7 @@ pub(crate) enum Step {
         is_full: bool,
         millis: u64,
     },
-    /// Ends all tasks, and waits until the cluster serves again.
+    /// Ends tasks, and waits until the cluster serves again.
     End(Ending),
 }
 
@@ -56,6 +56,8 @@ pub(crate) enum Ending {
     Killed,
     /// The new tasks are killed too, while they recover.
     KilledTwice,
+    /// Only the tasks whose bit is set in the first number are killed, and those of the second during the recovery.
+    SomeKilled(u8, u8),
     /// The store lacks about this many of the log's newest objects, as a replica in another region does.
     KilledWithLag(usize),
     /// This object of the log, counted from the newest, is corrupt.

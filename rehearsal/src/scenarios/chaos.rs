@@ -19,6 +19,7 @@ mod writers;
 
 use planner::alarms::AlarmName;
 
+use self::run::{Losses, run};
 use super::prelude::*;
 use crate::ecs::cut::Cut;
 use crate::efs::Efs;
@@ -26,12 +27,16 @@ use crate::efs::Efs;
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "chaos",
     about: "random faults and silent damage under contended writes, generated requests, snapshots and restores; all replicas checked after each",
-    cases: &[Case {
-        name: "",
-        setup,
-        run: |world| Box::pin(run::run(world)),
-    }],
+    cases: &[
+        case!("", setup, run, Losses::AtMostTwo),
+        case!("losses", with_losses, run, Losses::Any),
+    ],
 };
+
+fn with_losses(losing: &mut Setup) {
+    setup(losing);
+    super::losses::allow_any_loss(losing);
+}
 
 fn setup(setup: &mut Setup) {
     super::rolling::setup(setup, 100, 117);

@@ -2,6 +2,7 @@
 //! they meet optimizations and faults.
 
 mod disturbances;
+mod partial_loss;
 mod player;
 mod recoveries;
 
@@ -44,6 +45,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!(
             "recoveries-three",
             |three| with_recoveries(three, 3),
+            generated,
+            Scope::Recoveries
+        ),
+        case!(
+            "recoveries-four",
+            |four| with_recoveries(four, 4),
             generated,
             Scope::Recoveries
         ),
@@ -96,8 +103,13 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         !["ENTRYPOINT_WRITE_LOG_KEEP", "ENTRYPOINT_STOP_TIMEOUT"].contains(name)
     });
     recovering.env.push(("ENTRYPOINT_RESTORE", "auto".into()));
-    (recovering.generations, recovering.breakable_store) = (usize::MAX, true);
-    super::lose_everything::allow_total_loss(recovering);
+    recovering.env.extend(
+        timing::REPAIR
+            .iter()
+            .map(|(name, value)| (*name, (*value).into())),
+    );
+    recovering.breakable_store = true;
+    super::losses::allow_any_loss(recovering);
     recovering.allowed.alarms.push(AlarmName::NoTaskWanted);
     recovering.allowed.events.extend([
         // The tasks stop during transfers and snapshot streams, and the log covers what the final backup lacks.

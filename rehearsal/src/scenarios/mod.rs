@@ -23,6 +23,7 @@ mod interface;
 mod key_rotated;
 mod kills;
 mod lose_everything;
+mod losses;
 mod low_factor;
 mod node_orders;
 mod partition;
@@ -209,6 +210,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &restore_under_writers::SCENARIO,
     &restore_in_use::SCENARIO,
     &write_log::SCENARIO,
+    &losses::SCENARIO,
     &insert_during_snapshot::SCENARIO,
     &first_write::SCENARIO,
     &early_writes::SCENARIO,

@@ -123,6 +123,10 @@ const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn returns_setup(returns: &mut Setup) {
     setup(returns);
+    allow_return(returns);
+}
+
+pub(super) fn allow_return(returns: &mut Setup) {
     returns.breakable_network = true;
     returns.allowed.overlap = FENCING_TIMEOUT.as_secs_f64();
     returns.allowed.events.extend(super::returns::EVENTS);
@@ -169,6 +173,10 @@ fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.at_least = 6;
     setup.generations = 2;
+    allow_quorum_recovery(setup);
+}
+
+pub(super) fn allow_quorum_recovery(setup: &mut Setup) {
     let more = [
         "requorum.claimed",
         "requorum.rests",

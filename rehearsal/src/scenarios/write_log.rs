@@ -22,8 +22,7 @@ pub(super) use self::endings::stop_and_start;
 use self::endings::{
     emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
 };
-use self::ledger::Ledger;
-pub(super) use self::ledger::WINDOW;
+pub(super) use self::ledger::{Ledger, WINDOW, dump};
 use self::releases::{of_release, released};
 use self::until::{until, until_damaged};
 use super::corrupt_backup::made;
@@ -72,10 +71,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-const NAME: &str = "notes";
+pub(super) const NAME: &str = "notes";
 const PASSWORD: &str = "ENTRYPOINT_BACKUP_PASSWORD";
 
-fn setup(setup: &mut Setup) {
+pub(super) fn setup(setup: &mut Setup) {
     super::lose_everything::setup(setup);
     (setup.size, setup.at_least, setup.generations) = (3, 3, 5);
     setup.longest = Duration::from_secs(600);
@@ -244,7 +243,7 @@ fn many_losses(many: &mut Setup) {
         .push(("ENTRYPOINT_BACKUP_INTERVAL", "1m".to_owned()));
 }
 
-fn expect(what: &'static str, holds: bool, seen: impl Debug) -> Result<(), Failure> {
+pub(super) fn expect(what: &'static str, holds: bool, seen: impl Debug) -> Result<(), Failure> {
     match holds {
         true => Ok(()),
         false => Err(Failure::new(what, format!("{seen:?}"))),
@@ -252,11 +251,11 @@ fn expect(what: &'static str, holds: bool, seen: impl Debug) -> Result<(), Failu
 }
 
 /// Lets the clients write for this long.
-async fn pass(time: Duration) {
+pub(super) async fn pass(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-fn has_logged(world: &World, text: &str) -> bool {
+pub(super) fn has_logged(world: &World, text: &str) -> bool {
     let tasks = world.ecs.tasks();
     let mut logs = tasks
         .iter()
@@ -285,7 +284,7 @@ async fn until_new_base(world: &World) -> Result<(), Failure> {
 }
 
 /// Creates the collection, and backs it up under writes.
-async fn begin(world: &World, copies: usize) -> Result<Ledger, Failure> {
+pub(super) async fn begin(world: &World, copies: usize) -> Result<Ledger, Failure> {
     form(world).await?;
     world.repairing.unpromised(NAME);
     Direct::new()?

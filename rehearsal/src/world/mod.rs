@@ -116,7 +116,7 @@ pub(crate) struct World {
     pub repairing: repair::Repairing,
     /// The workloads whose writes have not been audited yet.
     unaudited: points::Unaudited,
-    template: Option<Arc<Template>>,
+    pub template: Option<Arc<Template>>,
     client: reqwest::Client,
     _server: Server,
     // Declared last, so that the disks are deleted after everything that writes to them is dropped.

@@ -220,6 +220,13 @@ impl Generator {
                 is_full: dice.percent(50),
                 millis: 1000 + 6 * millis,
             },
+            Kind::End if millis.is_multiple_of(3) => {
+                let (first, second) = (
+                    dice.below(256) as u8 | 1 << (node % 3),
+                    dice.below(256) as u8,
+                );
+                Step::End(Ending::SomeKilled(first, dice.one([0, second])))
+            }
             Kind::End => Step::End(dice.one([
                 Ending::Killed,
                 Ending::Killed,

@@ -1,6 +1,6 @@
 //! The faults of the chaos scenario: how they are chosen, injected and cleared.
 //!
-//! At most two tasks are faulted before the cluster is repaired, because more could make data loss unavoidable.
+//! At most two tasks are faulted before the cluster is repaired, because more could lose the last writes.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

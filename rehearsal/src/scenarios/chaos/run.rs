@@ -26,18 +26,33 @@ use crate::histories::application::Application;
 use crate::histories::check::layout::REPLICAS;
 use crate::histories::model::request::{Change, NewCollection, Request};
 use crate::lock;
+use crate::scenarios::losses;
 use crate::scenarios::prelude::*;
 use crate::scenarios::repairing::{USUAL, Wanted};
+use crate::scenarios::write_log::Ledger;
 
 /// The number of clients that send generated requests.
 const GENERATED: u64 = 3;
 
-pub(super) async fn run(world: &World) -> Result<(), Failure> {
+/// How many tasks are lost at once.
+#[derive(Clone, Copy)]
+pub(super) enum Losses {
+    AtMostTwo,
+    /// Before each fault. Only a ledger writes in the last seconds, so the other clients may lose nothing.
+    Any,
+}
+
+pub(super) async fn run(world: &World, losses: Losses) -> Result<(), Failure> {
     let clients = Clients::new(world)?;
     prepare(&clients).await?;
     let generated = (0..GENERATED).map(|number| Generated::new(world, number));
+    let ledger = match losses {
+        Losses::AtMostTwo => None,
+        Losses::Any => Some(losses::begin(world).await?),
+    };
     let run = Run {
         world,
+        ledger,
         clients: &clients,
         writers: Writers::new(&clients),
         generated: generated.collect::<anyhow::Result<_>>()?,
@@ -101,6 +116,7 @@ struct Repair {
 
 struct Run<'c> {
     world: &'c World,
+    ledger: Option<Ledger>,
     clients: &'c Clients<'c>,
     writers: Writers<'c>,
     generated: Vec<Generated<'c>>,
@@ -156,6 +172,19 @@ impl Run<'_> {
         outcomes: &mut Outcomes,
     ) -> Result<Vec<Failure>, Failure> {
         let (world, clients) = (self.world, self.clients);
+        if let Some(ledger) = &self.ledger {
+            losses::lose_any(world, ledger).await?;
+            world
+                .repaired_within(
+                    "a loss",
+                    world.timeline.now(),
+                    world.size(),
+                    timing::REPAIRED * 4,
+                )
+                .await?;
+            // A quorum recovery deactivates the replicas of healthy tasks by design.
+            lock(&self.deactivated).clear();
+        }
         let restore = self.in_use.begin().await?;
         let faults = faults::draw(world)?;
         let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();

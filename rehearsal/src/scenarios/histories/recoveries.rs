@@ -12,6 +12,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
+use super::partial_loss::kill_some;
 use super::player::Tally;
 use crate::efs::Fault;
 use crate::histories::application::Application;
@@ -227,6 +228,10 @@ impl Recoveries {
     }
 
     async fn end_and_start(&mut self, world: &World, ending: Ending) -> Result<(), Failure> {
+        if let Ending::SomeKilled(first, second) = ending {
+            self.mend_store(world);
+            return kill_some(world, [first, second]).await;
+        }
         let tasks = world.ecs.running();
         world.fault(
             &Vec::from_iter(&tasks),

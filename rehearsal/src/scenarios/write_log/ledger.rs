@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::Context;
@@ -25,7 +26,7 @@ struct Write {
     acknowledged: Option<Instant>,
 }
 
-pub(super) struct Ledger {
+pub(in crate::scenarios) struct Ledger {
     name: &'static str,
     direct: Direct,
     points: RefCell<BTreeMap<u64, Vec<Write>>>,
@@ -33,7 +34,10 @@ pub(super) struct Ledger {
 }
 
 /// Every point of a collection, with its payload and vectors.
-pub(super) async fn dump(world: &World, name: &str) -> Result<BTreeMap<u64, Value>, Failure> {
+pub(in crate::scenarios) async fn dump(
+    world: &World,
+    name: &str,
+) -> Result<BTreeMap<u64, Value>, Failure> {
     let (host, path) = (
         world.leader()?.address.to_string(),
         format!("/collections/{name}/points/scroll"),
@@ -60,7 +64,7 @@ pub(super) fn expect_same(
 }
 
 impl Ledger {
-    pub(super) fn new(name: &'static str) -> Result<Self, Failure> {
+    pub(in crate::scenarios) fn new(name: &'static str) -> Result<Self, Failure> {
         Ok(Self {
             name,
             direct: Direct::new()?,
@@ -69,12 +73,16 @@ impl Ledger {
         })
     }
 
-    fn next(&self) -> u64 {
+    pub(in crate::scenarios) fn next(&self) -> u64 {
         self.count.replace(self.count.get() + 1)
     }
 
     /// Writes for as long as `work` takes, and waits for the last answers: an abandoned write can stay on only some replicas.
-    pub(super) async fn during<T>(&self, world: &World, work: impl Future<Output = T>) -> T {
+    pub(in crate::scenarios) async fn during<T>(
+        &self,
+        world: &World,
+        work: impl Future<Output = T>,
+    ) -> T {
         let done = CancellationToken::new();
         let writers = (0..WRITERS).map(|_| self.write(world, &done));
         let work = async {
@@ -116,6 +124,34 @@ impl Ledger {
         }
     }
 
+    /// Upserts these points in one request, and fails unless that is acknowledged.
+    pub(in crate::scenarios) async fn upsert(
+        &self,
+        task: &Task,
+        ids: &[u64],
+    ) -> anyhow::Result<()> {
+        let value = Some(self.next());
+        let point = |id| json!({"id": id, "vector": [1, 2, 3, 4], "payload": {"value": value}});
+        let body = json!({"points": Vec::from_iter(ids.iter().map(point))});
+        let (host, path) = (
+            task.address.to_string(),
+            format!("/collections/{}/points?wait=true", self.name),
+        );
+        let sent = tokio::time::timeout(timing::WATCH, self.direct.put(&host, &path, &body)).await;
+        let acknowledged = matches!(sent, Ok(Ok(_))).then(Instant::now);
+        for id in ids {
+            self.points
+                .borrow_mut()
+                .entry(*id)
+                .or_default()
+                .push(Write {
+                    value,
+                    acknowledged,
+                });
+        }
+        sent?.map(drop)
+    }
+
     async fn send(&self, task: &Task, id: u64, value: Option<u64>) -> anyhow::Result<Value> {
         let (host, points) = (
             task.address.to_string(),
@@ -138,20 +174,38 @@ impl Ledger {
         }
     }
 
-    /// Checks that each point has the last value that was acknowledged by `time`, or a later one. What is found counts
-    /// as acknowledged from then on. Returns when the oldest lost write was acknowledged.
+    /// Checks that each point has the last value that was acknowledged by `time`, or a later one. Returns when the
+    /// oldest lost write was acknowledged.
     pub(super) async fn check(
         &self,
         world: &World,
         time: Instant,
     ) -> Result<Option<Instant>, Failure> {
+        Ok(self
+            .check_except(world, time..Instant::now())
+            .await?
+            .into_values()
+            .min())
+    }
+
+    /// Checks that only writes that were acknowledged in the `window` are lost, and returns the time of each point's
+    /// first. What is found counts as acknowledged from then on.
+    pub(in crate::scenarios) async fn check_except(
+        &self,
+        world: &World,
+        window: Range<Instant>,
+    ) -> Result<BTreeMap<u64, Instant>, Failure> {
+        let time = window.start;
         let found = dump(world, self.name).await?;
-        let (mut points, mut oldest_lost) = (self.points.borrow_mut(), None);
+        let (mut points, mut oldest_lost) = (self.points.borrow_mut(), BTreeMap::new());
         for (id, writes) in points.iter_mut() {
             let value = found
                 .get(id)
                 .and_then(|it| it.pointer("/payload/value")?.as_u64());
-            let is_due = |it: &Write| it.acknowledged.is_some_and(|at| at <= time);
+            let is_due = |it: &Write| {
+                it.acknowledged
+                    .is_some_and(|at| at <= time || at > window.end)
+            };
             let kept = writes.iter().rposition(|it| it.value == value);
             if kept < writes.iter().rposition(is_due) || (kept.is_none() && value.is_some()) {
                 let age = |it: &Write| it.acknowledged.map(|at| time.saturating_duration_since(at));
@@ -162,10 +216,11 @@ impl Ledger {
                 return Err(Failure::new("no write outside the window is lost", detail));
             }
             let lost = writes.iter().skip(kept.map_or(0, |at| at + 1));
-            oldest_lost = lost
-                .filter_map(|it| it.acknowledged)
-                .chain(oldest_lost)
-                .min();
+            oldest_lost.extend(
+                lost.filter_map(|it| it.acknowledged)
+                    .min()
+                    .map(|at| (*id, at)),
+            );
             let acknowledged = Some(time);
             *writes = vec![Write {
                 value,

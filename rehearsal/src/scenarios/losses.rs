@@ -1,0 +1,288 @@
+//! Loses any tasks, and checks that the cluster recovers without an operator. With `--template` and `--times`, the first
+//! six cases measure how long that takes.
+
+mod loss;
+
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
+use planner::alarms::AlarmName;
+
+use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
+use super::corrupt_backup::made;
+use super::prelude::*;
+use super::rescue::command;
+use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
+use crate::direct::Direct;
+use crate::ecs::{Names, api};
+use crate::report::figures::Spread;
+use crate::world::absence::Away;
+
+pub(crate) const SCENARIO: Scenario = Scenario {
+    name: "losses",
+    about: "any tasks die under writes: every shard comes back by itself, and only a lost one lacks its last seconds",
+    cases: &[
+        case!("shard", with_ecs, timed, Victims::Holders),
+        case!("majority", with_ecs, timed, Victims::Majority),
+        case!("all", with_ecs, timed, Victims::All),
+        case!("shard-without-ecs", without_ecs, timed, Victims::Holders),
+        case!(
+            "majority-without-ecs",
+            without_ecs,
+            timed,
+            Victims::Majority
+        ),
+        case!("all-without-ecs", without_ecs, timed, Victims::All),
+        case!("shard-then-all", with_ecs, shard_then_all),
+        case!("shard-without-log", without_log, shard_without_log),
+        case!("shard-on-request", waiting, shard_on_request),
+        case!("holders-return", partitions, holders_return),
+        case!("deleted", three, deleted),
+        case!("any", setup, any),
+    ],
+};
+
+#[derive(Clone, Copy)]
+enum Victims {
+    /// Of one shard.
+    Holders,
+    Majority,
+    All,
+}
+
+/// Allows what quorum recoveries, disaster recoveries and restores of lost shards report.
+pub(super) fn allow_any_loss(setup: &mut Setup) {
+    setup.generations = usize::MAX;
+    super::lose_everything::allow_total_loss(setup);
+    super::quorum_loss::allow_quorum_recovery(setup);
+    setup.allowed.events.extend([
+        "peer.gone",
+        "heal.failed",
+        "restore.done",
+        "restore.skipped",
+        "log.waits",
+    ]);
+    setup
+        .allowed
+        .alarms
+        .extend([AlarmName::ShardLost, AlarmName::ShardUnavailable]);
+}
+
+fn setup(setup: &mut Setup) {
+    let size = setup.size;
+    write_log::setup(setup);
+    allow_any_loss(setup);
+    (setup.size, setup.at_least, setup.longest) = (size, 1, Duration::from_secs(3600));
+    // No case can pass by waiting for it.
+    setup
+        .env
+        .push(("ENTRYPOINT_LOST_COPY_TIMEOUT", "15m".into()));
+}
+
+fn with_ecs(answering: &mut Setup) {
+    setup(answering);
+    answering
+        .env
+        .push(("ENTRYPOINT_LOSS_TIMEOUT", "240s".into()));
+}
+
+fn without_ecs(denying: &mut Setup) {
+    setup(denying);
+    denying.policy.api = api::Mode::Denies;
+}
+
+fn without_log(unlogged: &mut Setup) {
+    with_ecs(unlogged);
+    unlogged.at_least = 6;
+    unlogged.without_write_log();
+}
+
+fn waiting(waiting: &mut Setup) {
+    with_ecs(waiting);
+    waiting.at_least = 6;
+    waiting.env.push(("ENTRYPOINT_RESTORE", "wait".into()));
+}
+
+fn partitions(network: &mut Setup) {
+    setup(network);
+    network.at_least = 6;
+    super::quorum_loss::allow_return(network);
+}
+
+fn three(three: &mut Setup) {
+    write_log::setup(three);
+    three.allowed.events.push("restore.done");
+}
+
+pub(super) async fn begin(world: &World) -> Result<Ledger, Failure> {
+    let ledger = write_log::begin(world, world.size().min(3)).await?;
+    world.observer.sample_every(timing::STILL / 2);
+    until_whole(world).await?;
+    Ok(ledger)
+}
+
+/// Returns the seconds from the loss until all shards serve.
+async fn lose(world: &World, ledger: &Ledger, victims: Victims) -> Result<f64, Failure> {
+    let mut tasks = world.ecs.running();
+    match victims {
+        Victims::Holders => tasks = holders_of(world, 0).await?,
+        Victims::Majority => {
+            while tasks.len() > world.size() / 2 + 1 {
+                tasks.remove(world.draw(tasks.len()));
+            }
+        }
+        Victims::All => {}
+    }
+    let loss = Loss::cause(world, ledger, &tasks).await?;
+    let recovery = async {
+        until_served(world, ledger).await?;
+        let time = loss.ended.elapsed();
+        world.step(format!("served again after {time:.1?}"));
+        until_whole(world).await.map(|()| time.as_secs_f64())
+    };
+    // Minutes of failing writes would measure the machine.
+    let seconds = match world.template {
+        Some(_) => recovery.await?,
+        None => ledger.during(world, recovery).await?,
+    };
+    loss.check(world, ledger).await?;
+    Ok(seconds)
+}
+
+async fn timed(world: &World, victims: Victims) -> Result<(), Failure> {
+    let (ledger, mut seconds) = (begin(world).await?, Vec::new());
+    for _ in 0..world.times.unwrap_or(1) {
+        seconds.push(lose(world, &ledger, victims).await?);
+    }
+    world.step(format!(
+        "until served: {}",
+        Spread::of(seconds).context("--times is 0")?
+    ));
+    Ok(())
+}
+
+/// The log must lead across each restore of the shard.
+async fn shard_then_all(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    for victims in [Victims::Holders, Victims::Holders, Victims::All] {
+        lose(world, &ledger, victims).await?;
+    }
+    Ok(())
+}
+
+async fn shard_without_log(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    let backed_up = Instant::now();
+    made(world).await?;
+    let loss = Loss::cause(world, &ledger, &holders_of(world, 0).await?).await?;
+    until_served(world, &ledger).await?;
+    until_whole(world).await?;
+    loss.since(backed_up).check(world, &ledger).await
+}
+
+async fn shard_on_request(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    let loss = Loss::cause(world, &ledger, &holders_of(world, 0).await?).await?;
+    let restore = async |flag| {
+        let leader = world.leader().ok().context("there is no leader")?;
+        command(&leader, &["restore", "--collection", NAME, flag]).await
+    };
+    let is_offered = async || {
+        let said = restore("--dry-run").await?;
+        ensure!(said.contains("Only the lost shards"), "{said}");
+        Ok(())
+    };
+    eventually(
+        world,
+        "the restore of the lost shard is offered",
+        is_offered,
+    )
+    .await?;
+    ledger.during(world, pass(timing::WATCH)).await;
+    let read = dump(world, NAME).await.map(|it| it.len());
+    expect("a lost shard does not serve", read.is_err(), read)?;
+    ledger.during(world, restore("--wait")).await?;
+    until_whole(world).await?;
+    loss.check(world, &ledger).await
+}
+
+/// ECS reports the holders as running all along.
+async fn holders_return(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    ledger.during(world, pass(WINDOW)).await;
+    let tasks = holders_of(world, 0).await?;
+    let loss = Loss::of(world, &tasks).await?;
+    let absences = [
+        world.send_away(&tasks, Away::CutOff)?,
+        world.send_away(&tasks, Away::Frozen)?,
+    ];
+    tasks
+        .iter()
+        .for_each(|it| Names::deregister(&world.dns, &it.id));
+    until_served(world, &ledger).await?;
+    ledger.during(world, pass(WINDOW)).await;
+    absences.into_iter().for_each(|it| world.bring_back(it));
+    tasks
+        .iter()
+        .for_each(|it| Names::register(&world.dns, &it.id, it.address));
+    until_whole(world).await?;
+    expect(
+        "a holder that returns is quarantined",
+        has_logged(world, "disk.set_aside"),
+        "no task has logged it",
+    )?;
+    loss.check(world, &ledger).await
+}
+
+/// Without a time, a live collection comes from the newest backup, and a deleted one from the log.
+async fn deleted(world: &World) -> Result<(), Failure> {
+    let (ledger, leader) = (begin(world).await?, world.leader()?);
+    made(world).await?;
+    let backed_up = dump(world, NAME).await?;
+    ledger.during(world, pass(WINDOW)).await;
+    world.repairing.unpromised("copy");
+    command(
+        &leader,
+        &["restore", "--collection", NAME, "--as", "copy", "--wait"],
+    )
+    .await?;
+    let copy = dump(world, "copy").await?;
+    expect(
+        "a live collection comes from its backup",
+        copy == backed_up,
+        (copy.len(), backed_up.len()),
+    )?;
+    for _ in 0..2 {
+        ledger.during(world, pass(WINDOW)).await;
+        let deleted = Instant::now();
+        Direct::new()?
+            .delete(&leader.address.to_string(), &format!("/collections/{NAME}"))
+            .await?;
+        command(&leader, &["restore", "--collection", NAME, "--wait"]).await?;
+        let lost = ledger
+            .check_except(world, deleted - WINDOW / 2..deleted)
+            .await?;
+        world.step(format!("{} points lack their last write", lost.len()));
+    }
+    let pins = acknowledge(world).await?;
+    expect("a requested restore raises no alarm", pins.is_empty(), pins)
+}
+
+async fn any(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    for _ in 0..world.times.unwrap_or(4) {
+        lose_any(world, &ledger).await?;
+    }
+    Ok(())
+}
+
+/// Loses any tasks, every other time twice in a row, and checks the ledger.
+pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+    let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
+    if world.draw(2) == 0 {
+        loss.repeat(world).await?;
+    }
+    until_served(world, ledger).await?;
+    ledger.during(world, until_whole(world)).await?;
+    loss.check(world, ledger).await
+}
