@@ -61,6 +61,8 @@ pub(crate) struct RestoreSignals {
     pub failed_upload: FailedUpload,
     /// The backup that the restore of lost shards has pinned last. The scheduler raises its alarm.
     pub last_pinned: Option<BackupId>,
+    /// When the last lost shard was restored. No backup since the loss is complete, so one follows at once.
+    pub shards_restored_at: Option<Utc>,
 }
 
 /// The latest failure of an upload that no client may have heard of.

@@ -17,6 +17,7 @@ use crate::direct::Direct;
 use crate::ecs::{Names, api};
 use crate::report::figures::Spread;
 use crate::world::absence::Away;
+use crate::world::backups;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "losses",
@@ -161,13 +162,27 @@ async fn timed(world: &World, victims: Victims) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The log must lead across each restore of the shard.
+/// The log must lead across each restore of the shard, because the backup after it can take long.
 async fn shard_then_all(world: &World) -> Result<(), Failure> {
     let ledger = begin(world).await?;
-    for victims in [Victims::Holders, Victims::Holders, Victims::All] {
-        lose(world, &ledger, victims).await?;
+    let before = backups::all(world)?.pop().map(|it| it.id);
+    for _ in 0..2 {
+        lose(world, &ledger, Victims::Holders).await?;
     }
-    Ok(())
+    world.ecs.shut_all_zones();
+    let loss = Loss::cause(world, &ledger, &world.ecs.running()).await?;
+    let mut later = backups::all(world)?;
+    later.retain(|it| Some(it.id) > before && it.plan.is_some());
+    expect(
+        "a backup follows the restore of a shard",
+        !later.is_empty(),
+        before,
+    )?;
+    for backup in later {
+        std::fs::remove_dir_all(&backup.folder).context("remove a backup")?;
+    }
+    write_log::recover(world).await?;
+    loss.check(world, &ledger).await
 }
 
 async fn shard_without_log(world: &World) -> Result<(), Failure> {

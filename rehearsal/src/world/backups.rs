@@ -31,7 +31,7 @@ pub(crate) struct Backup {
     pub manifest: Option<BackupManifest>,
     /// Whether the backup was abandoned or is being deleted.
     pub tombstone: bool,
-    pub(super) folder: PathBuf,
+    pub folder: PathBuf,
 }
 
 impl Backup {

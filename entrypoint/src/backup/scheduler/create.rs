@@ -201,11 +201,12 @@ impl BackupScheduler {
             let newest = catalog.newest_automatic_backup();
             due_retry_backup_id(every, (backup, at.elapsed()), newest, backups, now)
         });
-        let since = self
-            .shared_state
-            .borrow()
-            .signals
-            .write_log_needs_backup_since;
+        let since = {
+            let signals = &self.shared_state.borrow().signals;
+            signals
+                .write_log_needs_backup_since
+                .max(signals.restore.shards_restored_at)
+        };
         repetition.or_else(|| extra_backup_id(every, since?, backups, now))
     }
 

@@ -15,6 +15,7 @@ use planner::restore::lost_shards::{
 };
 use planner::restore::replicas::SnapshotLoadState;
 
+use crate::clock::now_utc;
 use crate::events;
 use crate::restore::driver::Restore;
 use crate::restore::loader::LoadReplicaCommand;
@@ -44,7 +45,12 @@ impl Restore<'_, RestoreJob> {
             .with_context(|| format!("cannot read the replicas of {name}"))?;
         let vacant = &vacant_shards(&view).remove(name).unwrap_or_default() & &lost.shards;
         if vacant.is_empty() {
-            return self.finish_lost_shards(name, lost).await;
+            self.finish_lost_shards(name, lost).await?;
+            let all_back_at = now_utc().filter(|_| vacant_shards(&view).is_empty());
+            context
+                .shared_state
+                .send_modify(|it| it.signals.restore.shards_restored_at = all_back_at);
+            return Ok(());
         }
         let Some(manifest) = self.own_fold().await? else {
             return self.fold_lost_shards(name, lost).await;
