@@ -109,9 +109,11 @@ async fn commit(State(node): State<Arc<Node>>, Json(at): Json<Option<u64>>) -> A
     }))
 }
 
-async fn upsert(State(node): State<Arc<Node>>, Json(what): Json<UpsertRequest>) -> Answer<()> {
-    data::upsert_local(&node, &what).await?;
-    Ok(Json(()))
+async fn upsert(
+    State(node): State<Arc<Node>>,
+    Json(what): Json<UpsertRequest>,
+) -> Answer<data::clocks::Ticks> {
+    Ok(Json(data::upsert_local(&node, &what).await?))
 }
 
 /// Serves an internal gRPC call in Qdrant's wire format.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::wal::FLUSH;
 
@@ -38,7 +38,32 @@ pub(crate) struct Tag<'a> {
     pub ticks: Ticks,
 }
 
+fn tick_file(directory: &Path, clock: u64) -> io::Result<File> {
+    File::options()
+        .create(true)
+        .append(true)
+        .open(directory.join(format!("tick-{clock}")))
+}
+
+/// Whether this peer has ever written to the shard in `directory`.
+pub(crate) fn has_ticked(directory: &Path) -> bool {
+    directory.join("tick-0").exists()
+}
+
 impl WriterClocks {
+    /// Catches up with a replica's `ticks`, which a snapshot may have brought.
+    pub(crate) fn learn(&self, peer: u64, directory: &Path, ticks: &Ticks) -> io::Result<()> {
+        let _busy = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (key, tick) in ticks
+            .iter()
+            .filter(|(key, _)| peer_and_clock(**key).0 == peer)
+        {
+            let file = tick_file(directory, peer_and_clock(*key).1)?;
+            file.set_len(file.metadata()?.len().max(*tick))?;
+        }
+        Ok(())
+    }
+
     /// Takes a free clock of the shard in `directory`. After a restart, Qdrant learns its ticks from the replicas; the
     /// stand-in keeps each as the length of a file.
     pub(crate) fn take(&self, peer: u64, directory: PathBuf) -> io::Result<Tag<'_>> {
@@ -47,8 +72,7 @@ impl WriterClocks {
         while busy.contains(&clock) {
             clock.1 += 1;
         }
-        let path = clock.0.join(format!("tick-{}", clock.1));
-        let file = File::options().create(true).append(true).open(path)?;
+        let file = tick_file(&clock.0, clock.1)?;
         let tick = file.metadata()?.len() + 1;
         file.set_len(tick)?;
         busy.insert(clock.clone());
@@ -116,13 +140,8 @@ impl Clocks {
 
     /// Writes Qdrant's file of the clocks (upstream local_shard/clock_map.rs).
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        let clock = |(key, tick): (&u64, &u64)| {
-            let (peer, clock) = peer_and_clock(*key);
-            json!({"peer_id": peer, "clock_id": clock, "current_tick": tick, "token": 0})
-        };
-        let clocks = Vec::from_iter(self.newest.iter().map(clock));
         let fresh = self.directory.join("newest_clocks.new");
-        fs::write(&fresh, json!({"clocks": clocks}).to_string())?;
+        fs::write(&fresh, to_json(&self.newest))?;
         self.flushed = (Instant::now(), false);
         fs::rename(fresh, self.directory.join(FLUSHED))
     }
@@ -141,7 +160,26 @@ impl Clocks {
     }
 }
 
-fn advance(newest: &mut Ticks, ticks: &Ticks) {
+pub(super) fn to_json(ticks: &Ticks) -> String {
+    let clock = |(key, tick): (&u64, &u64)| {
+        let (peer, clock) = peer_and_clock(*key);
+        json!({"peer_id": peer, "clock_id": clock, "current_tick": tick, "token": 0})
+    };
+    json!({"clocks": Vec::from_iter(ticks.iter().map(clock))}).to_string()
+}
+
+pub(super) fn from_json(file: &Value) -> Option<Ticks> {
+    let tick = |clock: &Value| {
+        let number = |name| clock.get(name)?.as_u64();
+        Some((
+            key(number("peer_id")?, number("clock_id")?),
+            number("current_tick")?,
+        ))
+    };
+    file.get("clocks")?.as_array()?.iter().map(tick).collect()
+}
+
+pub(super) fn advance(newest: &mut Ticks, ticks: &Ticks) {
     for (writer, tick) in ticks {
         let known = newest.entry(*writer).or_default();
         *known = (*known).max(*tick);

@@ -24,6 +24,7 @@ use super::log;
 use super::model::{Effect, Model, Op, ReplicaState, Transfer};
 use super::node::Node;
 use super::raft::message::Payload;
+use clocks::Ticks;
 use remote::{CommitReply, ReadReply, ReadRequest, UpsertRequest};
 use store::Shards;
 
@@ -246,8 +247,12 @@ fn recovery(name: &str, shard_id: u32, from: u64, to: u64) -> Op {
     }
 }
 
-/// Writes to the local replica, and forwards the write to the targets of outgoing transfers.
-pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
+/// Writes to the local replica, and forwards the write to the targets of outgoing transfers. A write without
+/// a tick gets the replica's clocks back.
+pub(crate) async fn upsert_local(
+    node: &Arc<Node>,
+    what: &UpsertRequest,
+) -> Result<Ticks, ApiError> {
     let UpsertRequest {
         collection,
         shard_id,
@@ -292,10 +297,15 @@ pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Resu
     node.shards
         .upsert(collection, *shard_id, points, *copy, tag)?;
     node.shards.advance(collection, *shard_id, clocks)?;
+    let echo = match clocks.is_empty() {
+        true => node.shards.clocks(collection, *shard_id)?,
+        false => Ticks::new(),
+    };
     match copy {
-        true => node.shards.flush_clocks(collection, *shard_id),
-        false => transfer::pass_on(node, what).await,
+        true => node.shards.flush_clocks(collection, *shard_id)?,
+        false => transfer::pass_on(node, what).await?,
     }
+    Ok(echo)
 }
 
 /// Reads from this peer's own replica.

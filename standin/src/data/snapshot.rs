@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tar::{Archive, Builder, Header};
 
+use super::clocks::{self, Ticks};
 use super::{store, wal};
 use crate::error::ApiError;
 
@@ -29,6 +30,7 @@ const VERSIONS: &[u8] =
 pub(crate) fn archive(
     points: &[Value],
     (replica, index): (&Value, u64),
+    ticks: &Ticks,
     partial: bool,
 ) -> io::Result<Vec<u8>> {
     let mut text = String::new();
@@ -37,14 +39,14 @@ pub(crate) fn archive(
         text.push('\n');
     }
     let mut builder = Builder::new(Vec::new());
-    let clocks = json!({"clocks": []}).to_string();
+    let (newest, oldest) = (clocks::to_json(ticks), clocks::to_json(&Ticks::new()));
     for (name, bytes) in [
         (MANIFEST, VERSIONS),
         (POINTS, text.as_bytes()),
         (FORMAT, b"0.6.0"),
         (STATE, br#"{"version":0}"#),
-        ("newest_clocks.json", clocks.as_bytes()),
-        ("oldest_clocks.json", clocks.as_bytes()),
+        (clocks::FLUSHED, newest.as_bytes()),
+        ("oldest_clocks.json", oldest.as_bytes()),
         (&format!("wal/closed-{}", index.max(1)), wal::EMPTY),
         ("replica_state.json", replica.to_string().as_bytes()),
         (
@@ -63,13 +65,14 @@ pub(crate) fn archive(
     builder.into_inner()
 }
 
-/// Extracts the points from a shard snapshot, followed by those of its log, and the index at which the log goes on.
+/// Extracts the points from a shard snapshot, followed by those of its log, the index at which the log goes on, and the
+/// clocks by then (upstream local_shard/mod.rs, `load_from_wal`).
 ///
 /// # Errors
 /// When the archive is invalid. As in Qdrant, truncation is detected only if a required file is missing.
-pub(crate) fn unpack(bytes: &[u8]) -> Result<(Vec<Value>, u64), ApiError> {
+pub(crate) fn unpack(bytes: &[u8]) -> Result<(Vec<Value>, u64, Ticks), ApiError> {
     let (mut found, mut log) = (None, BTreeMap::new());
-    let mut is_replica = false;
+    let (mut is_replica, mut ticks) = (false, Ticks::new());
     let mut archive = Archive::new(bytes);
     for entry in archive.entries().map_err(broken)? {
         let mut entry = entry.map_err(broken)?;
@@ -86,6 +89,10 @@ pub(crate) fn unpack(bytes: &[u8]) -> Result<(Vec<Value>, u64), ApiError> {
                 .read_to_end(log.entry(index).or_default())
                 .map_err(broken)?;
         }
+        if path.as_os_str() == clocks::FLUSHED {
+            let file = serde_json::from_reader(&mut entry).map_err(broken)?;
+            ticks = clocks::from_json(&file).ok_or_else(|| broken("invalid clocks"))?;
+        }
         // Qdrant loads a shard without segments, with a warning.
         if path.as_os_str() == "segments" {
             found.get_or_insert_default();
@@ -99,13 +106,13 @@ pub(crate) fn unpack(bytes: &[u8]) -> Result<(Vec<Value>, u64), ApiError> {
     }
     let points = found.filter(|_| is_replica);
     let mut points = points.ok_or_else(|| broken("a file is missing"))?;
-    let (logged, index) = wal::replay(&log)
+    let (logged, index) = wal::replay(&log, &mut ticks)
         .map_err(|why| ApiError::service(format!("Failed to read WAL during recovery: {why}")))?;
     points.extend(logged);
     points
         .iter()
         .try_for_each(|point| store::id_of(point).map(drop))?;
-    Ok((points, index))
+    Ok((points, index, ticks))
 }
 
 fn broken(why: impl std::fmt::Display) -> ApiError {

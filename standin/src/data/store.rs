@@ -138,6 +138,23 @@ impl Shards {
         (self.writer_clocks.take(peer, directory)).map_err(ApiError::service)
     }
 
+    pub(crate) fn has_ticked(&self, collection: &str, shard_id: u32) -> bool {
+        super::clocks::has_ticked(&Disk::shard_path(&self.root, collection, shard_id))
+    }
+
+    pub(crate) fn learn_ticks(
+        &self,
+        peer: u64,
+        collection: &str,
+        shard_id: u32,
+        ticks: &Ticks,
+    ) -> Result<(), ApiError> {
+        let directory = Disk::shard_path(&self.root, collection, shard_id);
+        self.writer_clocks
+            .learn(peer, &directory, ticks)
+            .map_err(ApiError::service)
+    }
+
     /// The index of a local replica's next log entry.
     pub(crate) fn next_index(&self, collection: &str, shard_id: u32) -> u64 {
         let key = (collection.to_owned(), shard_id);

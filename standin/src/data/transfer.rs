@@ -188,5 +188,6 @@ async fn send(node: &Node, to: u64, request: &UpsertRequest) -> Result<(), ApiEr
     let uri = uri.ok_or_else(|| ApiError::bad_request(format!("Peer {to} does not exist")))?;
     client::post(node, &uri, "upsert", request, CALL)
         .await
+        .map(drop::<super::clocks::Ticks>)
         .map_err(CallError::into_api)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use minicbor::{Decoder, Encoder};
 use serde_json::Value;
 
-use super::clocks::{Ticks, peer_and_clock};
+use super::clocks::{Ticks, advance, key, peer_and_clock};
 
 /// Far less than Qdrant's 32 MiB, so that tests see files being closed and deleted.
 const CAPACITY: u64 = 32 << 10;
@@ -208,8 +208,27 @@ pub(crate) fn encode(points: &[Value], tag: &Ticks) -> io::Result<Vec<u8>> {
     Ok(entry.into_writer())
 }
 
+/// Reads what [`encode`] writes after the points.
+fn decode_tag(mut entry: Decoder<'_>) -> Result<Ticks, minicbor::decode::Error> {
+    while entry
+        .datatype()
+        .is_ok_and(|it| it == minicbor::data::Type::String)
+    {
+        if entry.str()? == "clock_tag" {
+            entry.map()?;
+            let mut number = || entry.skip().and_then(|()| entry.u64());
+            return Ok([(key(number()?, number()?), number()?)].into());
+        }
+        entry.skip()?;
+    }
+    Ok(Ticks::new())
+}
+
 /// The points of the entries in a snapshot's closed files, by their first index, and the index after them.
-pub(crate) fn replay(files: &BTreeMap<u64, Vec<u8>>) -> io::Result<(Vec<Value>, u64)> {
+pub(crate) fn replay(
+    files: &BTreeMap<u64, Vec<u8>>,
+    ticks: &mut Ticks,
+) -> io::Result<(Vec<Value>, u64)> {
     let (mut points, mut next) = (Vec::new(), files.keys().next().copied().unwrap_or(1));
     for (index, file) in files {
         if *index != next {
@@ -227,6 +246,7 @@ pub(crate) fn replay(files: &BTreeMap<u64, Vec<u8>>) -> io::Result<(Vec<Value>, 
             {
                 let text = entry.str().map_err(io::Error::other)?;
                 points.extend(serde_json::from_str::<Vec<Value>>(text)?);
+                advance(ticks, &decode_tag(entry).map_err(io::Error::other)?);
             }
             next += 1;
         }

@@ -102,7 +102,7 @@ async fn write_shard(
     wait: bool,
 ) -> Result<(), ApiError> {
     let key = (name.to_owned(), shard_id);
-    if !node.read(|inner| inner.clocks.contains(&key)) {
+    if !node.read(|inner| inner.clocks.contains(&key)) || !node.shards.has_ticked(name, shard_id) {
         send_to_replicas(node, name, shard_id, Vec::new(), Ticks::new(), wait).await?;
         node.change(|inner| inner.clocks.insert(key));
     }
@@ -192,14 +192,18 @@ async fn send_once(
     };
     let request = &request;
     let sends = targets.into_iter().map(|(id, state, uri)| async move {
-        let result: Result<(), ApiError> = if id == node.id {
+        let echo: Result<Ticks, ApiError> = if id == node.id {
             super::upsert_local(node, request).await
         } else {
             client::post(node, &uri, "upsert", request, CALL)
                 .await
                 .map_err(CallError::into_api)
         };
-        (id, state, result)
+        (
+            id,
+            state,
+            echo.and_then(|ticks| node.shards.learn_ticks(node.id, name, shard_id, &ticks)),
+        )
     });
     let results = join_all(sends).await;
     // A replica that rejects the write because this peer is behind has not failed.

@@ -96,10 +96,11 @@ fn archive(api: &Api, name: &str, shard_id: u32, partial: bool) -> Result<Vec<u8
         shard_id,
         select: Select::Range(None, usize::MAX),
     };
+    let ticks = api.node.shards.clocks(name, shard_id)?;
     let points = api.node.shards.read(&what)?.points;
     let replica = json!({"is_local": true, "this_peer_id": me, "peers": replicas});
     let index = api.node.shards.next_index(name, shard_id);
-    snapshot::archive(&points, (&replica, index), partial).map_err(ApiError::service)
+    snapshot::archive(&points, (&replica, index), &ticks, partial).map_err(ApiError::service)
 }
 
 pub(super) async fn recover(
@@ -120,7 +121,7 @@ pub(super) async fn recover(
             false => named(&api, &name, shard_id, &request.location)?,
         };
         verify(&bytes, request.checksum.as_deref())?;
-        let (points, index) = snapshot::unpack(&bytes)?;
+        let (points, index, ticks) = snapshot::unpack(&bytes)?;
         api.node
             .shards
             .clear(&name, shard_id, index)
@@ -128,6 +129,8 @@ pub(super) async fn recover(
         api.node
             .shards
             .upsert(&name, shard_id, &points, false, None)?;
+        api.node.shards.advance(&name, shard_id, &ticks)?;
+        api.node.shards.flush_clocks(&name, shard_id)?;
         announce(&api, &name, shard_id, request.priority.unwrap_or_default());
         Ok(true)
     })
