@@ -33,8 +33,8 @@ groups:
           alarm: shard_lost
         annotations:
           summary: "All replicas of a shard were on permanently failed nodes."
-          description: "The shard's points are gone from the cluster, and the loss has been recorded."
-          action: "Restore the collection from a backup, or delete the collection or its shard key."
+          description: "Requests that need the shard fail until it is restored. The other shards keep serving."
+          action: "None while its restore runs. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key."
           runbook: docs/runbook.md#shard_lost
       - alert: QdrantShardUnavailable
         expr: "max by (name) (entrypoint_alarm{name=\"shard_unavailable\"}) == 1"
@@ -66,8 +66,8 @@ groups:
           alarm: quorum_lost
         annotations:
           summary: "Raft cannot commit: a majority of the voters is not reachable."
-          description: "Reads of available shards continue. Collections cannot be changed and no repairs run."
-          action: "Bring the missing nodes back if you can. The alarm message states whether quorum recovery starts automatically and what blocks it."
+          description: "Writes fail, collections cannot be changed and no repairs run. Reads of available shards continue."
+          action: "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it."
           runbook: docs/runbook.md#quorum_lost
       - alert: QdrantQuorumRecovery
         expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery\"}) == 1"

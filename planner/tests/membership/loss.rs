@@ -372,5 +372,9 @@ fn no_empty_cluster_starts_on_a_bare_restic_repository() {
     scene.identity("store", crate::scene::SERVICE, None);
     assert!(claims(&scene.clone().rounds(COMPLETE)));
     scene.store().has_bare_repository = true;
-    waits(&scene.rounds(COMPLETE), "only a restic repository");
+    let decision = scene.rounds(COMPLETE);
+    acts(&decision, &Action::Wait);
+    assert!(alarmed(&decision, |it| it
+        .to_string()
+        .contains("only a restic repository")));
 }

@@ -106,7 +106,14 @@ fn an_outage_is_named_after_the_dead_timeout_with_the_time_left() {
         );
         let later = scene.rounds(4);
         let text = outage::describe(&scene.settings, &scene.memory, &later).unwrap();
-        assert!(text.contains("begins in 160 s"), "{text}");
+        let rounds = (1..100)
+            .find(|_| scene.round().action != Action::Wait)
+            .unwrap();
+        let left = (ROUND * rounds).as_secs();
+        assert!(
+            text.contains(&format!("begins in {left} s")),
+            "{left}: {text}"
+        );
     }
     assert!(alarmed(&half_lost().wait(DEAD_TIMEOUT), |it| matches!(
         it,
