@@ -12,7 +12,7 @@ use super::keys::ShardKey;
 use super::log;
 use super::model::{Collection, Effect, Model, Op, ReplicaState};
 use super::node::Node;
-use super::raft::message::{ConfChange, Entry, Payload};
+use super::raft::message::{Entry, Payload};
 use super::serve::Fatal;
 use super::settings::Settings;
 
@@ -45,7 +45,7 @@ fn replay(log: &[Entry], held: BTreeMap<String, Collection>, state: &Persistent)
         match payload {
             // An entry that was rejected originally is rejected again.
             Payload::Op(op) => drop(model.apply(op, id)),
-            Payload::Conf(ConfChange::Remove { id: gone }) => drop(model.remove_peer(*gone, id)),
+            Payload::Conf(change) => drop(model.apply_conf(change, id)),
             _ => {}
         }
     }
@@ -105,8 +105,8 @@ fn join_anew(
     Ok(())
 }
 
-/// After `--reinit`, proposes the collections that this peer held before, and declares its replicas Active even if they
-/// had missed writes.
+/// After `--reinit`, proposes the collections that this peer held before. Without the `write-fence` patch, it declares
+/// its replicas Active even if they had missed writes.
 pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
     let me = node.id;
     for (name, collection) in held {
@@ -140,13 +140,16 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
             uuid: collection.uuid,
             max_collections: None,
         };
-        let states = own.into_iter().map(|shard_id| Op::SetReplica {
-            collection: name.clone(),
-            shard_id,
-            peer: me,
-            state: ReplicaState::Active,
-            from: None,
-        });
+        let states = own
+            .into_iter()
+            .filter(|_| !node.settings.fence)
+            .map(|shard_id| Op::SetReplica {
+                collection: name.clone(),
+                shard_id,
+                peer: me,
+                state: ReplicaState::Active,
+                from: None,
+            });
         for op in [create].into_iter().chain(keys).chain(states) {
             // The proposal is rejected if the cluster already has the collection; Qdrant ignores the result.
             if let Err(why) = node.propose_and_wait(Payload::Op(op), None).await {

@@ -190,8 +190,8 @@ async fn a_new_peer_joins_the_reinitialised_cluster(lab: Lab) {
 }
 
 /// A node that rejoins with `--reinit` declares its Dead replica Active. This is a trap: the missed writes stay missing
-/// until the replica is replaced.
-async fn a_stale_replica_is_declared_active(lab: Lab) {
+/// until the replica is replaced. With the `write-fence` patch, it stays Dead.
+async fn a_stale_replica_rejoins_as_active_only_without_the_fence(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -206,9 +206,16 @@ async fn a_stale_replica_is_declared_active(lab: Lab) {
     // Disable the node's automatic recovery of Dead replicas, which would race with the behavior under test.
     let third = joining(&lab, 3, 1).without_recovery().start();
     third.is_voter_among(2).await;
-    third.until_replica(0, id, "Active", 60).await;
-    first.until_replica(0, id, "Active", 10).await;
+    let state = if lab.fences_writes() {
+        "Dead"
+    } else {
+        "Active"
+    };
+    third.until_replica(0, id, state, 60).await;
+    first.until_replica(0, id, state, 10).await;
     holds("what it missed is missing", s(3), async || {
+        let replicas = first.replicas().await?;
+        ensure!(replicas[&(0, id)] == state, "{replicas:?}");
         match third.local_points().await? {
             10 => Ok(()),
             n => bail!("{n}"),
@@ -330,7 +337,7 @@ crate::behaviours!(
     replicas_on_lost_peers_stay_listed,
     the_peer_with_the_last_replica_is_removed_silently,
     a_new_peer_joins_the_reinitialised_cluster,
-    a_stale_replica_is_declared_active,
+    a_stale_replica_rejoins_as_active_only_without_the_fence,
     a_stale_replica_of_the_first_survivor_stays_dead,
     a_second_reinit_join_fails,
     a_higher_term_fences_out_the_former_peers,
