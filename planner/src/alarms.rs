@@ -76,7 +76,7 @@ alarms! {
     ShardLost = "shard_lost", Critical,
         "All replicas of a shard were on permanently failed nodes.",
         "Requests that need the shard fail until it is restored. The other shards keep serving.",
-        "None while its restore runs. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key.";
+        "None if it is restored automatically. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key.";
     ShardUnavailable = "shard_unavailable", Critical,
         "No reachable node has had an Active replica of a shard for two minutes.",
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
@@ -288,11 +288,24 @@ impl ActiveAlarm {
     }
 }
 
+fn is_backup_id(word: &str) -> bool {
+    word.replace(|c: char| c.is_ascii_digit(), "") == "TZ"
+}
+
 /// Returns the active alarms, keeping the previous message of any alarm in which only a number changed (such as the
-/// seconds a peer has been unreachable), so that it is not reported as a new alarm.
+/// seconds a peer has been unreachable), so that it is not reported as a new alarm. Another backup makes it one.
 pub fn keep_messages_stable(before: &[ActiveAlarm], now: Vec<ActiveAlarm>) -> Vec<ActiveAlarm> {
     let alone = |all: &[ActiveAlarm], name| all.iter().filter(|one| one.name == name).count() == 1;
-    let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let words = |text: &str| {
+        let backups = text
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|it| is_backup_id(it))
+            .map(str::to_owned);
+        (
+            text.replace(|c: char| c.is_ascii_digit(), ""),
+            Vec::from_iter(backups),
+        )
+    };
     let mut steady = now.clone();
     for alarm in &mut steady {
         // If several alarms share a name, their messages may differ only in a number, such as the shard id.
@@ -374,6 +387,14 @@ mod tests {
 
     #[test]
     fn a_changed_identifier_raises_a_new_alarm() {
+        let pinned = |id| {
+            vec![ActiveAlarm::new(
+                AlarmName::BackupsNeedAttention,
+                format!("lost data (backup {id})"),
+            )]
+        };
+        let (earlier, later) = (pinned("20270101T000000Z"), pinned("20270101T000100Z"));
+        assert_eq!(keep_messages_stable(&earlier, later.clone()), later);
         let lost = |text: &str| vec![ActiveAlarm::new(AlarmName::ShardLost, text)];
         let second = lost("every copy of c/2 is lost");
         assert_eq!(

@@ -186,6 +186,16 @@ fn schedules_that_begin_with_a_cluster_of_one() {
     assert!(followed > 0, "no schedule exercised the rule");
 }
 
+#[test]
+fn a_paused_member_is_given_up_early_only_if_ecs_is_wrong() {
+    let run = |sabotage| schedules::run(0..200, sabotage, schedules::vanished_schedule);
+    run(Sabotage::None).unwrap();
+    println!(
+        "{:.100}",
+        run(Sabotage::WrongWitness).unwrap_err().to_string()
+    );
+}
+
 /// Validates the model itself: it must detect each deliberately broken rule.
 #[test]
 fn deliberately_broken_rules_are_detected() {
@@ -198,7 +208,6 @@ fn deliberately_broken_rules_are_detected() {
         (Sabotage::NoRank, schedules::lost_schedule),
         (Sabotage::StartsAgain, schedules::lost_schedule),
         (Sabotage::Unmarked, schedules::lost_schedule),
-        (Sabotage::WrongWitness, schedules::schedule),
         (Sabotage::Blind, schedules::gone_schedule),
         (Sabotage::Hasty, schedules::gone_schedule),
     ] {

@@ -12,6 +12,7 @@ mod findings;
 mod focus;
 mod lineage;
 pub(crate) mod local_sizes;
+mod loss_record;
 pub(crate) mod peer_liveness;
 mod recheck;
 mod remove_stopping_peer;
@@ -86,6 +87,7 @@ pub(crate) struct Controller {
     extra: Option<ExtraReplicaRecord>,
     /// Which replicas were copied from each other, loaded from the cluster metadata at the start of each term.
     lineage: Option<LineageRecord>,
+    losses: loss_record::LossRecord,
     sizes: ReplicaSizeCache,
     recoveries: UserSnapshotRecoveries,
     focus: CollectionReadFilter,
@@ -118,6 +120,7 @@ impl Controller {
             incomplete: None,
             extra: None,
             lineage: None,
+            losses: Default::default(),
             sizes: ReplicaSizeCache::new(prober),
             recoveries: UserSnapshotRecoveries::default(),
             focus: CollectionReadFilter::default(),
@@ -329,6 +332,14 @@ impl Controller {
     ) -> Result<ClusterView, ClusterReadError> {
         self.add_signals(&mut view);
         self.mark_backup(&mut view);
+        if let Err(error) = self.losses.update(&self.client, &view).await {
+            let what = "Failed to record that lost shards are back";
+            tracing::warn!(
+                event = events::REPAIR_FAILED,
+                "{what}: {}",
+                error_chain(&error)
+            );
+        }
         let mut found = BTreeMap::new();
         self.findings.shared_state.send_if_modified(|shared_state| {
             found = shared_state.signals.comparisons.drain();

@@ -320,7 +320,7 @@ impl fmt::Display for RepairReason {
             Self::ReplicaOnDeadPeer => f.write_str("the peer is dead and the shard has another Active replica"),
             Self::PeerDead => f.write_str("the peer is dead"),
             Self::PeerOutsideRaft => f.write_str("quorum recovery excluded the peer"),
-            Self::ShardsPermanentlyLost => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
+            Self::ShardsPermanentlyLost => f.write_str("the peer has stopped, or did not return in time"),
             Self::OneLivingReplica => f.write_str("only one healthy replica is left"),
             Self::TooFewReplicas { present, desired } => write!(f, "{present} of {desired} replicas"),
             Self::ReplicaStaysInactive(lasted) if *lasted == Duration::MAX => {

@@ -109,8 +109,23 @@ pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(World::sole(newcomers, faults, sabotage), rng, calm)
 }
 
+/// Runs a schedule that starts just after the only member was paused and has left DNS, so that only ECS tells it from a
+/// lost one.
+pub fn vanished_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
+    let mut world = World::sole(1, 3, sabotage).with_ecs();
+    let member = world
+        .tasks
+        .iter()
+        .position(|it| it.is_member())
+        .expect("one task is a member");
+    world.take(Step::Hit(member, Fault::Unlisted));
+    world.tasks[member].steady = crate::world::STEADY;
+    world.take(Step::Hit(member, Fault::Pause));
+    run_random_steps(world, SmallRng::seed_from_u64(seed), 40)
+}
+
 fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
-    if rng.random() {
+    if world.sabotage == Sabotage::None && rng.random() {
         world = world.with_ecs();
     }
     let mut path = Vec::new();

@@ -24,7 +24,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// The claim timeout in ticks. `LOSS_TIMEOUT` is in ticks too.
 pub const CLAIM_TIMEOUT: u8 = 3;
 pub const LOSS_TIMEOUT: u8 = 5;
-const DEAD_TIMEOUT: u32 = 2;
+const DEAD_TIMEOUT: u32 = 1;
 /// The number of fault-free iterations after which other tasks must have noticed a task.
 pub const STEADY: u8 = 2;
 

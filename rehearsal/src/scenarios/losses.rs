@@ -35,6 +35,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         ),
         case!("all-without-ecs", without_ecs, timed, Victims::All),
         case!("shard-then-all", with_ecs, shard_then_all),
+        case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
         case!("shard-on-request", waiting, shard_on_request),
         case!("holders-return", partitions, holders_return),
@@ -185,6 +186,15 @@ async fn shard_then_all(world: &World) -> Result<(), Failure> {
     loss.check(world, &ledger).await
 }
 
+/// The empty replicas on the survivors must not serve in its place.
+async fn shard_in_transfers(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world).await?;
+    let loss = Loss::in_transfers(world, &ledger, 0).await?;
+    until_served(world, &ledger).await?;
+    until_whole(world).await?;
+    loss.check(world, &ledger).await
+}
+
 async fn shard_without_log(world: &World) -> Result<(), Failure> {
     let ledger = begin(world).await?;
     let backed_up = Instant::now();
@@ -293,7 +303,10 @@ async fn any(world: &World) -> Result<(), Failure> {
 
 /// Loses any tasks, every other time twice in a row, and checks the ledger.
 pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
-    let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
+    let mut loss = match world.draw(4) {
+        0 => Loss::in_transfers(world, ledger, 1).await?,
+        _ => Loss::cause(world, ledger, &any_tasks(world).await?).await?,
+    };
     if world.draw(2) == 0 {
         loss.repeat(world).await?;
     }

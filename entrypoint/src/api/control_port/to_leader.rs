@@ -46,7 +46,9 @@ pub(super) async fn answer(shared: &Shared, caller: &Caller) -> Option<Response>
             ),
             None => "the client has disconnected".to_owned(),
         },
-        Err(why) => format!("cannot find the leader: {why:#}"),
+        Err(why) => {
+            format!("cannot find the leader, so check the quorum with `entrypoint status`: {why:#}")
+        }
     };
     Some(membership.error_response(StatusCode::SERVICE_UNAVAILABLE, &why))
 }

@@ -106,7 +106,13 @@ impl RestoreRequests {
             return Ok(None);
         };
         let moment = match existing.uuids.contains_key(name) {
-            true => (!self.is_whole(name, here).await?).then_some((now, None)),
+            true if self.is_whole(name, here).await? => None,
+            true if !request.replace_existing && request.new_name.is_none() => {
+                return Err(RequestError::Conflict(format!(
+                    "a shard of {name} is unavailable, but cannot be restored alone now: `entrypoint plan` says how long its holders are waited for, and --replace would discard the other shards' newer writes"
+                )));
+            }
+            true => Some((now, None)),
             false => self.deletion(name, now, request, here, existing).await?,
         };
         let Some(moment) = moment else {

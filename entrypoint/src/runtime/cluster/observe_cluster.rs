@@ -215,7 +215,7 @@ fn unlisted_peers(view: &ClusterView) -> BTreeSet<PeerId> {
 
 /// A shard stays lost until it has an Active replica again, or is deleted with its collection or shard key. It also
 /// counts as lost while its state cannot be read.
-fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
+pub(crate) fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
     let Observed::Known(all) = &view.collections else {
         return true;
     };
@@ -224,9 +224,8 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
         Some(Observed::Unknown(_)) => true,
         Some(Observed::Known(collection)) => {
             collection.shards.get(&lost.shard).is_some_and(|entry| {
-                // The record of lost shards is updated only at the next loss, so it may name a shard that has since
-                // been recreated with the same id. A briefly unreachable peer must not make that shard count as lost
-                // again.
+                // The record may still name a shard that is back. A briefly unreachable peer must not make that
+                // count as lost again.
                 let stays = |peer| {
                     view.peers
                         .get(peer)

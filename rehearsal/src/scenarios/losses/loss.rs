@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use futures::future::try_join_all;
 use planner::records::backup::{Pin, layout};
 use serde_json::json;
 
@@ -174,6 +175,43 @@ impl Loss {
         Self { since, ..self }
     }
 
+    /// Kills the holders of a shard just after its transfers to all other tasks have begun.
+    pub(super) async fn in_transfers(
+        world: &World,
+        ledger: &Ledger,
+        shard: u64,
+    ) -> Result<Self, Failure> {
+        ledger.during(world, pass(WINDOW)).await;
+        let (tasks, sample, direct) = (
+            holders_of(world, shard).await?,
+            world.observer.latest(),
+            Direct::new()?,
+        );
+        let peers = |holds: bool| {
+            let views = sample
+                .running()
+                .filter(|view| tasks.iter().any(|it| it.id == view.id) == holds);
+            Vec::from_iter(views.filter_map(|it| Some(it.raft.as_ref()?.peer_id)))
+        };
+        let (loss, host) = (
+            Self::of(world, &tasks).await?,
+            world.leader()?.address.to_string(),
+        );
+        let copy = async |(from, to)| {
+            let transfer = json!({"shard_id": shard, "from_peer_id": from, "to_peer_id": to});
+            direct
+                .post(
+                    &host,
+                    &format!("/collections/{NAME}/cluster"),
+                    &json!({"replicate_shard": transfer}),
+                )
+                .await
+        };
+        try_join_all(peers(true).into_iter().zip(peers(false)).map(copy)).await?;
+        world.kill_all(&tasks, "a loss during transfers").await?;
+        Ok(loss)
+    }
+
     /// Kills any tasks at some moment of the recovery. No client may write meanwhile, so no more writes may be lost.
     pub(super) async fn repeat(&mut self, world: &World) -> Result<(), Failure> {
         pass(timing::DEAD + Duration::from_millis(world.draw(12_000) as u64)).await;
@@ -188,6 +226,20 @@ impl Loss {
     pub(super) async fn check(&self, world: &World, ledger: &Ledger) -> Result<(), Failure> {
         let lost = ledger.check_except(world, self.since..self.ended).await?;
         let pins = acknowledge(world).await?;
+        let is_forgotten = async || {
+            let path = "/cluster/metadata/keys/entrypoint.losses";
+            let record = Direct::new()?
+                .get(&ready_task(world)?.address.to_string(), path)
+                .await?;
+            ensure!(!record.to_string().contains(NAME), "{record}");
+            Ok(())
+        };
+        eventually(
+            world,
+            "a shard that is back is not recorded as lost",
+            is_forgotten,
+        )
+        .await?;
         let Some(oldest) = lost.values().min() else {
             world.step(format!("lost no write; {pins:?}"));
             return Ok(());
