@@ -188,12 +188,9 @@ fn schedules_that_begin_with_a_cluster_of_one() {
 
 #[test]
 fn a_paused_member_is_given_up_early_only_if_ecs_is_wrong() {
-    let run = |sabotage| schedules::run(0..200, sabotage, schedules::vanished_schedule);
-    run(Sabotage::None).unwrap();
-    println!(
-        "{:.100}",
-        run(Sabotage::WrongWitness).unwrap_err().to_string()
-    );
+    let ticks = |sabotage| schedules::ticks_until_claim(sabotage).unwrap();
+    assert!(ticks(Sabotage::None) >= world::LOSS_TIMEOUT);
+    assert!(ticks(Sabotage::WrongWitness) < world::LOSS_TIMEOUT);
 }
 
 /// Validates the model itself: it must detect each deliberately broken rule.

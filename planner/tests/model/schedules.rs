@@ -109,19 +109,23 @@ pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(World::sole(newcomers, faults, sabotage), rng, calm)
 }
 
-/// Runs a schedule that starts just after the only member was paused and has left DNS, so that only ECS tells it from a
-/// lost one.
-pub fn vanished_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
-    let mut world = World::sole(1, 3, sabotage).with_ecs();
-    let member = world
-        .tasks
-        .iter()
-        .position(|it| it.is_member())
-        .expect("one task is a member");
-    world.take(Step::Hit(member, Fault::Unlisted));
-    world.tasks[member].steady = crate::world::STEADY;
-    world.take(Step::Hit(member, Fault::Pause));
-    run_random_steps(world, SmallRng::seed_from_u64(seed), 40)
+/// How long a new task waits for the only member, which is paused and has left DNS.
+pub fn ticks_until_claim(sabotage: Sabotage) -> Option<u8> {
+    let iterate = |world: &mut World, task: usize| {
+        world.take(Step::Tick);
+        world.take(Step::Round(task));
+        while world.tasks[task].intent.is_some() {
+            world.take(Step::Act(task, crate::steps::How::Answered));
+        }
+    };
+    let mut world = World::sole(1, 2, sabotage).with_ecs();
+    (0..2).for_each(|_| iterate(&mut world, 0));
+    world.take(Step::Hit(0, Fault::Unlisted));
+    world.take(Step::Hit(0, Fault::Pause));
+    (0..20).find(|_| {
+        iterate(&mut world, 1);
+        world.store.claims.len() > 1
+    })
 }
 
 fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {

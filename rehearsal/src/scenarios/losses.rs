@@ -188,11 +188,14 @@ async fn shard_then_all(world: &World) -> Result<(), Failure> {
 
 /// The empty replicas on the survivors must not serve in its place.
 async fn shard_in_transfers(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world).await?;
-    let loss = Loss::in_transfers(world, &ledger, 0).await?;
-    until_served(world, &ledger).await?;
+    lose_in_transfers(world, &begin(world).await?).await
+}
+
+async fn lose_in_transfers(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+    let loss = Loss::in_transfers(world, ledger, 0).await?;
+    until_served(world, ledger).await?;
     until_whole(world).await?;
-    loss.check(world, &ledger).await
+    loss.check(world, ledger).await
 }
 
 async fn shard_without_log(world: &World) -> Result<(), Failure> {
@@ -296,17 +299,17 @@ async fn deleted(world: &World) -> Result<(), Failure> {
 async fn any(world: &World) -> Result<(), Failure> {
     let ledger = begin(world).await?;
     for _ in 0..world.times.unwrap_or(4) {
-        lose_any(world, &ledger).await?;
+        match world.draw(4) {
+            0 => lose_in_transfers(world, &ledger).await?,
+            _ => lose_any(world, &ledger).await?,
+        }
     }
     Ok(())
 }
 
 /// Loses any tasks, every other time twice in a row, and checks the ledger.
 pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
-    let mut loss = match world.draw(4) {
-        0 => Loss::in_transfers(world, ledger, 1).await?,
-        _ => Loss::cause(world, ledger, &any_tasks(world).await?).await?,
-    };
+    let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
     if world.draw(2) == 0 {
         loss.repeat(world).await?;
     }

@@ -119,8 +119,11 @@ pub(super) async fn until_whole(world: &World) -> Result<(), Failure> {
         let copies = direct
             .copies(&ready_task(world)?.address.to_string(), NAME)
             .await?;
+        // A replica that a user has added stays.
+        let has_enough =
+            |shard| copies.all.iter().filter(|it| it.0 == shard).count() >= world.size().min(3);
         ensure!(
-            copies.settled(SHARDS as usize * world.size().min(3)),
+            copies.settled(copies.all.len()) && (0..SHARDS).all(has_enough),
             "{copies:?}"
         );
         Ok(())
