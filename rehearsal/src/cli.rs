@@ -298,7 +298,8 @@ mod tests {
     fn old_names_still_choose() {
         for old in [
             "corrupt-set",
-            "snapshots/steward-dies",
+            "snapshots/by-the-clock",
+            "steward-dies-mid-plan",
             "snapshots-store/full",
             "insert-during-snapshot/set",
         ] {

@@ -9,7 +9,7 @@ use crate::world::backups::{self, Backup};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups",
-    about: "scheduled and on-demand backups under writes, retention, and a controller failure during a backup",
+    about: "scheduled and on-demand backups under writes, and retention",
     cases: &[
         Case {
             name: "by-the-clock",

@@ -459,7 +459,7 @@ mod tests {
     #[test]
     fn most_requests_are_valid_and_some_are_mistakes() {
         let mut answers = Vec::new();
-        for seed in 0..10 {
+        for seed in 0..40 {
             let mut model = Model::default();
             for step in steps(seed) {
                 if let Step::Send(request, _) = step {
