@@ -34,7 +34,7 @@ groups:
         annotations:
           summary: "All replicas of a shard were on permanently failed nodes."
           description: "Requests that need the shard fail until it is restored. The other shards keep serving."
-          action: "None if it is restored automatically. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key."
+          action: "Check that it is being restored. If not, run `entrypoint restore --collection NAME`, or delete the collection or its shard key."
           runbook: docs/runbook.md#shard_lost
       - alert: QdrantShardUnavailable
         expr: "max by (name) (entrypoint_alarm{name=\"shard_unavailable\"}) == 1"

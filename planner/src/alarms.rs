@@ -76,7 +76,7 @@ alarms! {
     ShardLost = "shard_lost", Critical,
         "All replicas of a shard were on permanently failed nodes.",
         "Requests that need the shard fail until it is restored. The other shards keep serving.",
-        "None if it is restored automatically. Otherwise run `entrypoint restore --collection NAME`, or delete the collection or its shard key.";
+        "Check that it is being restored. If not, run `entrypoint restore --collection NAME`, or delete the collection or its shard key.";
     ShardUnavailable = "shard_unavailable", Critical,
         "No reachable node has had an Active replica of a shard for two minutes.",
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
