@@ -226,9 +226,17 @@ impl Queue {
         let (request, _) = all.find(|(_, phase)| *phase == OperationPhase::Waiting)?;
         Some(request.clone().into())
     }
+
+    /// The request for the released key: the last that waits. A leader of an earlier release updates no record, so it may
+    /// have carried out the others already.
+    fn last_waiting(&self) -> Option<BackupRequestRecord> {
+        let (request, phase) = self.requests.last()?;
+        (*phase == OperationPhase::Waiting).then(|| request.clone().into())
+    }
 }
 
-/// Reads the queue on the leader. Takes over a request from the released key, and shows the first waiting one there.
+/// Reads the queue on the leader. Takes over a request from the released key, and shows the last waiting one there.
+/// The caller holds the turn, or it could delete the key that a new request has just written.
 pub(super) async fn next(client: &Client) -> Result<StoredRequest, MetadataError> {
     let queue = match Queue::read(client).await {
         Err(invalid @ MetadataError::Invalid { .. }) => {
@@ -236,12 +244,12 @@ pub(super) async fn next(client: &Client) -> Result<StoredRequest, MetadataError
         }
         read => read?,
     };
-    let first_waiting = queue.first_waiting();
+    let last_waiting = queue.last_waiting();
     if let Some(unrecorded) = queue.unrecorded {
         operation_records::write(client, unrecorded).await?;
     }
-    match &first_waiting {
-        _ if first_waiting == queue.released => {}
+    match &last_waiting {
+        _ if last_waiting == queue.released => {}
         Some(request) => RELEASED_KEY.write(client, request).await?,
         None => RELEASED_KEY.delete(client).await?,
     }
@@ -336,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_earlier_release_adds_to_the_queue_and_sees_its_first_request() {
+    async fn an_earlier_release_adds_to_the_queue_and_sees_its_last_request() {
         let qdrant = Standins::with_notes().await;
         let client = qdrant.client.clone();
         let shown = || qdrant.key(RELEASED_KEY.name);
@@ -345,7 +353,7 @@ mod tests {
         qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
         let theirs = first(&client).await;
         assert_eq!(theirs.scope, BackupScope::OneCollection("notes".into()));
-        assert_eq!(shown(), Some(released("word")));
+        assert_eq!(shown(), Some(json!(ours)));
         let token = &theirs.requester.request_token;
         let record = operation_records::read(&client, token).await.unwrap();
         assert_eq!(record, Some(theirs.clone().into()));
@@ -356,6 +364,16 @@ mod tests {
         fail(&client, &second, "a test").await.unwrap();
         assert_eq!(next(&client).await.unwrap(), StoredRequest::Absent);
         assert_eq!(shown(), None);
+    }
+
+    #[tokio::test]
+    async fn a_request_that_an_earlier_release_has_carried_out_does_not_hide_the_next() {
+        let qdrant = Standins::with_notes().await;
+        qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
+        first(&qdrant.client).await;
+        RELEASED_KEY.delete(&qdrant.client).await.unwrap();
+        let second = submit(&qdrant.client).await.unwrap();
+        assert_eq!(qdrant.key(RELEASED_KEY.name), Some(json!(second)));
     }
 
     #[tokio::test]

@@ -205,6 +205,8 @@ impl BackupScheduler {
         let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
         if !state.idle.is_unchanged(&self.shared_state) || prunes {
             paused = operations::is_refused(&self.client, Work::Backup).await?;
+            let turn = self.shared_state.borrow().signals.turn.clone();
+            let _turn = turn.take().await;
             stored_request = request::next(&self.client).await?;
             if !paused && matches!(stored_request, StoredRequest::Absent) {
                 state.idle.record_no_operator_request();
