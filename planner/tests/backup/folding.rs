@@ -276,12 +276,30 @@ fn a_fold_takes_neither_a_used_nor_a_scheduled_id() {
 fn an_extra_backup_is_made_once_and_displaces_no_scheduled_one() {
     let extra = |newest, now| {
         let since = at("2026-02-28T09:20:00Z");
-        extra_backup_id(Interval::default(), since, &[restic(newest)], at(now)).map(BackupId::time)
+        extra_backup_id(Interval::default(), since, None, &[restic(newest)], at(now))
+            .map(BackupId::time)
     };
     let now = "2026-02-28T09:20:02Z";
     assert_eq!(extra("20260228T091500Z", now), Some(at(now)));
     assert_eq!(extra("20260228T092001Z", now), None);
     assert_eq!(extra("20260228T091500Z", "2026-02-28T09:29:00Z"), None);
+}
+
+#[test]
+fn an_extra_backup_that_has_lost_a_source_is_repeated_once() {
+    let backups = [restic("20260228T092001Z"), restic("20260228T092005Z")];
+    let (since, now) = (at("2026-02-28T09:20:00Z"), at("2026-02-28T09:20:09Z"));
+    let after = |nth: usize| {
+        extra_backup_id(
+            Interval::default(),
+            since,
+            Some(backups[nth].id),
+            &backups[..=nth],
+            now,
+        )
+    };
+    assert_eq!(after(0), Some(BackupId::from_time(now)));
+    assert_eq!(after(1), None);
 }
 
 #[test]

@@ -207,7 +207,8 @@ impl BackupScheduler {
                 .write_log_needs_backup_since
                 .max(signals.restore.shards_restored_at)
         };
-        repetition.or_else(|| extra_backup_id(every, since?, backups, now))
+        let lost_a_source = self.to_repeat.map(|(backup, _)| backup);
+        repetition.or_else(|| extra_backup_id(every, since?, lost_a_source, backups, now))
     }
 
     /// Advances a running backup, and returns whether it has ended.

@@ -121,16 +121,18 @@ pub fn file_that_tests_the_log(manifest: &BackupManifest) -> Option<&ManifestSna
 }
 
 /// The id for an extra backup, if the log has needed one `since` then and none has begun. The next scheduled backup
-/// must not be displaced.
+/// must not be displaced. The latest backup that `lost_a_source` does not count, so that it is repeated once.
 pub fn extra_backup_id(
     interval: Interval,
     since: Utc,
+    lost_a_source: Option<BackupId>,
     backups: &[CatalogedBackup],
     now: Utc,
 ) -> Option<BackupId> {
     let is_single =
         |it: &&CatalogedBackup| it.contents().is_some_and(|it| !it.covers_all_collections);
-    let has_begun = (backups.iter().filter(|it| !is_single(it))).any(|it| it.id.time() >= since);
+    let has_begun = (backups.iter().filter(|it| !is_single(it)))
+        .any(|it| it.id.time() >= since && Some(it.id) != lost_a_source);
     let is_near = interval.next_scheduled_time(now).since(now) <= interval.max_start_delay() * 2;
     let id = interval.manual_backup_id(now);
     (!has_begun && !is_near && backups.iter().all(|it| it.id < id)).then_some(id)
