@@ -40,6 +40,8 @@ mod large;
 mod lineage;
 #[path = "repair/liveness.rs"]
 mod liveness;
+#[path = "repair/load_rounds.rs"]
+mod load_rounds;
 #[path = "repair/lost_shards.rs"]
 mod lost_shards;
 #[path = "repair/marked_drains.rs"]

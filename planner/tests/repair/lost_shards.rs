@@ -94,7 +94,7 @@ fn the_loss_timeout_is_enough_if_the_log_has_all_but_the_last_seconds() {
 }
 
 /// Shard 1 has only a Dead replica, on peer 2.
-fn vacant() -> ClusterView {
+pub fn vacant() -> ClusterView {
     let mut view = lost();
     unhold(&mut view, 1, THREE);
     view.peers.remove(&THREE);
@@ -104,7 +104,7 @@ fn vacant() -> ClusterView {
     view
 }
 
-fn job() -> RestoreJob {
+pub fn job() -> RestoreJob {
     let backup: BackupId = "20270101T000000Z".parse().unwrap();
     let lost = LostShards::new("uuid".into(), [ShardId(1)].into());
     new_job(
