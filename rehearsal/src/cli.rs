@@ -101,6 +101,9 @@ pub(crate) struct Args {
     /// Vector dimensions of those points
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
+    /// Bytes of payload in each point of `bench-snapshot`
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
+    pub payload: u32,
     /// Runs of a benchmark, each with its baseline
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub runs: u16,
@@ -207,7 +210,9 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
-        "bench-snapshot" => return bench::snapshot::main(&plan, tasks, runs, amount).await,
+        "bench-snapshot" => {
+            return bench::snapshot::main(&plan, tasks, runs, amount, args.payload as usize).await;
+        }
         "bench-log" => return bench::write_log::main(&plan, tasks, runs, amount).await,
         "bench-verification" => return bench::verification::main(&plan, runs, amount).await,
         "bench-large" => return bench::backup::large::main(&plan, tasks, runs, points).await,

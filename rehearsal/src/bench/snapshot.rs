@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::process::Command;
+use tokio_util::sync::CancellationToken;
 
 use super::backup::Amount;
 use super::{Pair, broken};
@@ -17,6 +18,7 @@ use crate::world::{API_KEY, Plan, World};
 
 const SHARDS: usize = 2;
 const REPLICAS: usize = 3;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Each shard with the hosts of its replicas.
 type Holders = Vec<(u64, Vec<String>)>;
@@ -26,6 +28,7 @@ pub(crate) async fn main(
     tasks: usize,
     runs: usize,
     amount: Amount,
+    payload: usize,
 ) -> Result<ExitCode> {
     let mut setup = Setup::new(tasks);
     let own = [
@@ -55,12 +58,17 @@ pub(crate) async fn main(
     let (host, direct) = (receiver.address.to_string(), Direct::new()?);
     let weight = Weight {
         dimensions: amount.dimensions,
-        payload: 0,
+        payload,
     };
     direct.create(&host, "c", weight, SHARDS, REPLICAS).await?;
     direct.fill(&hosts, "c", 0..amount.points, weight).await?;
     let (folder, snapshots) = (tempfile::tempdir()?, receiver.disk.join("snapshots/c"));
     let file = folder.path().join("whole");
+    let (form, url) = (
+        format!("snapshot=@{}", file.display()),
+        format!("http://{host}:6333/collections/c/snapshots/upload"),
+    );
+    let upload_file = async || curl(&["--form", &form, &url]).await;
     let mut seconds: [Vec<f64>; 4] = Default::default();
     let [take, take_by_hand, upload, upload_by_hand] = &mut seconds;
     for _ in 0..runs {
@@ -83,23 +91,48 @@ pub(crate) async fn main(
         direct.delete(&host, "/collections/c").await?;
         upload_by_hand.push(timed(upload_shards(&direct, &hosts, folder.path())).await?);
         direct.delete(&host, "/collections/copy").await?;
-        let url = format!("http://{host}:6333/collections/c/snapshots/upload");
-        upload.push(
-            timed(curl(&[
-                "--form",
-                &format!("snapshot=@{}", file.display()),
-                &url,
-            ]))
-            .await?,
-        );
+        upload.push(timed(upload_file()).await?);
         std::fs::remove_file(snapshots.join("whole"))?;
     }
     println!("{} MB", std::fs::metadata(&file)?.len() / 1_000_000);
     let [take, take_by_hand, upload, upload_by_hand] = seconds;
     Pair::of(take, take_by_hand).print("snapshot, against streaming each shard to a synced file");
     Pair::of(upload, upload_by_hand).print("upload, against uploading each shard to each replica");
+    let is_over = CancellationToken::new();
+    let replace = async {
+        let _ends_the_requests = is_over.clone().drop_guard();
+        timed(upload_file()).await
+    };
+    let (took, reads, writes) = tokio::join!(
+        replace,
+        seconds_refused(&is_over, async || direct
+            .get(&host, "/collections/c/points/0")
+            .await
+            .is_err()),
+        seconds_refused(&is_over, async || direct
+            .write(&host, "c", 0, weight)
+            .await
+            .is_err()),
+    );
+    println!(
+        "one upload over the live collection: {:.1} s; reads fail for {reads:.1} s, writes for {writes:.1} s",
+        took?
+    );
     world.end().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Repeats a request until the upload `is_over`, and adds up the time in which it `fails`.
+async fn seconds_refused(is_over: &CancellationToken, fails: impl AsyncFn() -> bool) -> f64 {
+    let mut refused = Duration::ZERO;
+    while !is_over.is_cancelled() {
+        let began = Instant::now();
+        let (has_failed, ()) = tokio::join!(fails(), tokio::time::sleep(REQUEST_INTERVAL));
+        if has_failed {
+            refused += began.elapsed();
+        }
+    }
+    refused.as_secs_f64()
 }
 
 async fn timed(work: impl Future<Output = Result<()>>) -> Result<f64> {
