@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long requests and reads may keep failing, as they do during an election. Another task may also see a new backup
 /// late.
-const PATIENCE: Duration = Duration::from_secs(120);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an upload waits for other restores, and for its own.
 const LONGEST_WAIT: Duration = Duration::from_secs(6 * 3600);
 
@@ -217,7 +217,7 @@ impl Uploader<'_> {
                 Err(refusal @ (RequestError::Conflict(_) | RequestError::Invalid(_))) => {
                     return Err(refusal);
                 }
-                Err(error) if answered.elapsed() > PATIENCE => {
+                Err(error) if answered.elapsed() > FAILURE_TIMEOUT => {
                     return Err(unknown_end(backup, &error_chain(&error)));
                 }
                 Err(_retried) => tokio::time::sleep(RETRY_DELAY).await,
@@ -266,7 +266,7 @@ impl Uploader<'_> {
             let body = serde_json::to_vec(request)?;
             let answer = self
                 .prober
-                .post(self.status.address, "/v1/restores", body, PATIENCE)
+                .post(self.status.address, "/v1/restores", body, FAILURE_TIMEOUT)
                 .await?;
             let (code, body) = (answer.code(), answer.whole(1 << 20).await?);
             anyhow::Ok((
