@@ -190,13 +190,14 @@ impl BackupCatalog {
             RecordRead::Valid(plan) => Some(plan),
             RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => None,
         };
-        let ours = plan
+        let own_plan = plan
             .as_ref()
             .filter(|plan| plan.provenance.store_id == *reader.store_id);
         let details = Details {
             kind,
             since,
-            requested: ours.and_then(|plan| Some(plan.requester.as_ref()?.request_token.clone())),
+            requested: own_plan
+                .and_then(|plan| Some(plan.requester.as_ref()?.request_token.clone())),
             origin: plan
                 .as_ref()
                 .filter(|_| kind != BackupStage::EmptyUnreadableOrForeign)
@@ -293,12 +294,12 @@ impl BackupCatalog {
                 .get(&id)
                 .is_some_and(|it| it.origin == Some(BackupTrigger::Manual))
         };
-        let ours = self
+        let own_backups = self
             .backups
             .iter()
             .filter(|seen| kind(seen) != BackupStage::EmptyUnreadableOrForeign);
-        let mut ours = ours.filter(|seen| !is_manual(seen.id));
-        ours.next_back().is_some_and(|newest| {
+        let mut own_backups = own_backups.filter(|seen| !is_manual(seen.id));
+        own_backups.next_back().is_some_and(|newest| {
             !newest
                 .contents()
                 .is_some_and(|contents| contents.is_complete())

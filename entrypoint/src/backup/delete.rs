@@ -19,13 +19,13 @@ use crate::runtime::operations;
 pub(crate) async fn ensure_deletable(
     store: &BackupStore,
     qdrant: &Client,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
 ) -> Result<()> {
-    let folder = read_own_cluster_backup(store, ours, backup).await?;
+    let folder = read_own_cluster_backup(store, store_id, backup).await?;
     let is_restoring = operations::is_refused(qdrant, Work::DeleteBackup).await;
     let is_restoring = is_restoring.context("cannot tell whether a restore is running")?;
-    if let Err(why) = may_delete_on_request(&catalog_entry(&folder, ours, ""), is_restoring) {
+    if let Err(why) = may_delete_on_request(&catalog_entry(&folder, store_id, ""), is_restoring) {
         bail!(Conflict(format!("cannot delete backup {backup}: {why}")));
     }
     Ok(())
@@ -34,13 +34,13 @@ pub(crate) async fn ensure_deletable(
 /// Marks the backup as being deleted. Call [`ensure_deletable`] just before.
 pub(crate) async fn mark_deleted(
     store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
     task: &TaskId,
     why: &str,
 ) -> Result<()> {
     let at = now_utc().context("system time is out of range")?;
-    let tombstone = tombstone(backup, ours, task, at, why);
+    let tombstone = tombstone(backup, store_id, task, at, why);
     // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
     let _ = store.create_record(&tombstone).await?;
     Ok(())

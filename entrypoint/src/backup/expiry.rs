@@ -75,12 +75,12 @@ impl BackupStore {
 /// Sets or removes the expiry of a manual backup, and returns a message for the operator.
 pub(crate) async fn set_expiry(
     store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
     at: Option<Utc>,
 ) -> Result<String> {
-    let folder = read_own_cluster_backup(store, ours, backup).await?;
-    let pinned = match may_delete_on_request(&catalog_entry(&folder, ours, ""), false) {
+    let folder = read_own_cluster_backup(store, store_id, backup).await?;
+    let pinned = match may_delete_on_request(&catalog_entry(&folder, store_id, ""), false) {
         Ok(()) => "",
         Err(DeletionRefusal::Pinned) => ", unless it is still pinned",
         Err(why) => bail!(Conflict(format!("backup {backup} cannot expire: {why}"))),
@@ -100,7 +100,7 @@ pub(crate) async fn set_expiry(
 pub(super) async fn delete_expired(
     store: &BackupStore,
     qdrant: &Client,
-    ours: &StoreId,
+    store_id: &StoreId,
     task: &TaskId,
     backups: &[CatalogedBackup],
 ) -> Result<()> {
@@ -115,11 +115,11 @@ pub(super) async fn delete_expired(
             continue;
         }
         let context = || format!("Keeping the expired backup {backup}");
-        let checked = ensure_deletable(store, qdrant, ours, backup).await;
+        let checked = ensure_deletable(store, qdrant, store_id, backup).await;
         checked.with_context(context)?;
         if store.expiry(backup).await? == Some(at) {
             let why = format!("it expired at {at}");
-            mark_deleted(store, ours, backup, task, &why).await?;
+            mark_deleted(store, store_id, backup, task, &why).await?;
             tracing::info!(
                 event = events::BACKUP_DELETED,
                 "Deleted backup {backup}: {why}"

@@ -71,7 +71,7 @@ impl Export {
 
     /// The archive. After an error, the stream ends with it.
     pub(crate) fn into_stream(self) -> impl Stream<Item = Result<Bytes>> {
-        let (sender, mut pieces) = mpsc::channel(2);
+        let (sender, mut chunks) = mpsc::channel(2);
         tokio::spawn(async move {
             if let Err(why) = self.send(&sender).await {
                 let (name, backup) = (&self.collection.name, self.backup);
@@ -82,7 +82,7 @@ impl Export {
                 let _client_has_left = sender.send(Err(why)).await;
             }
         });
-        futures::stream::poll_fn(move |context| pieces.poll_recv(context))
+        futures::stream::poll_fn(move |context| chunks.poll_recv(context))
     }
 
     async fn send(&self, sender: &mpsc::Sender<Result<Bytes>>) -> Result<()> {
@@ -104,12 +104,12 @@ impl Export {
             .open_shard_file(self.backup, index, file, SLOT_TIMEOUT);
         let mut reader = reader.await?.context("its file is missing")?;
         let (mut splitter, mut hash) = (Splitter::default(), sha2::Sha256::new());
-        while let Some(piece) = reader.next_bytes().await? {
+        while let Some(chunk) = reader.next_bytes().await? {
             if file.sha256.is_some() {
-                hash.update(&piece);
+                hash.update(&chunk);
             }
-            let mut output = Vec::with_capacity(piece.len() + 2 * BLOCK_BYTES);
-            splitter.push(&piece, anyhow::Error::from, |part| {
+            let mut output = Vec::with_capacity(chunk.len() + 2 * BLOCK_BYTES);
+            splitter.push(&chunk, anyhow::Error::from, |part| {
                 match part {
                     EntryPart::Headers { path, bytes, .. } => {
                         rename(&mut output, &format!("{}/{path}", file.shard), bytes)?;

@@ -225,10 +225,10 @@ impl FinalBackup {
         loop {
             let described = describe(&self.client, view).await;
             let needed = |name| {
-                let ours = view
+                let is_only_here = view
                     .collection(name)
                     .is_some_and(|collection| is_collection_only_on_peer(collection, self.peer));
-                ours || self.mode != FinalBackupMode::AloneBesideRunningPeer
+                is_only_here || self.mode != FinalBackupMode::AloneBesideRunningPeer
             };
             let mut all = described.iter();
             if !all.any(|(name, description)| {

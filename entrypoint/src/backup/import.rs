@@ -28,7 +28,7 @@ use crate::store::CreateOutcome;
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 /// No peer has this id, so the write log takes the files for the state of no replica.
 const PEER: PeerId = PeerId(0);
-const PIECE: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// How long a shard waits for this task's backups, which are written one file at a time.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Uploads that arrive together choose the same id, and only one of them gets it.
@@ -138,10 +138,10 @@ async fn store_shard(
         }
     };
     loop {
-        let mut piece = BytesMut::with_capacity(PIECE);
-        match source.read_buf(&mut piece).await? {
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        match source.read_buf(&mut chunk).await? {
             0 => return Ok(file.finish().await?),
-            _ => file.push(piece.freeze()).await?,
+            _ => file.push(chunk.freeze()).await?,
         }
     }
 }

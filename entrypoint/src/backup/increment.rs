@@ -169,7 +169,7 @@ impl IncrementalUpload {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let refused = |why| Error::Files(Box::new(why));
         self.splitter
-            .push(bytes, refused, |piece| self.composer.take(piece))
+            .push(bytes, refused, |part| self.composer.take(part))
     }
 
     pub(super) fn bytes_from_qdrant(&self) -> u64 {
@@ -213,8 +213,8 @@ impl IncrementalUpload {
 }
 
 impl Composer {
-    fn take(&mut self, piece: EntryPart<'_>) -> Result<(), Error> {
-        match (piece, &mut self.entry) {
+    fn take(&mut self, part: EntryPart<'_>) -> Result<(), Error> {
+        match (part, &mut self.entry) {
             (EntryPart::Headers { path, size, bytes }, _) => {
                 self.entry = self.begin(path, size)?;
                 if !matches!(self.entry, Entry::Manifest(_)) {

@@ -28,14 +28,14 @@ pub(crate) struct NewPin {
 /// Pins a backup, and returns a message for the operator.
 pub(crate) async fn pin_backup(
     backup_store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     request: &NewPin,
 ) -> Result<String> {
     let backup = request.backup;
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         bail!(Invalid("a pin needs an owner and a reason".to_owned()));
     }
-    read_own_cluster_backup(backup_store, ours, backup).await?;
+    read_own_cluster_backup(backup_store, store_id, backup).await?;
     if backup_store.deletion_reason(backup).await?.is_some() {
         bail!(Conflict(format!(
             "backup {backup} is being deleted and can no longer be pinned"
@@ -77,10 +77,10 @@ pub(crate) async fn pin_backup(
 /// Unpins a backup, and returns a message that describes the removed pin.
 pub(crate) async fn unpin_backup(
     backup_store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
 ) -> Result<String> {
-    let pin = removable_pin(backup_store, ours, backup).await?;
+    let pin = removable_pin(backup_store, store_id, backup).await?;
     let removed = backup_store
         .remove_entry(backup, BackupFolderEntry::Pin)
         .await;
@@ -98,10 +98,10 @@ pub(crate) async fn unpin_backup(
 /// Returns the backup's pin, if [`unpin_backup`] may remove it.
 pub(super) async fn removable_pin(
     backup_store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
 ) -> Result<Pin> {
-    read_own_cluster_backup(backup_store, ours, backup).await?;
+    read_own_cluster_backup(backup_store, store_id, backup).await?;
     match backup_store.read_pin(backup).await {
         RecordRead::Valid(pin) => Ok(pin),
         RecordRead::Absent => bail!(Conflict(format!("backup {backup} is not pinned"))),
@@ -114,7 +114,7 @@ pub(super) async fn removable_pin(
 /// Checks that the backup exists and belongs to this cluster, and returns its records.
 pub(super) async fn read_own_cluster_backup(
     backup_store: &BackupStore,
-    ours: &StoreId,
+    store_id: &StoreId,
     backup: BackupId,
 ) -> Result<BackupFolder> {
     let backups = backup_store.list_backup_ids().await?;
@@ -123,7 +123,7 @@ pub(super) async fn read_own_cluster_backup(
         bail!(NotFound(format!("there is no backup {backup} in {store}")));
     }
     let folder = backup_store.read_all_records(backup).await;
-    match catalog_entry(&folder, ours, "").state {
+    match catalog_entry(&folder, store_id, "").state {
         BackupState::Finished(_) | BackupState::Unfinished { .. } => Ok(folder),
         BackupState::EmptyDirectory => {
             bail!(Conflict(format!("backup {backup} is an empty directory")))

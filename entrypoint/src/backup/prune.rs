@@ -68,13 +68,13 @@ impl Pruner {
         self.behind
     }
 
-    /// Deletes some of the expired backups, in a pass that is short enough not to miss a scheduled backup. `ours` is
+    /// Deletes some of the expired backups, in a pass that is short enough not to miss a scheduled backup. `store_id` is
     /// the store ID and `running` the Qdrant version. `checked_packs` are the missing or corrupt packs whose affected
     /// backups are already marked in `catalog`. Returns a message for each failure; the next pass retries.
     pub(crate) async fn prune(
         &mut self,
         catalog: &BackupCatalog,
-        ours: &StoreId,
+        store_id: &StoreId,
         running: &str,
         checked_packs: &BTreeSet<String>,
         now: Utc,
@@ -122,7 +122,8 @@ impl Pruner {
             };
             let backup = decided.id;
             let reread = self.backup_store.read_all_records(backup).await;
-            if let Err(why) = ensure_deletable(decided, &catalog_entry(&reread, ours, running)) {
+            if let Err(why) = ensure_deletable(decided, &catalog_entry(&reread, store_id, running))
+            {
                 problems.push(format!("Not deleting backup {backup}: {why:#}"));
                 continue;
             }
@@ -138,7 +139,7 @@ impl Pruner {
                 break;
             }
             match self
-                .delete(decided, ours, &why.to_string(), now, settled, end)
+                .delete(decided, store_id, &why.to_string(), now, settled, end)
                 .await
             {
                 Ok(false) => {
@@ -233,7 +234,7 @@ impl Pruner {
     async fn delete(
         &self,
         decided: &CatalogedBackup,
-        ours: &StoreId,
+        store_id: &StoreId,
         why: &str,
         now: Utc,
         settled: bool,
@@ -241,7 +242,7 @@ impl Pruner {
     ) -> Result<bool> {
         let backup = decided.id;
         if !decided.tombstoned {
-            let tombstone = tombstone(backup, ours, &self.task, now, why);
+            let tombstone = tombstone(backup, store_id, &self.task, now, why);
             // Ignore whether a tombstone already existed: any tombstone marks the backup as being deleted.
             let _ = self.backup_store.create_record(&tombstone).await?;
         }
@@ -306,8 +307,8 @@ impl Pruner {
             .backup_store
             .list_backup_files_up_to(backup, BATCH)
             .await?;
-        let ours = inside.own_files.into_iter().map(|(entry, _)| entry);
-        Ok((ours.collect(), inside.is_listing_complete))
+        let own_files = inside.own_files.into_iter().map(|(entry, _)| entry);
+        Ok((own_files.collect(), inside.is_listing_complete))
     }
 }
 

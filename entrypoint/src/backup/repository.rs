@@ -245,7 +245,7 @@ impl BlobReader for RepositoryFile {
 pub(super) fn to_store_error(error: Error) -> StoreError {
     match error {
         Error::Files(fault) => match fault.downcast::<StoreError>() {
-            Ok(ours) => *ours,
+            Ok(own_error) => *own_error,
             Err(other) => StoreError::ResticRepository(Box::new(Error::Files(other))),
         },
         other => StoreError::ResticRepository(Box::new(other)),

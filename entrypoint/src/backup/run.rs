@@ -357,10 +357,11 @@ impl BackupRun<'_> {
         let mut sources = PreviousShardUploaders::new();
         for seen in catalog.backups().iter().rev() {
             // Consider only backups of this generation, because the peers of earlier generations no longer exist.
-            let ours = seen
+            let contents = seen
                 .contents()
                 .filter(|it| it.generation == self.provenance.generation);
-            if !ours.is_some_and(|it| it.collections.keys().any(|name| desired.contains(name))) {
+            if !contents.is_some_and(|it| it.collections.keys().any(|name| desired.contains(name)))
+            {
                 continue;
             }
             let RecordRead::Valid(manifest) = self.backup_store.read_manifest(seen.id).await else {
@@ -434,15 +435,16 @@ pub(super) fn failed_replicas(plan: &BackupPlan, parts: &[UploadResultRecord]) -
     let failed = parts
         .iter()
         .filter(|part| matches!(part.outcome, ShardUploadOutcome::Failed(_)));
-    let ours = failed.filter(|part| part.backup == plan.backup);
-    ours.map(|part| {
-        let shard = ShardRef {
-            collection: part.collection.clone(),
-            shard: part.shard,
-        };
-        (shard, part.source_node.peer)
-    })
-    .collect()
+    let own_parts = failed.filter(|part| part.backup == plan.backup);
+    own_parts
+        .map(|part| {
+            let shard = ShardRef {
+                collection: part.collection.clone(),
+                shard: part.shard,
+            };
+            (shard, part.source_node.peer)
+        })
+        .collect()
 }
 
 /// Adds the replicas that failed in an aborted backup. The other shards keep their entries, because an abort does not

@@ -298,9 +298,9 @@ impl BackupStore {
                 s.list(&prefix)
             })
             .await?;
-        let ours = keys.iter().filter_map(|key| path_in_backup(&folder, key));
-        let ours = ours.filter_map(BackupFolderEntry::from_path);
-        Ok(ours
+        let entries = keys.iter().filter_map(|key| path_in_backup(&folder, key));
+        let entries = entries.filter_map(BackupFolderEntry::from_path);
+        Ok(entries
             .filter(|e| matches!(e, BackupFolderEntry::Verification(..)))
             .collect())
     }

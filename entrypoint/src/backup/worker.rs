@@ -314,9 +314,9 @@ impl BackupWorker {
             None => self.client.stream_shard(name, shard.0).await?,
         };
         loop {
-            let piece = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
-            match piece.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
-                Some(piece) => file.push(piece).await?,
+            let chunk = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
+            match chunk.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
+                Some(chunk) => file.push(chunk).await?,
                 None => break,
             }
         }

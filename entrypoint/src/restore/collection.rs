@@ -144,14 +144,14 @@ impl CollectionRestore<'_> {
     }
 
     async fn start_optimizers(&self, uuid: &str) -> StepResult<()> {
-        self.check_ours(uuid).await?;
+        self.ensure_owned(uuid).await?;
         let (name, client) = (self.source.target_name, &self.context.client);
         let started = client.start_optimizers(&name.0, APPLY_SECS);
         started.await.map_err(|error| qdrant_error(name, &error))
     }
 
     async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> StepResult<()> {
-        self.check_ours(uuid).await?;
+        self.ensure_owned(uuid).await?;
         let (name, client) = (self.source.target_name, &self.context.client);
         let applied = client.limit_collection(&name.0, config, APPLY_SECS);
         applied.await.map_err(|error| qdrant_error(name, &error))
@@ -175,8 +175,8 @@ impl CollectionRestore<'_> {
         self.context
             .ensure_same_term_and_record(self.record_at_step_start)
             .await?;
-        let ours = identity.filter(|identity| has_job_token(identity, self.job_token));
-        ours.and_then(|identity| identity.uuid).ok_or_else(|| {
+        let owned = identity.filter(|identity| has_job_token(identity, self.job_token));
+        owned.and_then(|identity| identity.uuid).ok_or_else(|| {
             StepError::Transient(format!(
                 "{name} was deleted or replaced right after the restore created it"
             ))
@@ -211,10 +211,10 @@ impl CollectionRestore<'_> {
     /// Checks that the record and the Raft term are unchanged and that the collection still has this uuid; a former
     /// controller or a client may have replaced it. Transient errors are retried.
     pub(super) async fn ensure_still_owns_collection(&self, uuid: &str) -> StepResult<()> {
-        retry_briefly(|| self.check_ours(uuid)).await
+        retry_briefly(|| self.ensure_owned(uuid)).await
     }
 
-    async fn check_ours(&self, uuid: &str) -> StepResult<()> {
+    async fn ensure_owned(&self, uuid: &str) -> StepResult<()> {
         let found = self.identity().await?.and_then(|identity| identity.uuid);
         if found.as_deref() != Some(uuid) {
             let name = self.source.target_name;

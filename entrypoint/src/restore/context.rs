@@ -281,7 +281,7 @@ impl RestoreContext {
     pub(super) async fn look_up_backup(
         &self,
         backup: BackupId,
-        ours: &StoreId,
+        store_id: &StoreId,
     ) -> StepResult<BackupLookup> {
         if let Some(why) = self.backup_store.deletion_reason(backup).await? {
             return Ok(BackupLookup::Unusable(format!(
@@ -289,7 +289,7 @@ impl RestoreContext {
             )));
         }
         let manifest = self.manifest(backup).await?;
-        Ok(match manifest.provenance.store_id == *ours {
+        Ok(match manifest.provenance.store_id == *store_id {
             true => BackupLookup::Usable(Box::new(manifest)),
             false => BackupLookup::Unusable(format!("backup {backup} belongs to another cluster")),
         })

@@ -337,10 +337,10 @@ impl Restore<'_, RestoreProgress> {
             .map_err(|error| transient(&error))?;
         // If the cluster identity is missing, the reconcile loop will publish it shortly, as this generation's first
         // record.
-        let ours =
+        let own_cluster =
             formed.filter(|formed| formed.generation == self.store_and_generation.generation);
-        let formed =
-            ours.ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
+        let formed = own_cluster
+            .ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
         let complete = ClusterIdentity {
             reached_initial_size: true,
             ..formed

@@ -208,7 +208,7 @@ impl Restore<'_, RestoreJob> {
                     }
                 };
             }
-            let is_wanted = |name: &CollectionName, _: &BTreeSet<String>| {
+            let is_selected = |name: &CollectionName, _: &BTreeSet<String>| {
                 job.collections
                     .values()
                     .any(|it| it.name_in_backup == *name)
@@ -218,7 +218,7 @@ impl Restore<'_, RestoreJob> {
                 id: &|_| job.backup,
                 requester: Some(self.requester()),
                 deleted: announced.as_ref().and_then(|it| it.deleted.as_deref()),
-                selection: Some(&is_wanted),
+                selection: Some(&is_selected),
             };
             let reference = newest_full_backup_by(backups, until);
             let manifest = match FoldBuilder::read(store, backups, reference, Some(until)).await {

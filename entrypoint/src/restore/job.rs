@@ -42,10 +42,10 @@ impl RestoreRecord for RestoreJob {
     fn restored(&self) -> BTreeMap<&CollectionName, bool> {
         self.collections
             .values()
-            .map(|piece| {
+            .map(|target| {
                 (
-                    &piece.name_in_backup,
-                    matches!(piece.state, JobCollectionState::Done { .. }),
+                    &target.name_in_backup,
+                    matches!(target.state, JobCollectionState::Done { .. }),
                 )
             })
             .collect()
@@ -112,13 +112,13 @@ impl Restore<'_, RestoreJob> {
             }
         }
         let mut sources = Vec::new();
-        for (target_name, piece) in self
+        for (target_name, target) in self
             .record
             .collections
             .iter()
             .filter(|(target_name, _)| names.contains(target_name))
         {
-            let from = &piece.name_in_backup;
+            let from = &target.name_in_backup;
             let mut entries = manifest.collections.iter();
             let Some(manifest_entry) = entries.find(|manifest_entry| {
                 manifest_entry.name == *from

@@ -81,8 +81,8 @@ impl Restore<'_, RestoreJob> {
             BackupLookup::Unusable(why) => return self.abort(why).await,
         };
         manifest.collections.retain(|entry| {
-            let mut pieces = self.record.collections.values();
-            pieces.any(|piece| piece.name_in_backup == entry.name)
+            let mut targets = self.record.collections.values();
+            targets.any(|target| target.name_in_backup == entry.name)
         });
         let activity = format!("Verifying backup {}", manifest.backup);
         self.context.publish_activity(&activity);
@@ -172,23 +172,27 @@ impl Restore<'_, RestoreJob> {
             let unmarked = client.unmark_collection(&name.0, JOB_TOKEN_FIELD, APPLY_SECS);
             unmarked.await.map_err(|error| qdrant_error(name, &error))?;
         }
-        for (name, piece) in &self.record.collections {
-            self.alias(name, piece).await?;
+        for (name, target) in &self.record.collections {
+            self.alias(name, target).await?;
         }
         Ok(())
     }
 
     /// Creates the aliases of a restored collection.
-    async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> Result<(), NamingError> {
-        let old = piece.existing_name();
-        match piece.name_takeover {
+    async fn alias(
+        &self,
+        name: &CollectionName,
+        target: &JobCollection,
+    ) -> Result<(), NamingError> {
+        let old = target.existing_name();
+        match target.name_takeover {
             NameTakeover::SwitchAlias => self.move_aliases(old, name).await?,
             NameTakeover::ReplaceExisting { .. } if !self.record.keeps_names => {
                 self.replace(name, old).await?;
                 self.take_name(old, name).await?;
             }
             NameTakeover::NoTakeover | NameTakeover::ReplaceExisting { .. } => {
-                self.create_unused_aliases(piece.aliases.clone(), name)
+                self.create_unused_aliases(target.aliases.clone(), name)
                     .await?;
             }
             NameTakeover::AliasUnusedOriginalName => {
@@ -196,7 +200,7 @@ impl Restore<'_, RestoreJob> {
                 self.take_name(old, name).await?;
                 // Another cluster's aliases are not restored, so do not read its backup, which may be gone by now.
                 if self.record.source_store.is_none() {
-                    let former = self.former_aliases(&piece.name_in_backup).await?;
+                    let former = self.former_aliases(&target.name_in_backup).await?;
                     self.create_unused_aliases(former, name).await?;
                 }
             }

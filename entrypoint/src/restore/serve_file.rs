@@ -172,12 +172,12 @@ impl FileServer {
             (CONTENT_TYPE, "application/x-tar".to_owned()),
             (CONTENT_LENGTH, file.size().to_string()),
         ];
-        let (sender, mut pieces) = mpsc::channel(1);
+        let (sender, mut chunks) = mpsc::channel(1);
         tokio::spawn(stream_file(file, sender, self.idle));
-        let pieces = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
+        let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
         let counter = self.backup_store.clone();
-        let pieces = pieces.inspect_ok(move |piece| counter.add_bytes_served(piece.len()));
-        (head, Body::from_stream(pieces)).into_response()
+        let chunks = chunks.inspect_ok(move |chunk| counter.add_bytes_served(chunk.len()));
+        (head, Body::from_stream(chunks)).into_response()
     }
 
     async fn open(&self, path: &str) -> Result<FileReader, NotServed> {
@@ -256,7 +256,7 @@ async fn stream_file(
 ) {
     let path = file.path().to_owned();
     loop {
-        let (piece, failed) = match file.next_bytes().await {
+        let (chunk, failed) = match file.next_bytes().await {
             Ok(None) => {
                 let bytes = file.size();
                 return tracing::info!(
@@ -265,13 +265,13 @@ async fn stream_file(
                     "Served backup file {path}"
                 );
             }
-            Ok(Some(piece)) => (Ok(piece), None),
+            Ok(Some(chunk)) => (Ok(chunk), None),
             Err(error) => {
                 let why = error_chain(&error);
                 (Err(error), Some(why))
             }
         };
-        let sent = sender.send_timeout(piece, idle).await;
+        let sent = sender.send_timeout(chunk, idle).await;
         let why = match (failed, sent) {
             (None, Ok(())) => continue,
             (Some(why), _) => why,

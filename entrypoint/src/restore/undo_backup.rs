@@ -77,7 +77,7 @@ impl Restore<'_, RestoreJob> {
     async fn back_up(&self, names: &[CollectionName], attempt: u32) -> StepResult<Attempt> {
         let (context, began) = (self.context, Instant::now());
         let now = now_utc().context("system time is out of range")?;
-        let wanted = Operation::from(undo::backup_request(&self.record, names, attempt, now));
+        let requested = Operation::from(undo::backup_request(&self.record, names, attempt, now));
         // The scheduler may have to finish another backup first.
         while began.elapsed() < 2 * MAX_BACKUP_DURATION {
             self.ensure_same_term_and_record().await?;
@@ -88,10 +88,10 @@ impl Restore<'_, RestoreJob> {
                 .backups
                 .wait_reason
                 .clone();
-            let record = operation_records::read(&context.client, &wanted.id).await;
+            let record = operation_records::read(&context.client, &requested.id).await;
             match record.map_err(|error| transient(&error))? {
                 None => {
-                    let queued = operation_records::write(&context.client, wanted.clone()).await;
+                    let queued = operation_records::write(&context.client, requested.clone()).await;
                     queued.map_err(|error| transient(&error))?;
                 }
                 Some(record) if record.has_ended() => return self.attempt(record, names).await,

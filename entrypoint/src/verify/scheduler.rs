@@ -279,7 +279,7 @@ impl VerificationScheduler {
 
     /// Checks the progress of the assigned verification.
     async fn follow(&mut self, leader: &LeaderContext) -> Result<()> {
-        let ours = self.shared_state.borrow().status.details.clone();
+        let own_details = self.shared_state.borrow().status.details.clone();
         let us = self.shared_state.borrow().status.peer_id;
         let Some(assignment) = &mut self.assignment else {
             return Ok(());
@@ -288,7 +288,7 @@ impl VerificationScheduler {
         // If the assigned peer is only briefly unreachable, use its last node report.
         let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.is_stopping;
         let details = match leader.other_peers.get(&peer) {
-            _ if us == Some(peer) => Some(&ours),
+            _ if us == Some(peer) => Some(&own_details),
             node => node.filter(|node| !is_lost(node)).map(|node| &node.details),
         };
         let Some(details) = details else {
@@ -320,7 +320,7 @@ impl VerificationScheduler {
                 self.publish_status(
                     &backups,
                     &identity.running,
-                    largest_capacity(leader, &ours),
+                    largest_capacity(leader, &own_details),
                     wall_clock()?,
                 );
                 Ok(())
@@ -466,13 +466,13 @@ fn wall_clock() -> Result<Utc> {
 }
 
 /// The size of the largest file that any task of the cluster can test-restore.
-fn largest_capacity(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
+fn largest_capacity(leader: &LeaderContext, own_details: &NodeDetails) -> u64 {
     let others = leader
         .other_peers
         .values()
         .map(|peer| peer.details.verification.max_test_restore_bytes);
     match leader.other_peers.is_empty() {
-        true => ours.verification.max_test_restore_bytes,
+        true => own_details.verification.max_test_restore_bytes,
         false => others.max().unwrap_or(0),
     }
 }

@@ -46,12 +46,12 @@ pub struct BackupFolder {
     pub state_unchanged_for: Duration,
 }
 
-/// Derives the state of a backup. `ours` is the ID of this cluster's store, and `running` is the Qdrant version that a
+/// Derives the state of a backup. `store_id` is the ID of this cluster's store, and `running` is the Qdrant version that a
 /// restore would use.
-pub fn catalog_entry(folder: &BackupFolder, ours: &StoreId, running: &str) -> CatalogedBackup {
+pub fn catalog_entry(folder: &BackupFolder, store_id: &StoreId, running: &str) -> CatalogedBackup {
     CatalogedBackup {
         id: folder.id,
-        state: state(folder, ours, running).unwrap_or_else(|other| *other),
+        state: state(folder, store_id, running).unwrap_or_else(|other| *other),
         pinned: folder.pinned,
         tombstoned: matches!(folder.tombstone, RecordRead::Valid(_)),
         is_being_restored: folder.is_being_restored,
@@ -60,7 +60,7 @@ pub fn catalog_entry(folder: &BackupFolder, ours: &StoreId, running: &str) -> Ca
 
 fn state(
     folder: &BackupFolder,
-    ours: &StoreId,
+    store_id: &StoreId,
     running: &str,
 ) -> Result<BackupState, Box<BackupState>> {
     let tombstone = valid_record(&folder.tombstone)?;
@@ -71,7 +71,7 @@ fn state(
         manifest.map(|record| &record.provenance.store_id),
         plan.map(|record| &record.provenance.store_id),
     ];
-    if let Some(other) = clusters.into_iter().flatten().find(|id| *id != ours) {
+    if let Some(other) = clusters.into_iter().flatten().find(|id| *id != store_id) {
         return Err(BackupState::ForeignOrInvalid(format!("it belongs to cluster {other}")).into());
     }
     match (manifest, &folder.verifications) {

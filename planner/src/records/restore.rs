@@ -83,10 +83,10 @@ impl RestoreProgress {
     /// as finished. A generation that started empty accepts only its own record, because any other comes from a stale
     /// writer.
     pub fn is_finished_for(&self, label: &DataLabel) -> bool {
-        let ours = self.generation == label.generation;
+        let is_same_generation = self.generation == label.generation;
         let goes_on = !label.quorum_loss_survivors.is_empty();
         let earlier = goes_on && self.generation.number < label.generation.number;
-        self.finished && (ours || earlier)
+        self.finished && (is_same_generation || earlier)
     }
 }
 

@@ -25,7 +25,7 @@ pub fn check_capacity(
     let is_restored = |name: &CollectionName| {
         job.collections
             .values()
-            .any(|piece| piece.name_in_backup == *name)
+            .any(|target| target.name_in_backup == *name)
     };
     let mut shards = Vec::new();
     for entry in manifest

@@ -410,10 +410,10 @@ pub enum DeletionRefusal {
 /// [`DeletionRefusal`].
 pub fn may_delete_collection(
     record: &RestoreProgress,
-    ours: &GenerationId,
+    own_generation: &GenerationId,
     name: &CollectionName,
 ) -> Result<(), DeletionRefusal> {
-    if record.generation != *ours {
+    if record.generation != *own_generation {
         return Err(DeletionRefusal::OtherGeneration);
     }
     if record.finished {
@@ -433,11 +433,11 @@ pub fn may_delete_collection(
 /// [`DeletionRefusal`].
 pub fn may_delete_for_alias(
     record: &RestoreProgress,
-    ours: &GenerationId,
+    own_generation: &GenerationId,
     name: &CollectionName,
     points: u64,
 ) -> Result<(), DeletionRefusal> {
-    match may_delete_collection(record, ours, name) {
+    match may_delete_collection(record, own_generation, name) {
         Err(DeletionRefusal::NotPartOfRestore) if !record.closed.contains(name) => {
             Err(DeletionRefusal::NameNotNeeded)
         }
@@ -498,12 +498,12 @@ pub fn replica_holders_once_placed(
     desired: &ManifestCollection,
     since_last_move: Duration,
 ) -> Result<ReplicaHolders, Obstacle> {
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const STALL_TIMEOUT: Duration = Duration::from_secs(10);
     let factor = view
         .collection(name)
         .map(|it| it.replication_factor as usize);
     let majority = factor
-        .filter(|_| since_last_move > PATIENCE)
+        .filter(|_| since_last_move > STALL_TIMEOUT)
         .map(|it| it / 2 + 1);
     holders_with_up_to(
         here(view).min(majority.unwrap_or(usize::MAX)),

@@ -59,8 +59,8 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
         return JobStep::RestoreLostShards(name.clone(), lost.clone());
     }
     let batch = |desired| {
-        let pieces = (job.collections.iter()).filter(|(_, piece)| piece.state == desired);
-        let names = pieces.map(|(name, _)| name.clone());
+        let targets = (job.collections.iter()).filter(|(_, target)| target.state == desired);
+        let names = targets.map(|(name, _)| name.clone());
         let names: Vec<_> = names.take(COLLECTIONS_PER_BATCH).collect();
         (!names.is_empty()).then_some(names)
     };
@@ -96,8 +96,8 @@ pub fn with_collection_state(
     at: JobCollectionState,
 ) -> RestoreJob {
     let mut job = job.clone();
-    if let Some(piece) = job.collections.get_mut(name) {
-        piece.state = at;
+    if let Some(target) = job.collections.get_mut(name) {
+        target.state = at;
     }
     job
 }
@@ -116,9 +116,9 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
         (job.source_store, job.undo_backup, job.keeps_names) = (None, None, false);
         (job.until, job.lost_shards) = (None, None);
         job.closed.clear();
-        for piece in job.collections.values_mut() {
-            piece.existing_collection = None;
-            piece.aliases.clear();
+        for target in job.collections.values_mut() {
+            target.existing_collection = None;
+            target.aliases.clear();
         }
     }
     job
@@ -208,7 +208,7 @@ pub fn may_delete_own_collection(
             return Err(CollectionDeletionRefusal::JobFinishingOrEnded);
         }
     };
-    match job.collections.get(name).map(|piece| &piece.state) {
+    match job.collections.get(name).map(|target| &target.state) {
         None | Some(JobCollectionState::NotStarted) => {
             return Err(CollectionDeletionRefusal::NotStartedByJob);
         }
@@ -223,14 +223,14 @@ pub fn may_delete_own_collection(
     }
 }
 
-/// Checks that the restore job may delete the existing collection `old`, which the restored collection `piece`
+/// Checks that the restore job may delete the existing collection `old`, which the restored collection `target_name`
 /// replaces. `uuid` and `mark` are those of `old`, freshly read.
 ///
 /// # Errors
 /// [`CollectionDeletionRefusal`].
 pub fn may_replace_collection(
     job: &RestoreJob,
-    piece: &CollectionName,
+    target_name: &CollectionName,
     old: &CollectionName,
     uuid: &str,
     mark: Option<&Token>,
@@ -241,7 +241,7 @@ pub fn may_replace_collection(
     if job
         .collections
         .values()
-        .any(|piece| !matches!(piece.state, JobCollectionState::Done { .. }))
+        .any(|target| !matches!(target.state, JobCollectionState::Done { .. }))
     {
         return Err(CollectionDeletionRefusal::NotAllRestored);
     }
@@ -251,13 +251,13 @@ pub fn may_replace_collection(
     if job.collections.contains_key(old) || mark == Some(&job.token) {
         return Err(CollectionDeletionRefusal::CreatedByThisJob);
     }
-    let Some(piece) = job.collections.get(piece) else {
+    let Some(target) = job.collections.get(target_name) else {
         return Err(CollectionDeletionRefusal::NotStartedByJob);
     };
-    match &piece.name_takeover {
+    match &target.name_takeover {
         // Without a uuid, the old collection is indistinguishable from a recreated one.
         NameTakeover::ReplaceExisting { uuid: desired }
-            if piece.existing_name() == old && !desired.is_empty() =>
+            if target.existing_name() == old && !desired.is_empty() =>
         {
             match desired == uuid {
                 true => Ok(()),
@@ -278,8 +278,8 @@ pub fn deleted_by_client<'a>(
     job: &'a RestoreJob,
     uuids: &CollectionUuids,
 ) -> Option<&'a CollectionName> {
-    let mut pieces = job.collections.iter();
-    let deleted = pieces.find(|(name, piece)| match &piece.state {
+    let mut targets = job.collections.iter();
+    let deleted = targets.find(|(name, target)| match &target.state {
         JobCollectionState::Done { uuid } => uuids.get(*name) != Some(uuid),
         JobCollectionState::NotStarted | JobCollectionState::Restoring => false,
     });
@@ -299,7 +299,7 @@ pub fn collections_to_restore_again(
     let made = job
         .collections
         .iter()
-        .map(|(name, piece)| match &piece.state {
+        .map(|(name, target)| match &target.state {
             JobCollectionState::Done { uuid } => (name, Some(uuid)),
             _ => (name, None),
         });

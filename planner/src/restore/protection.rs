@@ -63,10 +63,10 @@ pub fn with_protections(
         );
     }
     if support == RestoreSupport::ClosedNames {
-        for (name, piece) in &job.collections {
-            if !(job.keeps_names && piece.replaces()) {
+        for (name, target) in &job.collections {
+            if !(job.keeps_names && target.replaces()) {
                 job.closed.insert(name.clone());
-                job.closed.extend(piece.aliases.iter().cloned());
+                job.closed.extend(target.aliases.iter().cloned());
             }
         }
     }
@@ -86,11 +86,11 @@ pub fn with_replaced_names_closed(
     aliases: &BTreeMap<CollectionName, CollectionName>,
 ) -> RestoreJob {
     let mut job = job.clone();
-    for (name, piece) in job.collections.iter_mut().filter(|(_, it)| it.replaces()) {
-        let old = piece.existing_name().clone();
+    for (name, target) in job.collections.iter_mut().filter(|(_, it)| it.replaces()) {
+        let old = target.existing_name().clone();
         let of_old = aliases.iter().filter(|(it, to)| **to == old && *it != name);
-        piece.aliases = of_old.map(|(alias, _)| alias.clone()).collect();
-        job.closed.extend(piece.aliases.iter().cloned());
+        target.aliases = of_old.map(|(alias, _)| alias.clone()).collect();
+        job.closed.extend(target.aliases.iter().cloned());
         job.closed.extend([name.clone(), old]);
     }
     job
@@ -140,12 +140,12 @@ pub fn may_delete_for_its_name(
     name: &CollectionName,
     uuid: &str,
 ) -> Result<(), CollectionDeletionRefusal> {
-    let piece = job.collections.get(name);
-    let piece = piece.filter(|piece| piece.state == JobCollectionState::Restoring);
-    let Some(piece) = piece.filter(|_| job.state == RestoreJobState::Running) else {
+    let target = job.collections.get(name);
+    let target = target.filter(|target| target.state == JobCollectionState::Restoring);
+    let Some(target) = target.filter(|_| job.state == RestoreJobState::Running) else {
         return Err(CollectionDeletionRefusal::NotStartedByJob);
     };
-    let NameTakeover::ReplaceExisting { uuid: requested } = &piece.name_takeover else {
+    let NameTakeover::ReplaceExisting { uuid: requested } = &target.name_takeover else {
         return Err(CollectionDeletionRefusal::ReplaceNotRequested);
     };
     if !job.keeps_names || requested.is_empty() {

@@ -310,7 +310,7 @@ pub fn plan_job_collections(
         );
         return Err(Refusal::NotFound(format!("backup {backup} has {what}")));
     }
-    let mut pieces = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     for entry in desired {
         let from = &entry.name;
         let may_lack_shards = manifest.is_upload() && request.keep_name;
@@ -321,7 +321,7 @@ pub fn plan_job_collections(
         }
         let requested = request.collection.as_ref().unwrap_or(from);
         let present = existing.resolve_alias(requested);
-        if pieces
+        if targets
             .values()
             .any(|other: &JobCollection| other.existing_name() == present)
         {
@@ -336,7 +336,7 @@ pub fn plan_job_collections(
             ));
         }
         let beside = unused_name(present, backup, |name| {
-            existing.is_taken(name) || pieces.contains_key(name)
+            existing.is_taken(name) || targets.contains_key(name)
         });
         let mut aliases = BTreeSet::new();
         let (name, name_takeover) = match (&request.new_name, request.replace_existing, old) {
@@ -390,7 +390,7 @@ pub fn plan_job_collections(
                 "a collection or alias named {name} already exists: choose another name with --as"
             ));
         }
-        let piece = JobCollection {
+        let target = JobCollection {
             name_in_backup: from.clone(),
             state: JobCollectionState::NotStarted,
             existing_collection: (present != from && name_takeover != NameTakeover::NoTakeover)
@@ -398,9 +398,9 @@ pub fn plan_job_collections(
             name_takeover,
             aliases,
         };
-        pieces.insert(name, piece);
+        targets.insert(name, target);
     }
-    Ok(pieces)
+    Ok(targets)
 }
 
 /// The name and the aliases with which a deleted collection comes back. `requested` is one of them, and none is in use.

@@ -102,12 +102,12 @@ pub fn with_undo_backup_to_restore(
     };
     job.collections.retain(|name, _| names.contains(&name));
     job.closed.clear();
-    for (name, piece) in &mut job.collections {
-        piece.name_in_backup = piece.existing_name().clone();
-        piece.state = JobCollectionState::Restoring;
+    for (name, target) in &mut job.collections {
+        target.name_in_backup = target.existing_name().clone();
+        target.state = JobCollectionState::Restoring;
         job.closed
-            .extend([name.clone(), piece.name_in_backup.clone()]);
-        job.closed.extend(piece.aliases.iter().cloned());
+            .extend([name.clone(), target.name_in_backup.clone()]);
+        job.closed.extend(target.aliases.iter().cloned());
     }
     job
 }

@@ -244,13 +244,13 @@ pub fn add_kept_shards(
     upload: &mut BackupManifest,
     undo: Option<&BackupManifest>,
 ) -> Result<(), Obstacle> {
-    for piece in job.collections.values().filter(|it| it.replaces()) {
+    for target in job.collections.values().filter(|it| it.replaces()) {
         let mut entries = upload.collections.iter_mut();
-        let Some(entry) = entries.find(|it| it.name == piece.name_in_backup && !it.has_all_shards)
+        let Some(entry) = entries.find(|it| it.name == target.name_in_backup && !it.has_all_shards)
         else {
             continue;
         };
-        let name = piece.existing_name();
+        let name = target.existing_name();
         let mut entries = undo.iter().flat_map(|it| &it.collections);
         let former = entries.find(|it| it.name == *name && it.has_all_shards).ok_or_else(|| {
             format!("the snapshot lacks shards, and those of {name} cannot be backed up; upload the whole collection, or load a lost shard with priority=no_sync")

@@ -22,17 +22,17 @@ use crate::platform::priority;
 use crate::store::Key;
 use crate::store::blocking::{Call, Job, Pool};
 
-/// The maximum size of a piece sent to the writer thread, and how many pieces may be queued. Together they bound a
+/// The maximum size of a chunk sent to the writer thread, and how many chunks may be queued. Together they bound a
 /// file's memory use, apart from the store's own buffers.
-const PIECE: usize = 1024 * 1024;
-const PIECES: usize = 4;
+const CHUNK_BYTES: usize = 1024 * 1024;
+const QUEUED_CHUNKS: usize = 4;
 
 /// A file being written. Dropping it before [`FileWriter::finish`] aborts the write, and nothing becomes visible.
 #[derive(Debug)]
 pub struct FileWriter {
     job: Job<Result<StoredShard, FileError>>,
     /// Sends data to the writer thread. `None` once the write is aborted; closing the channel stops the thread.
-    pieces: Option<mpsc::Sender<WriterThreadInput>>,
+    chunks: Option<mpsc::Sender<WriterThreadInput>>,
     known: Option<KnownFiles>,
 }
 
@@ -45,7 +45,7 @@ impl FileWriter {
         key: Key,
         niceness: i32,
     ) -> Result<Self, FileError> {
-        let (pieces, inbox) = mpsc::channel(PIECES);
+        let (chunks, inbox) = mpsc::channel(QUEUED_CHUNKS);
         let (begun, has_begun) = oneshot::channel();
         let path = key.to_string();
         let job = pool.start(&call, move |progress| {
@@ -62,7 +62,7 @@ impl FileWriter {
             job: job
                 .await
                 .map_err(|why| FileError::from_start_failure(path, why))?,
-            pieces: Some(pieces),
+            chunks: Some(chunks),
             known: None,
         };
         match file.job.watchdog.await_unless_hung(has_begun).await? {
@@ -82,7 +82,7 @@ impl FileWriter {
         self.job.watchdog.path()
     }
 
-    /// How long the current store call has been running; zero while the thread waits for pieces.
+    /// How long the current store call has been running; zero while the thread waits for chunks.
     #[cfg(test)]
     pub(super) fn current_store_call_duration(&self) -> std::time::Duration {
         self.job.watchdog.current_step().running_for
@@ -90,19 +90,19 @@ impl FileWriter {
 
     /// Appends `bytes`, waiting while the queue is full.
     ///
-    /// An error aborts the write. So does canceling this future, because a piece may then be missing.
+    /// An error aborts the write. So does canceling this future, because a chunk may then be missing.
     ///
     /// # Errors
     /// [`FileError::InvalidSnapshot`] as soon as the archive is known to be invalid, [`FileError::TimedOut`], or a store error.
     /// After any of them, every call returns [`FileError::Aborted`].
     pub async fn push(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
         // Take the sender, so that dropping this future aborts the write.
-        let pieces = self.take()?;
+        let chunks = self.take()?;
         while !bytes.is_empty() {
-            let piece = bytes.split_to(bytes.len().min(PIECE));
-            self.send(&pieces, WriterThreadInput::Data(piece)).await?;
+            let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
+            self.send(&chunks, WriterThreadInput::Data(chunk)).await?;
         }
-        self.pieces = Some(pieces);
+        self.chunks = Some(chunks);
         Ok(())
     }
 
@@ -113,25 +113,25 @@ impl FileWriter {
     /// As [`FileWriter::push`], plus [`FileError::ReadBackMismatch`], after which the file is visible. It may also be visible
     /// after an indeterminate error, or become visible later after [`FileError::TimedOut`].
     pub async fn finish(mut self) -> Result<StoredShard, FileError> {
-        let pieces = self.take()?;
-        self.send(&pieces, WriterThreadInput::Finish).await?;
-        // `pieces` must outlive this call, because closing it tells the thread to abort.
+        let chunks = self.take()?;
+        self.send(&chunks, WriterThreadInput::Finish).await?;
+        // `chunks` must outlive this call, because closing it tells the thread to abort.
         self.answer().await
     }
 
     fn take(&mut self) -> Result<mpsc::Sender<WriterThreadInput>, FileError> {
-        self.pieces.take().ok_or_else(|| self.over())
+        self.chunks.take().ok_or_else(|| self.over())
     }
 
     async fn send(
         &mut self,
-        pieces: &mpsc::Sender<WriterThreadInput>,
+        chunks: &mpsc::Sender<WriterThreadInput>,
         message: WriterThreadInput,
     ) -> Result<(), FileError> {
         match self
             .job
             .watchdog
-            .await_unless_hung(pieces.send(message))
+            .await_unless_hung(chunks.send(message))
             .await?
         {
             Ok(()) => Ok(()),

@@ -9,9 +9,9 @@ use crate::backup::FileError;
 use crate::store::blocking::{Call, Pool, StepWatchdog};
 use crate::store::{BlobReader, Key, Op, StoreError};
 
-/// The maximum size of a piece of file data. A reader holds at most three pieces in memory, apart from the store's own
+/// The maximum size of a chunk of file data. A reader holds at most three chunks in memory, apart from the store's own
 /// buffers: one being read, one queued, and one with the consumer.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Opens the file for a key, in the backup's directory or in the restic repository. May block indefinitely.
 pub(in crate::backup) type Opener =
@@ -24,7 +24,7 @@ pub struct FileReader {
     given: u64,
     progress: Arc<StepWatchdog>,
     /// Receives data from the reader thread. Dropping this receiver stops the thread.
-    pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
+    chunks: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
 
 impl FileReader {
@@ -37,12 +37,12 @@ impl FileReader {
     ) -> Result<Option<Self>, FileError> {
         let path = key.to_string();
         let (size_sender, opened) = oneshot::channel();
-        let (piece_sender, pieces) = mpsc::channel(1);
-        let order = Order {
+        let (chunk_sender, chunks) = mpsc::channel(1);
+        let order = ReadRequest {
             source,
             key,
             size_sender,
-            piece_sender,
+            chunk_sender,
         };
         let job = pool.start(&call, |progress| order.run(progress)).await;
         let progress = job
@@ -56,7 +56,7 @@ impl FileReader {
             size,
             given: 0,
             progress,
-            pieces,
+            chunks,
         }))
     }
 
@@ -72,19 +72,19 @@ impl FileReader {
         self.size
     }
 
-    /// The next piece, or `None` after exactly [`FileReader::size`] bytes. The last piece is held back until the store
+    /// The next chunk, or `None` after exactly [`FileReader::size`] bytes. The last chunk is held back until the store
     /// confirms the end of the file, so a consumer that counts bytes never accepts a longer file. Cancel-safe.
     ///
     /// # Errors
     /// [`FileError::TimedOut`] or a store error, such as [`StoreError::BlobSizeMismatch`] if the file has changed. The reader
     /// is unusable afterwards.
     pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, FileError> {
-        let next = self.pieces.recv();
+        let next = self.chunks.recv();
         match self.progress.await_unless_hung(next).await? {
-            Some(piece) => {
-                let piece = piece?;
-                self.given += piece.len() as u64;
-                Ok(Some(piece))
+            Some(chunk) => {
+                let chunk = chunk?;
+                self.given += chunk.len() as u64;
+                Ok(Some(chunk))
             }
             None if self.given == self.size => Ok(None),
             None => Err(self.progress.panic_error().into()),
@@ -93,14 +93,14 @@ impl FileReader {
 }
 
 /// The reader thread's input, and the channels for its output.
-struct Order {
+struct ReadRequest {
     source: Opener,
     key: Key,
     size_sender: oneshot::Sender<Result<Option<u64>, StoreError>>,
-    piece_sender: mpsc::Sender<Result<Bytes, StoreError>>,
+    chunk_sender: mpsc::Sender<Result<Bytes, StoreError>>,
 }
 
-impl Order {
+impl ReadRequest {
     fn run(self, progress: &StepWatchdog) {
         let reader = match (self.source)(&self.key) {
             Ok(Some(reader)) => reader,
@@ -120,10 +120,10 @@ impl Order {
             reader,
             progress,
         };
-        while let Some(piece) = source.next_bytes().transpose() {
+        while let Some(chunk) = source.next_bytes().transpose() {
             progress.suspend_timeout();
-            let failed = piece.is_err();
-            if self.piece_sender.blocking_send(piece).is_err() || failed {
+            let failed = chunk.is_err();
+            if self.chunk_sender.blocking_send(chunk).is_err() || failed {
                 break;
             }
         }
@@ -141,9 +141,9 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Reads the next piece of the file, or returns `None` at the end of the file.
+    /// Reads the next chunk of the file, or returns `None` at the end of the file.
     fn next_bytes(&mut self) -> Result<Option<Bytes>, StoreError> {
-        let length = usize::try_from(self.left).map_or(PIECE, |left| left.min(PIECE));
+        let length = usize::try_from(self.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
         if length == 0 {
             return Ok(None);
         }

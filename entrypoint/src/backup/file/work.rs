@@ -62,7 +62,7 @@ impl WriteJob<'_> {
         Ok(written)
     }
 
-    /// Writes the incoming pieces and checks that they form a complete archive.
+    /// Writes the incoming chunks and checks that they form a complete archive.
     fn take_in(
         &self,
         inbox: &mut mpsc::Receiver<WriterThreadInput>,
@@ -90,7 +90,7 @@ impl WriteJob<'_> {
     fn read_back(
         &self,
         store: &dyn Store,
-        is_wanted: &dyn Fn() -> bool,
+        is_still_needed: &dyn Fn() -> bool,
     ) -> Result<StoredBlob, FileError> {
         self.progress.begin_step(Op::Read);
         let reader = store.blob(self.key)?;
@@ -99,7 +99,7 @@ impl WriteJob<'_> {
         })?;
         read_and_checksum(reader.as_mut(), |_| {
             self.progress.begin_step(Op::Read);
-            match is_wanted() {
+            match is_still_needed() {
                 true => Ok(()),
                 false => Err(self.given_up()),
             }

@@ -60,11 +60,11 @@ impl Inventory {
     /// A finished backup of this cluster, or `None` for anything else that could be read.
     async fn if_finished(
         &self,
-        ours: &StoreId,
+        store_id: &StoreId,
         backup: BackupId,
     ) -> Result<Option<(BackupManifest, BackupContents)>> {
         let folder = self.store.read_all_records(backup).await;
-        let contents = catalog_entry(&folder, ours, "").contents().cloned();
+        let contents = catalog_entry(&folder, store_id, "").contents().cloned();
         match folder.manifest {
             RecordRead::Valid(manifest) => Ok(contents.map(|contents| (manifest, contents))),
             RecordRead::Unreadable(why) => anyhow::bail!("cannot read backup {backup}: {why}"),
@@ -76,13 +76,13 @@ impl Inventory {
     /// into an alias, so the earlier names take precedence.
     pub(crate) async fn backups_of(
         &self,
-        ours: &StoreId,
+        store_id: &StoreId,
         names: &[&str],
     ) -> Result<Vec<CollectionBackup>> {
         let _one_at_a_time = self.listing.lock().await;
         let mut all = Vec::new();
         for backup in self.store.list_backup_ids().await?.into_iter().rev() {
-            if let Some((manifest, contents)) = self.if_finished(ours, backup).await? {
+            if let Some((manifest, contents)) = self.if_finished(store_id, backup).await? {
                 let entry = (names.iter()).find_map(|it| manifest.collection_by_name_or_alias(it));
                 all.extend(entry.map(|entry| CollectionBackup::of(backup, &contents, entry)));
             }
@@ -94,7 +94,7 @@ impl Inventory {
     /// backups that may have one that is still missing, which is usually the newest alone.
     pub(crate) async fn last_backups(
         &self,
-        ours: &StoreId,
+        store_id: &StoreId,
         live: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, CollectionBackup>> {
         let _one_at_a_time = self.listing.lock().await;
@@ -106,7 +106,7 @@ impl Inventory {
             if has_seen_full && !missing.values().any(may_have) {
                 continue;
             }
-            let Some((manifest, contents)) = self.if_finished(ours, backup).await? else {
+            let Some((manifest, contents)) = self.if_finished(store_id, backup).await? else {
                 continue;
             };
             let mut damaged = BTreeSet::new();

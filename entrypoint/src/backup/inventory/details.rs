@@ -67,11 +67,11 @@ impl Inventory {
     /// Reads a finished backup of this cluster.
     pub(crate) async fn finished(
         &self,
-        ours: &StoreId,
+        store_id: &StoreId,
         backup: BackupId,
     ) -> Result<(BackupManifest, BackupContents)> {
-        let folder = read_own_cluster_backup(&self.store, ours, backup).await?;
-        let known = catalog_entry(&folder, ours, "");
+        let folder = read_own_cluster_backup(&self.store, store_id, backup).await?;
+        let known = catalog_entry(&folder, store_id, "");
         let (Some(contents), RecordRead::Valid(manifest)) = (known.contents(), folder.manifest)
         else {
             let state = match known.tombstoned {
@@ -86,8 +86,12 @@ impl Inventory {
     }
 
     /// Describes a finished backup of this cluster.
-    pub(crate) async fn details(&self, ours: &StoreId, backup: BackupId) -> Result<BackupDetails> {
-        let (manifest, contents) = self.finished(ours, backup).await?;
+    pub(crate) async fn details(
+        &self,
+        store_id: &StoreId,
+        backup: BackupId,
+    ) -> Result<BackupDetails> {
+        let (manifest, contents) = self.finished(store_id, backup).await?;
         let pin = match self.store.read_pin(backup).await {
             RecordRead::Valid(pin) => Some(PinDetails {
                 by: pin.pinned_by,

@@ -44,7 +44,7 @@ async fn deleted_and_replaced_collections_are_found_in_their_backups() {
         let _ = bench.backup_store.create_record(&plan).await.unwrap();
         let _ = bench.backup_store.create_record(&manifest).await.unwrap();
     }
-    let (inventory, ours) = (Inventory::new(&config(&[]), bench.other()), "store".into());
+    let (inventory, store_id) = (Inventory::new(&config(&[]), bench.other()), "store".into());
     let shown = |all: &mut dyn Iterator<Item = CollectionBackup>| {
         Vec::from_iter(all.map(|it| {
             (
@@ -61,12 +61,12 @@ async fn deleted_and_replaced_collections_are_found_in_their_backups() {
     };
 
     let live = BTreeSet::from(["notes-2", "tags", "new"].map(str::to_owned));
-    let last = inventory.last_backups(&ours, &live).await.unwrap();
+    let last = inventory.last_backups(&store_id, &live).await.unwrap();
     let expected = named(&[("gone", 0), ("notes", 1), ("notes-2", 2), ("tags", 2)]);
     assert_eq!(shown(&mut last.into_values()), expected);
 
     let history = inventory
-        .backups_of(&ours, &["notes-2", "notes"])
+        .backups_of(&store_id, &["notes-2", "notes"])
         .await
         .unwrap();
     assert_eq!(history[0].points, Some(10));

@@ -39,8 +39,8 @@ fn name(shard: u32) -> String {
 }
 
 async fn push_all(file: &mut FileWriter, bytes: &[u8], length: usize) -> Result<(), FileError> {
-    for piece in bytes.chunks(length) {
-        file.push(Bytes::copy_from_slice(piece)).await?;
+    for chunk in bytes.chunks(length) {
+        file.push(Bytes::copy_from_slice(chunk)).await?;
     }
     Ok(())
 }

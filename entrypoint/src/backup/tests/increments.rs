@@ -125,8 +125,8 @@ async fn send(
         header.set_mtime(rand::random::<u32>().into());
         tar.append_data(&mut header, path, &content[..]).unwrap();
     }
-    for piece in tar.into_inner().unwrap().chunks(777) {
-        file.push(piece.to_vec().into()).await?;
+    for chunk in tar.into_inner().unwrap().chunks(777) {
+        file.push(chunk.to_vec().into()).await?;
     }
     file.finish().await
 }

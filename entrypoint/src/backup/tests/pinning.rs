@@ -39,8 +39,8 @@ fn assert_fails_with(done: anyhow::Result<String>, what: &str) {
 #[tokio::test]
 async fn backup_is_pinned_and_unpinned_only_once() {
     let bench = bench_with_backup().await;
-    let (backup_store, ours) = (&bench.backup_store, "store".into());
-    let _ = pin_backup(backup_store, &ours, &pin_request())
+    let (backup_store, store_id) = (&bench.backup_store, "store".into());
+    let _ = pin_backup(backup_store, &store_id, &pin_request())
         .await
         .unwrap();
     let RecordRead::Valid(pin) = backup_store
@@ -57,14 +57,17 @@ async fn backup_is_pinned_and_unpinned_only_once() {
         owner: "other".to_owned(),
         ..pin_request()
     };
-    assert_fails_with(pin_backup(backup_store, &ours, &other).await, "by on call");
-    let line = unpin_backup(backup_store, &ours, backup(SET))
+    assert_fails_with(
+        pin_backup(backup_store, &store_id, &other).await,
+        "by on call",
+    );
+    let line = unpin_backup(backup_store, &store_id, backup(SET))
         .await
         .unwrap();
     assert!(line.contains("before a migration"), "{line}");
     assert!(!bench.path("pin.json").exists());
     assert_fails_with(
-        unpin_backup(backup_store, &ours, backup(SET)).await,
+        unpin_backup(backup_store, &store_id, backup(SET)).await,
         "is not pinned",
     );
 }
@@ -72,18 +75,21 @@ async fn backup_is_pinned_and_unpinned_only_once() {
 #[tokio::test]
 async fn foreign_missing_or_tombstoned_backup_cannot_be_pinned() {
     let bench = bench_with_backup().await;
-    let (backup_store, ours) = (&bench.backup_store, "store".into());
+    let (backup_store, store_id) = (&bench.backup_store, "store".into());
     let nameless = NewPin {
         owner: " ".to_owned(),
         ..pin_request()
     };
-    assert_fails_with(pin_backup(backup_store, &ours, &nameless).await, "owner");
+    assert_fails_with(
+        pin_backup(backup_store, &store_id, &nameless).await,
+        "owner",
+    );
     let gone = NewPin {
         backup: backup("20260228T093000Z"),
         ..pin_request()
     };
     assert_fails_with(
-        pin_backup(backup_store, &ours, &gone).await,
+        pin_backup(backup_store, &store_id, &gone).await,
         "there is no backup",
     );
     assert_fails_with(
@@ -95,7 +101,7 @@ async fn foreign_missing_or_tombstoned_backup_cannot_be_pinned() {
         .await
         .unwrap();
     assert_fails_with(
-        pin_backup(backup_store, &ours, &pin_request()).await,
+        pin_backup(backup_store, &store_id, &pin_request()).await,
         "being deleted",
     );
     assert!(!bench.path("pin.json").exists());

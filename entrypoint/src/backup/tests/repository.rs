@@ -57,8 +57,8 @@ pub(crate) async fn read(
         return Ok(None);
     };
     let mut content = Vec::new();
-    while let Some(piece) = reader.next_bytes().await? {
-        content.extend_from_slice(&piece);
+    while let Some(chunk) = reader.next_bytes().await? {
+        content.extend_from_slice(&chunk);
     }
     Ok(Some(content))
 }

@@ -139,7 +139,7 @@ async fn taken(mut answer: Answer) -> (u64, Vec<u8>, bool) {
     let mut bytes = Vec::new();
     loop {
         match timeout(LONG, answer.piece()).await.expect("it ends") {
-            Ok(Some(piece)) => bytes.extend_from_slice(&piece),
+            Ok(Some(chunk)) => bytes.extend_from_slice(&chunk),
             Ok(None) => return (promised, bytes, true),
             Err(_) => return (promised, bytes, false),
         }
@@ -150,7 +150,7 @@ fn target() -> String {
     format!("/v1/sets/{SET}/{FILE}")
 }
 
-/// Test data in which no two pieces are equal.
+/// Test data in which no two chunks are equal.
 fn bytes(length: usize) -> Vec<u8> {
     let mixed = |n: usize| (n as u32).wrapping_mul(2_654_435_761) >> 24;
     (0..length).map(|n| mixed(n) as u8).collect()
@@ -168,10 +168,10 @@ fn lay(bench: &Bench, bytes: &[u8]) {
 fn open(bench: &Bench) -> usize {
     let open = fs::read_dir("/proc/self/fd").unwrap();
     let open = open.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
-    let ours = |to: &std::path::PathBuf| {
+    let is_in_store = |to: &std::path::PathBuf| {
         to.starts_with(bench.dir.path()) && to.extension().is_some_and(|end| end == "shard")
     };
-    open.filter(ours).count()
+    open.filter(is_in_store).count()
 }
 
 async fn until_open(bench: &Bench, desired: usize) {
@@ -372,7 +372,7 @@ async fn a_tombstone_written_during_the_request_is_honored() {
     until_open(&bench, 0).await;
 }
 
-/// Downloads the shard file, and runs `change` to modify it after the first pieces have been read.
+/// Downloads the shard file, and runs `change` to modify it after the first chunks have been read.
 async fn taken_while(bench: &Bench, change: impl FnOnce()) -> (u64, Vec<u8>, bool) {
     let gate = Gate::default();
     bench.store.inject_piece(Fault::Pass);

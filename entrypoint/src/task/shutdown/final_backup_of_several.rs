@@ -208,12 +208,12 @@ impl Task {
                 {
                     log_absent(&party);
                     let peers = party.peers.keys().copied().collect();
-                    let ours = party
+                    let own_peer = party
                         .peers
                         .iter()
                         .find(|(_, shut)| shut.task == self.settings.task);
                     let left = self.stop_budget.hand_over_time_left(began.elapsed());
-                    let last = ours.map(|(peer, _)| {
+                    let last = own_peer.map(|(peer, _)| {
                         self.prepare_final_backup(
                             FinalBackupMode::WithAllStoppingTasks,
                             &client,
@@ -311,8 +311,8 @@ impl Task {
     async fn is_final(&self, backup: BackupId, label: &DataLabel) -> bool {
         match self.backup_store.read_manifest(backup).await {
             RecordRead::Valid(manifest) => {
-                let ours = manifest.provenance.generation == label.generation;
-                ours && manifest.trigger == BackupTrigger::Final
+                let is_same_generation = manifest.provenance.generation == label.generation;
+                is_same_generation && manifest.trigger == BackupTrigger::Final
             }
             RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => false,
         }

@@ -44,13 +44,13 @@ pub fn add_pending_aliases(job: &RestoreJob, described: &mut CollectionDescripti
         .chain(described.keys().map(|it| &it.0))
         .cloned()
         .collect();
-    for (name, piece) in &job.collections {
-        let takes_the_name = (piece.replaces() && !job.keeps_names)
-            || piece.name_takeover == NameTakeover::AliasUnusedOriginalName;
-        let pending = piece
+    for (name, target) in &job.collections {
+        let takes_the_name = (target.replaces() && !job.keeps_names)
+            || target.name_takeover == NameTakeover::AliasUnusedOriginalName;
+        let pending = target
             .aliases
             .iter()
-            .chain(takes_the_name.then(|| piece.existing_name()));
+            .chain(takes_the_name.then(|| target.existing_name()));
         if let Some(Observed::Known(restored)) = described.get_mut(name) {
             restored.aliases.extend(
                 pending

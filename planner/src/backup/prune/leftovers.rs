@@ -26,7 +26,7 @@ pub fn may_remove_leftovers(
     newest: Option<BackupId>,
     interval: Interval,
 ) -> bool {
-    let ours = match &backup.state {
+    let is_own = match &backup.state {
         BackupState::Finished(_) | BackupState::EmptyDirectory | BackupState::Unfinished { .. } => {
             true
         }
@@ -34,5 +34,5 @@ pub fn may_remove_leftovers(
         BackupState::ForeignOrInvalid(_) | BackupState::Unreadable(_) => false,
     };
     let superseded = newest.is_some_and(|newest| backup.id < newest);
-    ours && superseded && !backup.is_being_restored && since >= late_write_window(interval)
+    is_own && superseded && !backup.is_being_restored && since >= late_write_window(interval)
 }
