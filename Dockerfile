@@ -1,4 +1,4 @@
-# Qdrant with the entrypoint as PID 1, on slim Debian as a non-root user. docs/image.md lists the build arguments.
+# Qdrant with the entrypoint as PID 1, on slim Debian as a non-root user. docs/development/image.md lists the build arguments.
 
 # source | official | binary
 ARG QDRANT_FROM=source

@@ -1,13 +1,13 @@
 # Runs the service on one machine: six identical containers of one Compose service form a Qdrant cluster.
 #
-#   docker compose up --build --detach --scale qdrant=6
+#   docker compose up --build --detach
 #   docker compose port --index 1 qdrant 6333            address of container 1; the dashboard is at /dashboard
 #   docker compose exec --index 2 qdrant /qdrant/entrypoint status
 #
 # Destroy one container with its disk and start an empty replacement, as ECS would:
 #
-#   docker rm --force --volumes "$(docker compose ps --quiet qdrant | head -n 1)"
-#   docker compose up --detach --no-recreate --scale qdrant=6
+#   docker rm --force --volumes "$(docker compose ps --quiet qdrant | tail -n 1)"
+#   docker compose up --detach --no-recreate
 #
 # For another size, set QDRANT_CLUSTER_SIZE=3 in .env or on every command: changing it recreates all containers.
 #
@@ -20,7 +20,7 @@ services:
     build:
       context: .
       args:
-        # `official` compiles only the entrypoint. `source` also compiles Qdrant, with our patches: see docs/image.md.
+        # `official` compiles only the entrypoint. `source` also compiles Qdrant, with our patches: see docs/development/image.md.
         QDRANT_FROM: ${QDRANT_FROM:-official}
         # A trial image is not distributed, so it needs no license notices.
         NOTICES: "0"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Operates real containers from Chromium and with `entrypoint --url`, through the template's load balancer rules.
+# Operates real containers from Chromium and with `entrypoint --url`, through the template's load balancer rules, and
+# pastes the blocks of the manual.
 #
 #   ci/acceptance.sh ENTRYPOINT QDRANT SCREENSHOT_DIRECTORY [PYTEST_ARGUMENT…]
 #   ci/acceptance.sh --image IMAGE SCREENSHOT_DIRECTORY [PYTEST_ARGUMENT…]
@@ -17,9 +18,10 @@ shift 3
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 python="${PYTHON:-python3}"
-for program in "$rehearsal" "$python" chromium haproxy openssl; do
+for program in "$rehearsal" "$python" chromium curl haproxy jq openssl; do
     command -v "$program" >/dev/null || skip "the acceptance test needs $program"
 done
+docker compose version >/dev/null 2>&1 || command -v docker-compose >/dev/null || skip "the acceptance test needs Docker Compose"
 "$python" -c 'import playwright, pytest, requests, schemathesis, yaml' 2>/dev/null ||
     skip "$python lacks the packages in ci/acceptance/requirements.txt"
 if ! is_finished_image; then

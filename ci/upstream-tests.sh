@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs Qdrant's own test suites on our binaries, and compares their failures with the list in docs/upstream.md.
+# Runs Qdrant's own test suites on our binaries, and compares their failures with the list in docs/development/upstream.md.
 #
 #   ci/upstream-tests.sh SOURCE ENTRYPOINT QDRANT [LIST]
 #
@@ -17,7 +17,7 @@ trap 'exit 2' INT TERM
 ip link set lo up
 
 here="$(dirname "$(realpath "$0")")"
-list="$(realpath -e "${4:-$here/../docs/upstream.md}")"
+list="$(realpath -e "${4:-$here/../docs/development/upstream.md}")"
 entrypoint="$(realpath "$2")"
 python="$(realpath --no-symlinks "$(command -v "${PYTHON:-python3}")")"
 ENTRYPOINT_QDRANT_BIN="$(realpath "$3")"

@@ -1,5 +1,5 @@
 # Publishes a tag v<version> on main as the signed two-platform image <qdrant>-<version>, with provenance and an SBOM,
-# and opens a pull request with its digest in the infrastructure repository. docs/image.md describes the setup.
+# and opens a pull request with its digest in the infrastructure repository. docs/development/image.md describes the setup.
 name: release
 
 on:

@@ -1,6 +1,6 @@
 //! The program that runs as PID 1. It performs all I/O; the decisions are made in `planner`.
 //!
-//! The modules are listed by layer, and each imports only from lower layers (`docs/architecture.md`). Each job has the
+//! The modules are listed by layer, and each imports only from lower layers (`docs/development/architecture.md`). Each job has the
 //! same name as the `planner` module whose decisions it executes.
 //!
 //! Items are public only for the tests and the rehearsal. They are not a stable API.

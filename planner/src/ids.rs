@@ -33,7 +33,7 @@ text_id! {
     StoreId
 }
 
-/// A Qdrant peer's Raft id: a random 53-bit number that is never reused (docs/qdrant.md).
+/// A Qdrant peer's Raft id: a random 53-bit number that is never reused (conformance.rs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PeerId(pub u64);

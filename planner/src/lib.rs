@@ -17,7 +17,7 @@
 //! | [`cluster`] | the leader's view of the cluster, which the jobs plan from |
 //! | [`records`] | the types that are stored or sent; no decisions |
 //!
-//! Comments cite the rules R1 to R10 from `docs/architecture.md`.
+//! Comments cite the rules R1 to R10 from `docs/development/architecture.md`.
 
 #![allow(
     missing_docs,

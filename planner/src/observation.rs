@@ -55,7 +55,7 @@ impl Observation {
 pub struct Disk {
     /// The record of which generation the data belongs to; `None` if no generation has used this disk.
     pub label: Option<DataLabel>,
-    /// Whether the Raft term on disk is above 0, which shows that Qdrant has been a member (docs/qdrant.md).
+    /// Whether the Raft term on disk is above 0, which shows that Qdrant has been a member (conformance.rs).
     pub has_joined_raft: bool,
     /// At least one collection directory exists. Every peer has a directory for every collection, so even a node
     /// without shards can tell that the cluster holds data.
@@ -277,7 +277,7 @@ pub enum QdrantProcess {
 pub struct Qdrant {
     pub peer_id: PeerId,
     /// Whether the local Qdrant is the Raft leader and has committed its first entries: `leader == peer_id`,
-    /// `commit >= 2`, and it lists itself as a peer (docs/qdrant.md).
+    /// `commit >= 2`, and it lists itself as a peer (conformance.rs).
     pub is_leader: bool,
     /// Whether the local Qdrant knows of a Raft leader, which may be itself.
     pub has_leader: bool,
@@ -287,7 +287,7 @@ pub struct Qdrant {
     pub peers: BTreeSet<PeerId>,
     /// Whether Qdrant's consensus thread has exited, either on removal from the cluster or on an error.
     pub consensus_stopped: bool,
-    /// Whether Qdrant's own `/readyz` returns 200. Once it does, it keeps returning 200 (docs/qdrant.md).
+    /// Whether Qdrant's own `/readyz` returns 200. Once it does, it keeps returning 200 (conformance.rs).
     pub ready: bool,
     /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in the local Qdrant's cluster metadata.
     pub cluster_identity: Observed<Option<ClusterIdentity>>,

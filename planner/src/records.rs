@@ -140,7 +140,7 @@ pub enum ClaimOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterIdentity {
     pub format: u32,
-    /// The service name, which distinguishes a foreign cluster at a reused address (docs/qdrant.md).
+    /// The service name, which distinguishes a foreign cluster at a reused address (conformance.rs).
     pub service: String,
     /// The store in which the generation was formed.
     pub store_id: StoreId,

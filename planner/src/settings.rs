@@ -12,7 +12,7 @@ pub(crate) const DNS_RESPONSES_TO_BOOTSTRAP: usize = 3;
 /// <https://docs.aws.amazon.com/cloud-map/latest/api/API_DnsConfig.html>
 pub const MAX_ADDRESSES_PER_DNS_RESPONSE: usize = 8;
 
-/// How long a joining task waits for a leader before it tries any member. Elections take 2 to 4 s (docs/qdrant.md).
+/// How long a joining task waits for a leader before it tries any member. Elections take 2 to 4 s (conformance.rs).
 pub const LEADER_WAIT_BEFORE_JOIN: Duration = Duration::from_secs(6);
 
 /// A task's identity, timeouts and options.

@@ -1,4 +1,4 @@
-//! Tests the membership rules R1 to R10 of `docs/architecture.md`, with one test per behavior.
+//! Tests the membership rules R1 to R10 of `docs/development/architecture.md`, with one test per behavior.
 #![allow(
     clippy::type_complexity,
     clippy::expect_used,

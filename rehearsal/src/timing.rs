@@ -87,7 +87,7 @@ pub(crate) const PROVEN: Duration = Duration::from_secs(3);
 /// The value of `ENTRYPOINT_DEAD_TIMEOUT` in [`REPAIR`].
 pub(crate) const DEAD: Duration = Duration::from_secs(3);
 /// How long repair may take after the last fault: failure detection, the replacement task, an election, and a transfer
-/// that waits ten seconds for a dead address (docs/qdrant.md). Shorter than the controller's one-minute timeout for a
+/// that waits ten seconds for a dead address (conformance.rs). Shorter than the controller's one-minute timeout for a
 /// requested change that never takes effect.
 pub(crate) const REPAIRED: Duration = Duration::from_secs(45);
 /// How long a rolling update may take per task: the new task joins, the old one is drained and exits.

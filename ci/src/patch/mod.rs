@@ -258,7 +258,7 @@ fn list(patches: &[Patch], tree: Option<&Path>) -> anyhow::Result<()> {
     let plan = plan::plan(patches, &tree, Parts::All)?;
     let verdict = summary::verdict(&plan.outcomes);
     let next = if plan.applies() {
-        "* Run `cargo ci patch apply`, then build and test (docs/upstream.md).\n"
+        "* Run `cargo ci patch apply`, then build and test (docs/development/upstream.md).\n"
     } else {
         ""
     };

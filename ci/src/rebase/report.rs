@@ -135,7 +135,7 @@ impl Report {
                     "* Run this check with `--test`: a patch can apply and yet have no effect.\n",
                 );
             }
-            actions.push_str("* To move to this release, follow \"Move the pin\" in docs/upstream.md; the scenarios were not run. \
+            actions.push_str("* To move to this release, follow \"Move the pin\" in docs/development/upstream.md; the scenarios were not run. \
                  A development branch needs no action.\n");
         }
         let is_applied = |patch: &str| {

@@ -46,7 +46,7 @@ impl<'a> StartMode<'a> {
         }
     }
 
-    /// Whether this mode passes `--reinit`, which makes Qdrant reset its Raft state on every start (docs/qdrant.md).
+    /// Whether this mode passes `--reinit`, which makes Qdrant reset its Raft state on every start (conformance.rs).
     fn reinit(self) -> bool {
         matches!(self, Self::ReinitAsSoleVoter | Self::ReinitAndRejoin { .. })
     }

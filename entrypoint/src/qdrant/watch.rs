@@ -7,7 +7,7 @@ use qdrant_api::{Client, Error, Readiness};
 use tokio::task::JoinHandle;
 
 /// The timeout of a test write: longer than an election (2 to 4 s), but shorter than Qdrant's own 10 s timeout, after
-/// which the result would be outdated (docs/qdrant.md).
+/// which the result would be outdated (conformance.rs).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for `/readyz`. Each request advances Qdrant's readiness check by one step, and blocks for half a second
 /// if Qdrant is not ready (v1.19.0, `src/common/health.rs`), so retrying is faster than waiting.
@@ -17,7 +17,7 @@ const READY_PAUSE: Duration = Duration::from_millis(25);
 /// The delay after a successful test write. A failed one is retried immediately.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
 
-/// Polls Qdrant's `/readyz` in the background until it returns 200. A ready Qdrant stays ready (docs/qdrant.md).
+/// Polls Qdrant's `/readyz` in the background until it returns 200. A ready Qdrant stays ready (conformance.rs).
 #[derive(Debug, Default)]
 pub(super) struct ReadyzPoller {
     polling: Option<JoinHandle<()>>,
@@ -45,7 +45,7 @@ impl Drop for ReadyzPoller {
     }
 }
 
-/// Makes a test write and waits for its commit, which is the only proof that Raft works (docs/qdrant.md).
+/// Makes a test write and waits for its commit, which is the only proof that Raft works (conformance.rs).
 ///
 /// The value is unique, because Qdrant does not propose an operation while an identical one is pending (v1.19.0,
 /// `consensus_manager.rs:854-872`). An operation forwarded to a leader that then dies stays pending for ten seconds,

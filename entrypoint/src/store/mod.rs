@@ -4,6 +4,16 @@
 //! It reads and writes bytes under validated keys and reports exactly what is known about the outcome of each call.
 //! Interpreting records and deciding when to retry is left to the planner. A call on a hard NFS mount can hang
 //! forever, so async code must go through [`StoreHandle`], or [`crate::backup::BackupStore`] for large files.
+//!
+//! On S3:
+//!
+//! * Each task makes three requests per `ENTRYPOINT_HEARTBEAT`, two of them billed as writes. A longer heartbeat, with
+//!   longer timeouts, costs less.
+//! * S3-compatible servers (`AWS_ENDPOINT_URL_S3`, path style) must honor `If-None-Match: *`. Each task tests this
+//!   first, and creates nothing if the test fails.
+//! * The rules in `deploy/bucket-lifecycle.json` abort the uploads of killed tasks, which are invisible but billed.
+//!   They keep old versions for 14 days, but those of heartbeats and the write log for one, because millions of
+//!   versions slow a bucket down.
 
 pub(crate) mod authority;
 mod blob;

@@ -1,7 +1,21 @@
 //! Runs each operation once for each of its calls and each fault, and checks the cluster afterwards.
 //!
 //! The executors and the control port are the real ones. They run in one process and on paused time, against three
-//! stand-ins for Qdrant and a store in a directory. docs/testing.md describes the cases.
+//! stand-ins for Qdrant and a store in a directory. A short loop replaces the reconcile loop.
+//!
+//! Each call to Qdrant, to a task or to the store fails once, and each change loses its answer once. Just before and
+//! just after each change, the leader changes, a Qdrant hangs, a task dies, an operator cancels (also while the leader
+//! hangs), pauses or sends a second request, or all tasks are stopped or lost. Afterwards:
+//!
+//! * every accepted request has ended, and its record says how;
+//! * each name is open, and serves the data that the record implies, whole on every replica;
+//! * a backup has whatever was deleted;
+//! * after a stop or a loss, the next generation recovers without an operator.
+//!
+//! A failure prints its case's name for `SWEEP`, and the changes that led to it. The write log is shipped only before a
+//! case, and a dead task is not replaced.
+//!
+//! Other tests of `entrypoint` use the same stand-in (`qdrant::standins`), with their faults in front of its routes.
 
 mod case;
 mod check;

@@ -14,6 +14,15 @@
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its directory on the local disk |
 //! | [`capacity`] | how much disk and memory is available to it |
+//!
+//! * `said.proof.room` in `/v1/status` is the size of the largest shard that the task can test. The temporary Qdrant is
+//!   stopped if it uses more than half of the free memory.
+//! * A failed test restore makes the collection unusable only for the Qdrant version that ran it.
+//! * `backups_need_attention` names a shard that has had no successful test restore for a day and fits on no task,
+//!   repeatedly gives no result, or is long overdue.
+//! * For a collection without dense vectors, a test restore compares only the point count.
+//! * A difference between a replayed log and its backup raises `verification_fails` on the testing task for up to six
+//!   hours. A log that cannot be tested raises no alarm.
 
 mod before_restore;
 mod capacity;

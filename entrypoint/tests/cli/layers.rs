@@ -1,4 +1,4 @@
-//! Checks that the modules of `entrypoint` and `planner` import only from lower layers, as docs/architecture.md describes.
+//! Checks that the modules of `entrypoint` and `planner` import only from lower layers, as docs/development/architecture.md describes.
 
 use std::path::Path;
 

@@ -13,6 +13,20 @@
 //! | [`prune`] | which backups are kept, and why |
 //! | [`write_log`] | how backups and the log are folded into a newer backup |
 //! | [`folder`], [`catalog`] | nothing: they describe the state of each backup |
+//!
+//! # Special cases
+//!
+//! * Each shard is read from the same replica every time, because another one would deduplicate poorly. Only changed
+//!   files are read, except the first time, once a day and after a failed upload.
+//! * A shard is left out if it takes more than 30 minutes, or if its source stops. The next backup resumes the upload.
+//! * Rebalancing waits for a backup, but repairs and drains do not. A scheduled backup that loses a source is repeated
+//!   once if time permits.
+//! * Point counts of shards with more than a million points are estimates.
+//! * After the last collection is deleted, backups stop, and the existing ones are kept.
+//! * A key's shards must have consecutive numbers, or the collection is left out. Only resharding produces gaps.
+//! * The next task restores a single task's final backup immediately. A cluster first waits for
+//!   `ENTRYPOINT_LOSS_TIMEOUT`.
+//! * Tasks that start again with their disks abort an interrupted final backup.
 
 pub mod catalog;
 pub mod create;

@@ -18,7 +18,7 @@ use crate::records::{AdmissionAndDrain, NodeDetails, NodeState, ScaleInProtectio
 pub struct ClusterView {
     /// The peer on the controller's own task.
     pub local_peer: PeerId,
-    /// Whether a test write committed in this iteration: the only proof that consensus works (docs/qdrant.md).
+    /// Whether a test write committed in this iteration: the only proof that consensus works (conformance.rs).
     pub can_commit: Observed<bool>,
     /// Set while the controller is paused.
     pub paused: Option<Pause>,

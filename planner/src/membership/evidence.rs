@@ -240,7 +240,7 @@ pub(crate) fn our_store<'a>(
 }
 
 /// Whether the newer generation expects this disk's data. The peer id is sufficient: the claimant saw each listed peer
-/// as a member with data, and peer ids are never reused (docs/qdrant.md).
+/// as a member with data, and peer ids are never reused (conformance.rs).
 pub(crate) fn is_survivor(formed: &ClusterIdentity, observation: &Observation) -> bool {
     let named = |peer| formed.quorum_loss_survivors.contains(&peer);
     observation.disk.has_collections && observation.disk.peer_id.is_some_and(named)

@@ -86,7 +86,7 @@ fn rules(
             Decision::wait(Phase::Joining, Reason::QdrantRestartBackoff(why.clone()))
         }
         // A nonzero Raft term on disk shows that the peer has already joined, so it does not need `--bootstrap`
-        // (docs/qdrant.md).
+        // (conformance.rs).
         QdrantProcess::Stopped if observation.disk.has_joined_raft => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)
         }

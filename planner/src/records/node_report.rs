@@ -358,7 +358,7 @@ pub struct NodeReport {
     /// The URI at which the task's Qdrant listens for peers.
     #[serde(rename = "uri")]
     pub peer_uri: String,
-    /// The task's Qdrant considers itself the leader. This proves nothing (docs/qdrant.md), but a join through a live
+    /// The task's Qdrant considers itself the leader. This proves nothing (conformance.rs), but a join through a live
     /// leader succeeds, whereas a join without a leader blocks for ten seconds.
     #[serde(default)]
     #[serde(rename = "leads")]

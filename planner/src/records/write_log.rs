@@ -1,5 +1,5 @@
 //! The header of an object of the write log, which says what one task saw and where the object holds its data.
-//! `docs/write-log.md` describes the format.
+//! `docs/development/storage.md` describes the format.
 
 use std::collections::{BTreeMap, BTreeSet};
 

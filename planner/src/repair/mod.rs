@@ -26,6 +26,19 @@
 //!
 //! The planner must never act on unknown state, drop a last replica, remove a peer that may be alive, or make two
 //! concurrent changes to one shard. `tests/repair` checks these invariants.
+//!
+//! # Thresholds
+//!
+//! * Disk and memory reserve for repairs, drains and zone moves: 10 %, at most 8 GiB.
+//! * The reserve for rebalancing: 15 %, at most 12 GiB.
+//! * Disk reserve for a last healthy replica or a manual restore: 5 %, at most 4 GiB.
+//! * Disk reserve for a replica that only a stopping task has: 1 %, at most 256 MiB.
+//! * An overloaded disk: 20 % above the mean, plus 5 % of the smallest disk (at most 2 GiB).
+//! * Concurrent transfers per peer: one; 16 for shards up to 64 MiB.
+//! * A busy task, limited to one move: from 85 % CPU until below 70 %.
+//! * A node's time spent on comparisons: a sixteenth; a third for suspect shards.
+//! * Their share of strict mode's rate limits: 5 % of reads, 25 % of writes.
+//! * `.entrypoint/reserve`, freed when the disk is full: 1 %, at most 32 MiB.
 
 pub mod action;
 pub mod alarms;

@@ -8,7 +8,7 @@
 //!    Qdrant version with `stream_records`.
 //! 3. For each dead peer, drop the replicas that exist elsewhere, then remove the peer. A peer with a shard's last
 //!    replica stays until the loss is final and recorded. Dead learners are removed this early too, because each
-//!    dead address delays every transfer by ten seconds (docs/qdrant.md).
+//!    dead address delays every transfer by ten seconds (conformance.rs).
 //! 4. Remove the replicas of peers that quorum recovery excluded, by the same rule.
 //! 5. For each peer that is shutting down, drop the replicas that exist on an eligible peer, then remove the peer.
 //! 6. Update the orders: clear a drain that has finished or is no longer needed, clear a used or obsolete

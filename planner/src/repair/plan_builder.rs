@@ -297,7 +297,7 @@ impl<'a> PlanBuilder<'a> {
         if !self.none_running(|transfer| transfer.keeps_source) || !self.no_backup_running() {
             return false;
         }
-        // Each transfer would wait ten seconds for the failed peer (docs/qdrant.md), in a slot that its repair needs.
+        // Each transfer would wait ten seconds for the failed peer (conformance.rs), in a slot that its repair needs.
         let failed = self
             .view
             .peers
@@ -345,7 +345,7 @@ impl<'a> PlanBuilder<'a> {
 
     /// Whether a task is draining, is drained but not stopped yet, or is about to be drained for a scale-in.
     /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
-    /// stops waits ten seconds or more for that peer (docs/qdrant.md).
+    /// stops waits ten seconds or more for that peer (conformance.rs).
     pub(crate) fn drain_pending(&mut self) -> bool {
         let leaving = self.view.service.admission_and_drain.drain.as_ref();
         let leaving = leaving.map(|leaving| leaving.task.clone());

@@ -298,7 +298,7 @@ pub fn may_still_be_in_raft(verdict: Option<&HandOverDecision>, observation: &Ob
 }
 
 /// Whether this peer has been removed, according to the local Qdrant or the leader. A removed peer does not always
-/// learn of its removal (docs/qdrant.md). After a leader removes itself, there is no leader for some seconds and its
+/// learn of its removal (conformance.rs). After a leader removes itself, there is no leader for some seconds and its
 /// Qdrant may be suspended (R9), so a majority of the members decides instead.
 pub(crate) fn is_out_of_cluster(
     settings: &Settings,

@@ -425,7 +425,7 @@ impl World {
         self.tasks[i].up = true;
     }
 
-    /// Joins whichever cluster the Qdrant at `via` belongs to (docs/qdrant.md), provided that it can commit.
+    /// Joins whichever cluster the Qdrant at `via` belongs to (conformance.rs), provided that it can commit.
     fn join(&mut self, i: usize, formed: &ClusterIdentity, via: u8) {
         self.tasks[i].disk.label = Some(DataLabel::for_generation(formed, Stage::Joining));
         let Some(group) = self.join_group(i, via) else {

@@ -455,7 +455,7 @@ impl World {
     }
 
     /// Elects a leader in every group with a quorum. An isolated leader still considers itself the leader
-    /// (docs/qdrant.md).
+    /// (conformance.rs).
     pub fn elect(&mut self) {
         for group in 0..self.groups.len() {
             let electors: Vec<usize> = (0..self.tasks.len())

@@ -1,4 +1,4 @@
-//! A model of the Qdrant behavior that repairs depend on (docs/qdrant.md): the requests that it rejects, and the
+//! A model of the Qdrant behavior that repairs depend on (conformance.rs): the requests that it rejects, and the
 //! recovery that it does or does not perform by itself.
 
 use std::time::Duration;
@@ -126,7 +126,7 @@ impl Sim {
         self.log(format!("{name}/{} is Active on peer {to}", shard.0));
     }
 
-    /// Aborting marks the target replica Dead for a replication, and removes it for a move (docs/qdrant.md).
+    /// Aborting marks the target replica Dead for a replication, and removes it for a move (conformance.rs).
     fn abort(&mut self, name: &CollectionName, transfer: &SimTransfer) {
         let state = transfer.sync.then_some("Dead");
         self.set_copy(name, transfer.shard, transfer.to, state);
@@ -155,7 +155,7 @@ impl Sim {
         };
     }
 
-    /// A write that fails on a replica marks it Dead, unless it is the last one (docs/qdrant.md).
+    /// A write that fails on a replica marks it Dead, unless it is the last one (conformance.rs).
     fn writes_find_dead(&mut self, name: &CollectionName) {
         if !self.writes {
             return;
@@ -177,7 +177,7 @@ impl Sim {
         }
     }
 
-    /// A peer requests the recovery of its own Dead replicas (docs/qdrant.md).
+    /// A peer requests the recovery of its own Dead replicas (conformance.rs).
     fn dead_copies_recover(&mut self, name: &CollectionName) {
         if !self.recovers {
             return;
@@ -233,7 +233,7 @@ impl Sim {
             });
     }
 
-    /// Executes a request with only Qdrant's own checks, none of the planner's (docs/qdrant.md).
+    /// Executes a request with only Qdrant's own checks, none of the planner's (conformance.rs).
     pub fn request(&mut self, action: &RepairAction) -> Result<(), Obstacle> {
         if !self.commits() {
             return Err("Waiting for consensus operation commit failed".into());

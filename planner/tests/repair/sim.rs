@@ -369,7 +369,7 @@ impl Sim {
             .retain(|transfer| transfer.shard != shard);
     }
 
-    /// Places a collection as Qdrant does: round-robin over all peers, ignoring zones and liveness (docs/qdrant.md).
+    /// Places a collection as Qdrant does: round-robin over all peers, ignoring zones and liveness (conformance.rs).
     /// `first` rotates the order of the peers.
     pub fn place(&mut self, name: &str, shards: usize, factor: u32, first: usize) {
         let mut peers: Vec<PeerId> = self.peers.keys().copied().collect();

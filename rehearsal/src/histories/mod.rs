@@ -2,6 +2,35 @@
 //!
 //! `generate` draws the steps of a history, `wire` sends its requests, `history` records their answers and derives the
 //! states that `model` allows, and `check` reads the cluster. The scenarios `histories` and `chaos` add the faults.
+//!
+//! * Requests, over REST and gRPC: dense, sparse and multi-vectors; every write by id and by filter, with conditions
+//!   and in batches; settings; vectors, indexes, shard keys, aliases and collections that are deleted and created
+//!   again; tenant promotion under writes; mistakes that must be refused.
+//! * Meanwhile: constant optimization, backups, stalled snapshot streams, transfers, dropped replicas, and `kill -9` of
+//!   one Qdrant or of all. Most transfers meet a burst of schema changes, or of writes whose results depend on their
+//!   order.
+//! * Each answer: a valid request is accepted, and an invalid one is refused. Only a crash excuses a missing answer.
+//! * Each check: the schema on every node; every replica by scroll, by counts through each index, and by exact search
+//!   on each vector.
+//!
+//! A refused request changes nothing in the model, except one that names a missing point. A request without an answer
+//! may take effect until the next check, on any of the replicas.
+//!
+//! A failing history is shrunk for two minutes, or for the time in `--for`, and saved to a file. Copy it to
+//! `rehearsal/histories/` to make it a regression test: `histories/regressions-one` and `histories/regressions-three`
+//! play each file there `--times` times, and `--fault TEXT` selects files by name.
+//!
+//! A run fails if Qdrant has a gRPC method that is neither generated nor listed with a reason in `routes`. A unit test
+//! does the same for the REST routes, if `QDRANT_OPENAPI` names Qdrant's API description.
+//!
+//! `histories/recoveries-one`, `-three` and `-four` add the write log. They restore with `--until` to random moments,
+//! let the store hang or fill up, kill any of the tasks, also twice in a row, and end all of them: by a kill, also
+//! during the recovery and with the newest objects missing or corrupt, by a stop, and by one or two restarts on the
+//! same disks. Each result must be a past state of the model, no older than the command or the alarm says. If a result
+//! comes from a backup alone, its shards may be from different moments of that backup, and its settings from the start
+//! of it. These cases need FUSE, and their saved files do not run as regression tests.
+//!
+//! The histories leave out `prevent_unoptimized`, strict mode, resharding and crashes during a promotion.
 
 pub(crate) mod application;
 pub(crate) mod check;

@@ -1,5 +1,47 @@
 //! Random faults and rolling updates under a mixed client workload. `--seed` determines the faults, but not their
 //! timing. A violation does not end the run; the verdict counts violations by kind.
+//!
+//! This scenario needs a real Qdrant and an otherwise idle machine. It kills, stops, freezes and partitions nodes,
+//! breaks the store and DNS, starts rolling updates, and damages single replicas. `--fault TEXT` selects faults by
+//! name, and `--for 10m` limits the run by time.
+//!
+//! Meanwhile, three clients send generated requests to collections of their own. Others write the same points through
+//! different nodes, with short timeouts and retries, send large batches during transfers, and take and upload
+//! snapshots. An operator restores a collection that an application uses, and sometimes cancels. After each repair the
+//! clients pause, and the run checks that:
+//!
+//! * every node responds, accepts writes and reports the same replica states;
+//! * all Active replicas have the same content, apart from the ties below;
+//! * the schema and each point are what the model allows after some order of the requests, in which an acknowledged one
+//!   takes effect before its response, and any other one before the check or never;
+//! * no Active replica on an unaffected node was marked Dead;
+//! * a collection restored from the newest backup has every write that was acknowledged before that backup. Each backup
+//!   is restored once.
+//!
+//! On a violation, the run prints the point's value on each replica and its write history. It continues unless the
+//! cluster fails to repair itself. `--keep` keeps the logs.
+//!
+//! `cargo rehearse write-log/chaos --times 30` kills all tasks at random moments instead, and checks that every write
+//! acknowledged five seconds earlier is restored. `losses/any` kills any subset, also during the recovery, and checks
+//! that a shard which kept a replica loses nothing. `chaos/losses` does so before each fault.
+//!
+//! # Silent damage
+//!
+//! About a quarter of the faults write to one replica through Qdrant's internal port: it loses acknowledged points, or
+//! gets old values or deleted points back. The damage comes alone, or directly before a kill, a stop, a rolling update
+//! or a store outage, so a new replica is often copied from the damaged one. At least one intact replica survives each
+//! fault. The damaged shard has its own collection, in which a client keeps writing other points, and the replicas are
+//! compared every second. The run checks that:
+//!
+//! * each damaged point is either right on all replicas (*repaired*), or named by the `copies_diverged` alarm as having
+//!   no majority and still right on at least one replica (a *tie*);
+//! * the damaged replica stays Active, and keeps its old values while the store cannot save them;
+//! * a tie ends, and the alarm clears, when the run writes or deletes those points again.
+//!
+//! A write that was never acknowledged may also end in a repair or a tie, if the fault ended a Qdrant process and each
+//! replica holds a valid value. Any other difference is a violation, even if the entrypoint repairs it first: the run
+//! checks the collection and the listed points of every `divergence.*` warning and error. Its last step counts the
+//! repairs and ties.
 
 mod causes;
 mod checks;

@@ -17,7 +17,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             // collections.
             uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
             // Four tasks join at once while collections are created, and Qdrant silently drops one of two concurrent
-            // membership changes (docs/qdrant.md).
+            // membership changes (conformance.rs).
             uneven.allowed.events.push("heal.failed");
         },
         run: |world| Box::pin(run(world)),

@@ -70,7 +70,7 @@ const ONE_SHARD: Wanted = Wanted {
     copies: 3,
 };
 /// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. A transfer
-/// before the repair may stall on a dead peer's address (docs/qdrant.md).
+/// before the repair may stall on a dead peer's address (conformance.rs).
 const DIVERGENCE_TIMEOUT: Duration = timing::REPAIRED;
 /// The invariant that a wait for the alarm checks.
 const DETECTED: &str = "replicas that differ raise an alarm";
@@ -115,7 +115,7 @@ async fn run(world: &World, another_dies: bool) -> Result<(), Failure> {
     std::fs::rename(&saved, &copy).context("put the older replica in place")?;
     restart(world, older).await?;
     let found = |sample: &Sample| match divergence(sample) {
-        Some(alarm) if alarm.contains("writes are missing on peer") => Ok(()),
+        Some(alarm) if alarm.contains("writes are missing on node") => Ok(()),
         other => bail!("{other:?}"),
     };
     let found = world

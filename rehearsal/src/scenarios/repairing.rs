@@ -24,7 +24,7 @@ pub(super) fn setup(setup: &mut Setup) {
 }
 
 /// The setup for overlapping faults. A repair step may then fail and be retried, because it is already done or because
-/// Qdrant silently drops a membership change while another is in progress (docs/qdrant.md).
+/// Qdrant silently drops a membership change while another is in progress (conformance.rs).
 pub(super) fn setup_of_several(several: &mut Setup) {
     setup(several);
     // With fewer tasks, losing two could cause quorum loss.

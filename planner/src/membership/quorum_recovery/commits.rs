@@ -1,5 +1,5 @@
 //! Determines whether Raft can still commit entries. If that is in doubt, a probe write tests it, because a node's Raft
-//! role proves nothing (docs/qdrant.md).
+//! role proves nothing (conformance.rs).
 //!
 //! A member that cannot commit and has no collections counts as empty. This happens if the first node dies just after
 //! the second became a voter. Every peer has a directory for every collection, so such a disk has no data to lose.

@@ -1,7 +1,7 @@
 //! Decides whether the survivors of a quorum loss may recover, and which of them claims the next generation (R8).
 //! Checked before the claim, before the Raft state is reset, and before the generation is formed.
 //!
-//! Raft roles prove nothing here, because an isolated leader stays leader forever (docs/qdrant.md). The evidence is
+//! Raft roles prove nothing here, because an isolated leader stays leader forever (conformance.rs). The evidence is
 //! that writes fail to commit on every reachable peer, and that all other peers show no sign of life.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,28 @@
 //! The precondition of every repair action, checked when planning and again on a fresh view before execution.
 //!
 //! A guard decides whether an action is safe, not whether it is useful. Unknown state always causes a refusal.
+//!
+//! **Removed by the leader**, after the cluster state is read again:
+//!
+//! * **A replica on a dead peer**, only when another Active replica is on a reachable peer that is not stopping; if all
+//!   of those lack writes, only after `ENTRYPOINT_LOST_COPY_TIMEOUT`.
+//! * **A replica on a stopping task**, only when another Active replica with all of its writes is on a reachable peer
+//!   that is staying.
+//! * **A replica on a draining task**, only when the desired number of replicas are Active on tasks that are staying,
+//!   and none of those is marked on stronger evidence. If it is not Active, the second condition need hold for only
+//!   one. If the others are one witness, a full comparison comes first.
+//! * **An extra replica**, only when every peer is reachable and staying, no transfer is running, and the desired
+//!   number of replicas remain.
+//! * **An inactive replica, replaced by a transfer**, only when it is not loaded, or Qdrant has stopped trying to
+//!   recover it; the source is Active, and is unmarked if any replica is.
+//! * **An outvoted point on one replica**, only when independent replicas outvote it, its value is saved in the store,
+//!   that replica is marked, and all replicas are Active on peers that are serving and not stopping.
+//! * **Replicas listed on a peer that quorum recovery left behind**, only when each has a live replica elsewhere, or
+//!   its loss is recorded; a survivor that is expected back gets `ENTRYPOINT_LOST_COPY_TIMEOUT`.
+//! * **A stopping peer**, only when it holds no replicas and serves no clients, another peer is staying, and the live
+//!   peers are a majority of those that remain.
+//! * **Any other peer**, only when it is dead and holds no replicas; or the loss of everything that it holds is
+//!   recorded.
 
 mod checks;
 mod drain;

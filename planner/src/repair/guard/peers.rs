@@ -261,7 +261,7 @@ pub(crate) fn shards_on(view: &ClusterView, peer: PeerId) -> impl Iterator<Item 
 }
 
 /// Checks that another live voter remains. Removing the last voter permanently breaks every node, and Qdrant does not
-/// prevent it (docs/qdrant.md).
+/// prevent it (conformance.rs).
 fn enough_voters(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let mut others = view.peers.iter().filter(|(id, _)| **id != peer);
     match others.any(|(_, p)| p.voter && p.liveness == Liveness::Alive) {

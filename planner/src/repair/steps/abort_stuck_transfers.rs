@@ -7,7 +7,7 @@ use crate::repair::guard::{is_peer_gone, should_abort_transfer};
 use crate::repair::plan_builder::PlanBuilder;
 
 /// Aborts transfers that are stalled or whose source or target is gone. Qdrant aborts a transfer to a dead target after
-/// a few retries, but never one from a dead source (docs/qdrant.md).
+/// a few retries, but never one from a dead source (conformance.rs).
 pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
     let view = builder.view;
     let mut chosen = false;

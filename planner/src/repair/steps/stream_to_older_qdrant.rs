@@ -1,5 +1,5 @@
 //! Step: restart snapshot transfers to an older Qdrant version with `stream_records`. Qdrant starts such transfers by
-//! itself when a replica has to catch up (docs/qdrant.md). The older version may fail to open the files and retry
+//! itself when a replica has to catch up (conformance.rs). The older version may fail to open the files and retry
 //! forever.
 
 use crate::names::ShardRef;

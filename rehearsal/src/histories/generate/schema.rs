@@ -133,7 +133,7 @@ pub(super) fn settings(dice: &mut Dice, collection: &Collection, careless: bool)
 /// An index, sometimes of another type than the key's values.
 pub(super) fn index(dice: &mut Dice) -> (String, Index) {
     let (key, mut kind) = dice.one(fields::KEYS);
-    // A range uses an integer index also for fractions, which docs/upstream.md lists as a known fault.
+    // A range uses an integer index also for fractions, which docs/development/upstream.md lists as a known fault.
     if dice.percent(10) && kind != "float" {
         kind = dice.one(["keyword", "integer"]);
     }

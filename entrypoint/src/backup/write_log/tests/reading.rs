@@ -183,7 +183,7 @@ async fn a_preview_keeps_its_connections_to_s3() {
 }
 
 #[tokio::test]
-#[ignore = "a benchmark, whose figures are in docs/figures.md"]
+#[ignore = "a benchmark, whose figures are in docs/development/figures.md"]
 async fn bench_preview_of_six_busy_tasks() {
     for last_source in ["task", "one-that-shipped-nothing"] {
         let (log, mut times) = (LongLog::new(6, 2000, last_source).await, Vec::new());
