@@ -938,3 +938,19 @@ fn the_password_of_backups_may_be_in_a_file() {
     assert!(error(&[named, ("ENTRYPOINT_BACKUP_PASSWORD", "other")]).contains("is set as well"));
     assert!(error(&[(named.0, "/no/such/file")]).contains("No such file"));
 }
+
+#[test]
+fn an_empty_backup_password_warns_unless_a_file_has_the_password() {
+    let warns = |env: &[(&str, &str)]| {
+        let warnings = read(env).warnings;
+        warnings
+            .iter()
+            .any(|it| it.contains("PASSWORD is set but empty"))
+    };
+    let empty = ("ENTRYPOINT_BACKUP_PASSWORD", "");
+    assert!(warns(&[empty]) && !warns(&[]));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "secret").unwrap();
+    let path = file.path().to_str().unwrap();
+    assert!(!warns(&[empty, ("ENTRYPOINT_BACKUP_PASSWORD_FILE", path)]));
+}

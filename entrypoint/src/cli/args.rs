@@ -20,7 +20,7 @@ pub(crate) struct Cli {
     /// Print the result as JSON.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Send the command to the cluster at this URL, with the API key from QDRANT_API_KEY.
+    /// Send the command to the cluster at this URL (default: ENTRYPOINT_URL), with the API key from QDRANT_API_KEY.
     #[arg(long, global = true)]
     pub url: Option<String>,
 }
@@ -31,28 +31,31 @@ pub(crate) enum Command {
     Run,
     /// Container health check: exit with 0 if the reconcile loop is running.
     Health,
-    /// Show the verdict on the cluster, its alarms, nodes and backups, and this task's status.
+    /// Show the verdict on the cluster, its alarms, nodes and backups.
     Status {
         /// Exit with the verdict: 0 ok, 1 warning, 2 critical, 3 unknown.
         #[arg(long)]
         check: bool,
+        /// Also show the details of the node that answers.
+        #[arg(long)]
+        all: bool,
     },
     /// List the collections, also deleted ones, with their points, size, replicas, last backup and aliases.
     Collections {
         /// List only those whose name or alias contains this text.
         search: Option<String>,
     },
-    /// Restart one node's Qdrant, or drain and replace its task.
+    /// Restart one node's Qdrant, or drain and replace the node.
     Node {
         #[command(subcommand)]
         command: NodeCommand,
     },
-    /// Write every task's status, plan, events, load, recent log and configuration to standard output, as a tar
+    /// Write every node's status, plan, events, load, recent log and configuration to standard output, as a tar
     /// archive without secrets.
     SupportBundle,
     /// List the cluster's nodes with their addresses and readiness.
     Peers,
-    /// Show this task's recent log events.
+    /// Show this node's recent log events.
     Events,
     /// Test every node now: create, write, read, search and delete a small collection.
     Canary,
@@ -67,9 +70,9 @@ pub(crate) enum Command {
         /// The shell to generate completions for.
         shell: Shell,
     },
-    /// Show the controller's next actions and what it is waiting for.
+    /// Show the leader's next actions and what it is waiting for.
     Plan,
-    /// Pause the controller, so that it makes no changes to the cluster.
+    /// Pause the leader, so that it makes no changes to the cluster.
     Pause {
         /// Your name, recorded with the pause (default: the current user).
         #[arg(long)]
@@ -78,10 +81,10 @@ pub(crate) enum Command {
         #[arg(long)]
         reason: String,
         /// How long to pause, such as 30m or 2h; at most seven days.
-        #[arg(long = "for", value_parser = humantime::parse_duration)]
+        #[arg(long = "for", value_parser = crate::config::parse_duration)]
         duration: std::time::Duration,
     },
-    /// Resume the controller after a pause.
+    /// Resume the leader after a pause.
     Resume {
         /// Your name, recorded with the change (default: the current user).
         #[arg(long)]
@@ -101,7 +104,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: SavedPointsCommand,
     },
-    /// Show why Qdrant cannot run on some tasks, and make it run again without replacing them.
+    /// Show why Qdrant cannot run on some nodes, and make it run again without replacing them.
     Rescue {
         #[command(subcommand)]
         command: RescueCommand,
@@ -118,19 +121,22 @@ pub(crate) enum Command {
 pub(crate) enum BackupCommand {
     /// List all backups with their size, state, verification and retention (read-only).
     List,
-    /// List the collections of a backup with their points and sizes, or one collection in all backups (read-only).
+    /// List the collections of a backup, or one collection's backups and deletions (read-only).
     Show {
-        /// The backup ID, as shown by `backup list`.
+        /// The backup ID, as shown by `backup list`, or `latest`.
         #[arg(required_unless_present = "collection")]
-        backup: Option<BackupId>,
-        /// Show this collection's points and size in every backup, and where they dropped.
+        backup: Option<BackupOrLatest>,
+        /// Show this collection's points and size in every backup, and when points were deleted in the last day.
         #[arg(long, conflicts_with = "backup")]
         collection: Option<String>,
+        /// List the deletions of the day before this time instead.
+        #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "backup")]
+        until: Option<planner::time::Utc>,
     },
     /// Write a collection of a backup to standard output, as a snapshot that any Qdrant can upload.
     Download {
-        /// The backup ID, as shown by `backup list`.
-        backup: BackupId,
+        /// The backup ID, as shown by `backup list`, or `latest`.
+        backup: BackupOrLatest,
         /// The collection, as shown by `backup show`.
         #[arg(long)]
         collection: String,
@@ -140,11 +146,11 @@ pub(crate) enum BackupCommand {
     Verify {
         /// Verify a copy of the store in this directory instead of the configured store.
         directory: Option<PathBuf>,
-        /// Verify only this backup.
+        /// Verify only this backup: its ID, or `latest`.
         #[arg(long, alias = "set")]
-        backup: Option<BackupId>,
+        backup: Option<BackupOrLatest>,
     },
-    /// Request a backup now. Works on any task of the cluster.
+    /// Request a backup now. Works on any node of the cluster.
     #[command(alias = "take")]
     Create {
         /// Back up only this collection (default: all collections).
@@ -159,14 +165,14 @@ pub(crate) enum BackupCommand {
     },
     /// List the backups that retention will delete (read-only).
     Prune {
-        /// Required: the controller deletes expired backups automatically.
+        /// Required: the leader deletes expired backups automatically.
         #[arg(long)]
         dry_run: bool,
     },
     /// Protect a backup from deletion until it is unpinned.
     Pin {
-        /// The backup ID, as shown by `backup list`.
-        backup: BackupId,
+        /// The backup ID, as shown by `backup list`, or `latest`.
+        backup: BackupOrLatest,
         /// The reason, recorded with the pin.
         #[arg(long)]
         reason: String,
@@ -176,18 +182,18 @@ pub(crate) enum BackupCommand {
     },
     /// Remove a backup's pin, so that retention applies to it again.
     Unpin {
-        /// The backup ID, as shown by `backup list`.
-        backup: BackupId,
+        /// The backup ID, as shown by `backup list`, or `latest`.
+        backup: BackupOrLatest,
     },
     /// Delete a manual backup. Retention deletes all others.
     Delete {
-        /// The backup ID, as shown by `backup list`.
-        backup: BackupId,
+        /// The backup ID, as shown by `backup list`, or `latest`.
+        backup: BackupOrLatest,
     },
     /// Set when a manual backup is deleted.
     Expire {
-        /// The backup ID, as shown by `backup list`.
-        backup: BackupId,
+        /// The backup ID, as shown by `backup list`, or `latest`.
+        backup: BackupOrLatest,
         /// How long to keep it from now, such as 12h or 30d.
         #[arg(long = "in", value_parser = humantime::parse_duration, required_unless_present = "never")]
         lifetime: Option<std::time::Duration>,
@@ -199,17 +205,18 @@ pub(crate) enum BackupCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// Restart a task's Qdrant with its disk. Requests that reach the task fail meanwhile.
+    /// Restart a node's Qdrant with its disk. Requests that reach the node fail meanwhile.
     Restart(NodeTarget),
-    /// Move a task's replicas to other tasks, and then stop it so that a new one starts.
+    /// Move a node's replicas to other nodes, and then stop it so that a new one starts.
     Replace(NodeTarget),
-    /// Withdraw the order to replace a task.
+    /// Withdraw the order to replace a node.
     Keep(NodeTarget),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodeTarget {
-    /// The task ID or its beginning, as shown by `status`.
+    /// The node ID or its beginning, as shown by `status`.
+    #[arg(value_name = "NODE")]
     pub task: String,
     /// Show what would happen, without changing anything.
     #[arg(long)]
@@ -238,7 +245,7 @@ pub(crate) enum SavedPointsCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RescueCommand {
-    /// List each task's generation, and the collection or Raft entry that its Qdrant fails on (read-only).
+    /// List each node's generation, and the collection or Raft entry that its Qdrant fails on (read-only).
     List,
     /// Restart every failing Qdrant without its replicas of one collection. Their files are kept.
     SetAside {
@@ -247,7 +254,7 @@ pub(crate) enum RescueCommand {
         #[command(flatten)]
         mode: RescueMode,
     },
-    /// Undo `set-aside`. This restarts Qdrant on all of those tasks at once.
+    /// Undo `set-aside`. This restarts Qdrant on all of those nodes at once.
     Load {
         /// The collection that is set aside.
         collection: String,
@@ -268,23 +275,25 @@ pub(crate) enum RescueCommand {
         #[command(flatten)]
         mode: RescueMode,
     },
-    /// End a task's wait for a quorum recovery whose claim the store has lost.
+    /// End a node's wait for a quorum recovery whose claim the store has lost.
     Release {
-        /// The task ID, as shown by `rescue list`.
+        /// The node ID, as shown by `rescue list`.
+        #[arg(value_name = "NODE")]
         task: String,
         #[command(flatten)]
         mode: RescueMode,
     },
-    /// Write a task's quarantined data to standard output, as a tar archive.
+    /// Write a node's quarantined data to standard output, as a tar archive.
     Download {
-        /// The task ID, as shown by `rescue list`.
+        /// The node ID, as shown by `rescue list`.
+        #[arg(value_name = "NODE")]
         task: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RescueMode {
-    /// Show what each task would do, without changing anything.
+    /// Show what each node would do, without changing anything.
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -297,13 +306,13 @@ fn time(text: &str) -> Result<planner::time::Utc, String> {
 pub(crate) struct Restore {
     /// The backup ID, or `latest` for the newest backup that contains the requested collections. For a collection that is
     /// deleted or has lost shards, `latest` adds the write log.
-    #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
+    #[arg(long, alias = "set", default_value = "latest")]
     pub backup: BackupOrLatest,
-    /// Restore the state at this time, from the write log: 2027-01-05T14:02:59Z, "2027-01-05 15:02:59+01:00" or
-    /// "10m ago".
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with_all = ["backup", "from", "accept_loss", "cancel"])]
+    /// Restore the state at this time, from the write log: 2027-01-05T14:02:59Z, "10m ago", now, the output of `date`,
+    /// or epoch seconds or milliseconds.
+    #[arg(long, aliases = ["at", "time"], value_name = "TIME", value_parser = time, conflicts_with_all = ["backup", "from", "accept_loss", "cancel"])]
     pub until: Option<planner::time::Utc>,
-    /// Read the backup from another cluster's store: a directory that every task has mounted, or s3://bucket/prefix.
+    /// Read the backup from another cluster's store: a directory that every node has mounted, or s3://bucket/prefix.
     #[arg(long, value_name = "STORE", requires = "collection", conflicts_with_all = ["accept_loss", "cancel"])]
     pub from: Option<String>,
     /// Restore only this collection.
@@ -349,16 +358,20 @@ pub(crate) struct Restore {
     pub owner: Option<String>,
 }
 
-/// The value of `restore --backup`.
+/// How a command names a backup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BackupOrLatest {
     Named(BackupId),
     Latest,
 }
 
-fn backup_or_latest(text: &str) -> anyhow::Result<BackupOrLatest> {
-    Ok(match text {
-        "latest" => BackupOrLatest::Latest,
-        name => BackupOrLatest::Named(name.parse()?),
-    })
+impl std::str::FromStr for BackupOrLatest {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        Ok(match text {
+            "latest" => Self::Latest,
+            name => Self::Named(name.parse()?),
+        })
+    }
 }

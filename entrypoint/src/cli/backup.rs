@@ -76,7 +76,7 @@ fn print(backups: Vec<ListedBackup>, json: bool) {
     print_json(&released.collect());
 }
 
-async fn catalog(port: &ControlPort) -> Result<CatalogResponse> {
+pub(super) async fn catalog(port: &ControlPort) -> Result<CatalogResponse> {
     let ControlPort::Local(config) = port else {
         return parse_json_response(
             port.request(Method::GET, "/v1/catalog", NO_BODY, CATALOG_TIMEOUT)
@@ -84,8 +84,8 @@ async fn catalog(port: &ControlPort) -> Result<CatalogResponse> {
         );
     };
     Inventory::ensure_backups_enabled(config)?;
-    let (store, ours) = open(config).await?;
-    Inventory::new(config, store).list(&ours).await
+    let (store, store_id) = open(config).await?;
+    Inventory::new(config, store).list(&store_id).await
 }
 
 #[derive(Deserialize)]
@@ -96,8 +96,8 @@ struct Done {
 /// Pins a backup, and returns the confirmation.
 pub(super) async fn pin(port: &ControlPort, request: &NewPin) -> Result<String> {
     if let ControlPort::Local(config) = port {
-        let (store, ours) = open(config).await?;
-        let done = pin_backup(&store, &ours, request).await?;
+        let (store, store_id) = open(config).await?;
+        let done = pin_backup(&store, &store_id, request).await?;
         let what = format!("pinned backup {}: {}", request.backup, request.reason);
         record_change(config, &request.owner, &what).await;
         return Ok(done);
@@ -113,8 +113,8 @@ pub(super) async fn pin(port: &ControlPort, request: &NewPin) -> Result<String> 
 /// Unpins a backup, and returns the confirmation.
 pub(super) async fn unpin(port: &ControlPort, backup: BackupId) -> Result<String> {
     if let ControlPort::Local(config) = port {
-        let (store, ours) = open(config).await?;
-        let done = unpin_backup(&store, &ours, backup).await?;
+        let (store, store_id) = open(config).await?;
+        let done = unpin_backup(&store, &store_id, backup).await?;
         record_change(config, &user(), &format!("unpinned backup {backup}")).await;
         return Ok(done);
     }

@@ -1,17 +1,20 @@
 //! `entrypoint collections`, and `entrypoint backup show --collection`.
 
 use anyhow::{Context, Result};
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
+use planner::time::Utc;
+use serde::Serialize;
 use serde_json::json;
 
 use super::backup_table::{UNWRAPPED, size, time};
-use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, parse_json_response};
+use super::control_port::{CATALOG_TIMEOUT, ControlPort, NO_BODY, has_status, parse_json_response};
 use super::download::escaped;
 use super::output::{errln, out, outln, print_json};
 use super::{status, table};
 use crate::api::control_port::{CollectionList, ListedCollection};
 use crate::api::overview::{ShownCluster, ShownCollection};
 use crate::backup::inventory::CollectionBackup;
+use crate::backup::write_log::deletions::DeletionList;
 
 const ROUTE: &str = "/v1/overview/collections";
 
@@ -22,6 +25,11 @@ async fn read(port: &ControlPort, path: &str) -> Result<CollectionList> {
         .iter()
         .for_each(|it| errln!("entrypoint: {it}"));
     Ok(list)
+}
+
+/// The collection with this name or alias, with all its backups.
+pub(super) async fn read_one(port: &ControlPort, name: &str) -> Result<CollectionList> {
+    read(port, &format!("{ROUTE}?name={}", escaped(name))).await
 }
 
 fn or_dash(value: Option<impl ToString>) -> String {
@@ -78,17 +86,93 @@ fn row(listed: &ListedCollection, live: Option<&ShownCollection>) -> [String; 7]
     ]
 }
 
-/// Prints one collection's points and size in every backup.
-pub(super) async fn history(port: &ControlPort, name: &str, json: bool) -> Result<u8> {
-    let list = read(port, &format!("{ROUTE}?name={}", escaped(name))).await?;
+/// Prints one collection's points and size in every backup, and its deletions in the day before `until`.
+pub(super) async fn history(
+    port: &ControlPort,
+    name: &str,
+    until: Option<Utc>,
+    json: bool,
+) -> Result<u8> {
+    let list = read_one(port, name).await?;
     let found = list.collections.first().with_context(|| {
         format!("found no collection {name:?} in the cluster or its backups: `entrypoint collections` lists them")
     })?;
-    match json {
-        true => print_json(&json!(found)),
-        false => print_history(name, found),
+    if !json {
+        print_history(name, found);
     }
-    Ok(u8::from(!list.problems.is_empty()))
+    let mut is_incomplete = !list.problems.is_empty();
+    let log = read_deletions(port, name, until).await.inspect_err(|why| {
+        errln!("entrypoint: cannot list the deletions: {why:#}");
+        // An earlier release, and a cluster without the write log, have no such list.
+        is_incomplete |=
+            !has_status(why, StatusCode::NOT_FOUND) && !has_status(why, StatusCode::CONFLICT);
+    });
+    match log.ok() {
+        log if json => print_json(&json!(CollectionHistory { found, log })),
+        Some(log) => print_deletions(name, &log),
+        None => {}
+    }
+    Ok(u8::from(is_incomplete))
+}
+
+#[derive(Serialize)]
+struct CollectionHistory<'a> {
+    #[serde(flatten)]
+    found: &'a ListedCollection,
+    log: Option<DeletionList>,
+}
+
+async fn read_deletions(
+    port: &ControlPort,
+    name: &str,
+    until: Option<Utc>,
+) -> Result<DeletionList> {
+    let mut path = format!("/v1/overview/deletions?name={}", escaped(name));
+    path.extend(until.map(|until| format!("&until={until}")));
+    parse_json_response(
+        port.request(Method::GET, &path, NO_BODY, CATALOG_TIMEOUT)
+            .await?,
+    )
+}
+
+fn print_deletions(name: &str, log: &DeletionList) {
+    let (since, until) = (log.since, log.until);
+    match log.deletions.first() {
+        None => out!("\nFound no deletions between {since} and {until}.\n"),
+        Some(newest) => {
+            out!("\nDeletions between {since} and {until}:\n");
+            let rows = log.deletions.iter().rev();
+            let rows = rows.map(|it| {
+                [
+                    it.at.to_string(),
+                    it.text.clone(),
+                    it.restore_to.to_string(),
+                ]
+            });
+            out!(
+                "{}",
+                table::render_rows(&["time (UTC)", "what", "just before"], rows, UNWRAPPED)
+            );
+            outln!(
+                "Restore to just before the last one with `entrypoint restore --collection {} --until {} --as NEW_NAME`.",
+                as_argument(name),
+                newest.restore_to
+            );
+        }
+    }
+    log.notes.iter().for_each(|note| outln!("{note}"));
+    if log.cut_short {
+        outln!("Continue the search with `--until {since}`.");
+    }
+}
+
+/// The name, or a placeholder if it needs the quoting of the reader's shell.
+fn as_argument(name: &str) -> &str {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
+    match name.chars().all(is_plain) && !name.starts_with('-') {
+        true => name,
+        false => "NAME",
+    }
 }
 
 fn print_history(name: &str, found: &ListedCollection) {
@@ -104,7 +188,7 @@ fn print_history(name: &str, found: &ListedCollection) {
         let note = match it.drops_to {
             _ if !it.restorable => "incomplete or corrupt".to_owned(),
             Some(points) => format!("DROPS to {points} after this backup"),
-            None => String::new(),
+            None => it.label.clone().unwrap_or_default(),
         };
         let (points, size) = (or_dash(it.points), size(it.bytes));
         [it.backup.to_string(), time(it.backup), points, size, note]
@@ -113,12 +197,7 @@ fn print_history(name: &str, found: &ListedCollection) {
     let rows = found.backups.iter().rev().map(row);
     out!("{}", table::render_rows(&head, rows, UNWRAPPED));
     if let Some(good) = found.backups.iter().find(|it| it.drops_to.is_some()) {
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
-        // Any other name needs the quoting of the reader's shell.
-        let typed = match name.chars().all(is_plain) && !name.starts_with('-') {
-            true => name,
-            false => "NAME",
-        };
+        let typed = as_argument(name);
         let how = match found.exists {
             Some(false) => "`.",
             _ => " --as NEW_NAME`, or with `--replace` instead of `--as`.",

@@ -83,7 +83,7 @@ impl ControlPort {
         let answer = wire
             .send(request.body(body.unwrap_or_default())?, timeout)
             .await;
-        answer.with_context(|| format!("request to {url} failed (outside a task, add --url)"))
+        answer.with_context(|| format!("request to {url} failed (outside a node, add --url)"))
     }
 
     /// Returns a successful response with its body unread. Any other is an [`ErrorResponse`].

@@ -30,7 +30,7 @@ pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
         }
         // An older release records no changes.
         Err(why) if has_status(&why, StatusCode::NOT_FOUND) => {}
-        Err(why) => errln!("entrypoint: changes made through other tasks are not shown: {why:#}"),
+        Err(why) => errln!("entrypoint: changes made through other nodes are not shown: {why:#}"),
     }
     if json {
         outln!("{text}");

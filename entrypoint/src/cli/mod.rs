@@ -9,6 +9,8 @@ mod collections;
 mod control_port;
 mod download;
 mod events;
+mod help;
+mod latest;
 mod node;
 mod output;
 mod plan;
@@ -27,17 +29,17 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use axum::http::Method;
-use clap::{CommandFactory, Parser};
 use planner::names::CollectionName;
 
-use self::args::{BackupCommand, Cli, Command};
+use self::args::{BackupCommand, BackupOrLatest, Cli, Command};
 use self::control_port::{ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, with_operator_name_query};
 use self::output::{errln, out, outln, print_json};
 use self::remote::RemoteClusterClient;
 use crate::backup::pin::NewPin;
 use crate::backup::request::BackupRequestBody;
 use crate::config::{
-    Config, ProcessEnv, effective_config_json, render_effective_config, render_markdown,
+    Config, ProcessEnv, URL_VARIABLE, effective_config_json, render_effective_config,
+    render_markdown,
 };
 use crate::qdrant::process::passthrough;
 use crate::runtime::pause;
@@ -57,8 +59,7 @@ pub(crate) enum AfterCommand {
 
 /// Parses and executes the command line. `args` excludes the program name.
 pub(crate) async fn execute(args: Vec<OsString>) -> AfterCommand {
-    let argv = std::iter::once(OsString::from("entrypoint")).chain(args);
-    let Cli { command, json, url } = match Cli::try_parse_from(argv) {
+    let Cli { command, json, url } = match help::parse(args) {
         Ok(cli) => cli,
         Err(error) => {
             // Printing fails only if the output is closed, and then the failure cannot be reported either.
@@ -100,16 +101,17 @@ fn config() -> Result<Config, InvalidConfig> {
         .map_err(|errors| InvalidConfig(errors.iter().map(ToString::to_string).collect()))
 }
 
-/// The client for `url`, which needs none of a task's configuration, or else for this task.
-fn control_port(url: Option<&str>) -> Result<ControlPort, InvalidConfig> {
-    match url.map(RemoteClusterClient::new) {
+/// The client for `url`, which needs none of a task's configuration, or else for this task. The URL comes with the
+/// name of its flag or variable.
+fn control_port(url: Option<(&str, &str)>) -> Result<ControlPort, InvalidConfig> {
+    match url.map(|(source, url)| RemoteClusterClient::new(source, url)) {
         Some(Ok(remote)) => Ok(ControlPort::Remote(Box::new(remote))),
         Some(Err(why)) => Err(InvalidConfig(vec![format!("{why:#}")])),
         None => match config() {
             Ok(config) => Ok(ControlPort::Local(Box::new(config))),
             // No task has only the client's name for the key.
             Err(_) if remote::has_only_client_key() => Err(InvalidConfig(vec![
-                "QDRANT_API_KEY is set, but --url is missing: add --url https://HOST".to_owned(),
+                "QDRANT_API_KEY is set, but --url is missing: add --url https://HOST, or set ENTRYPOINT_URL".to_owned(),
             ])),
             Err(invalid) => Err(invalid),
         },
@@ -143,8 +145,14 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
     if let Some(why) = url.and(conflict_with_url(&command)) {
         anyhow::bail!(InvalidConfig(vec![why.to_owned()]));
     }
-    let port = || control_port(url);
     let variable = |name: &str| std::env::var_os(name);
+    // Unlike the flag, the variable is also set for the commands that have no use for it.
+    let default_url =
+        variable(URL_VARIABLE).filter(|it| !it.is_empty() && conflict_with_url(&command).is_none());
+    let default_url = default_url.as_ref().map(|it| it.to_string_lossy());
+    let url =
+        (url.map(|url| ("--url", url))).or(default_url.as_deref().map(|url| (URL_VARIABLE, url)));
+    let port = || control_port(url);
     let mut code = 0;
     match command {
         Command::Run if json => anyhow::bail!(InvalidConfig(vec![
@@ -165,7 +173,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::Health
             if passthrough::is_pid_one_passthrough(Path::new("/proc/1/cmdline"), variable) => {}
         Command::Health => query::health(&port()?).await?,
-        Command::Status { check } => code = status::run(&port()?, json, check).await?,
+        Command::Status { check, all } => code = status::run(&port()?, json, check, all).await?,
         Command::Collections { search } => {
             code = collections::list(&port()?, &search.unwrap_or_default(), json).await?;
         }
@@ -182,7 +190,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::Completions { shell } => {
             // Generate the script into a buffer, because clap_complete panics on a write error.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "entrypoint", &mut script);
+            clap_complete::generate(shell, &mut help::command(true), "entrypoint", &mut script);
             out!("{}", String::from_utf8_lossy(&script));
         }
         Command::Pause {
@@ -233,22 +241,33 @@ async fn dispatch_backup(
     command: BackupCommand,
     json: bool,
 ) -> anyhow::Result<u8> {
+    let id = async |backup: BackupOrLatest| backup.resolve(port, None).await;
     match command {
         BackupCommand::List => backup::list(port, json).await?,
         BackupCommand::Show {
             backup: Some(backup),
             ..
-        } => backup::show(port, backup, json).await?,
-        BackupCommand::Show { collection, .. } => {
-            return collections::history(port, &collection.unwrap_or_default(), json).await;
+        } => backup::show(port, id(backup).await?, json).await?,
+        BackupCommand::Show {
+            collection, until, ..
+        } => {
+            return collections::history(port, &collection.unwrap_or_default(), until, json).await;
         }
         BackupCommand::Download { backup, collection } => {
+            let backup = backup.resolve(port, Some(&collection)).await?;
             backup::download(port, backup, &collection).await?;
         }
         BackupCommand::Expire {
             backup, lifetime, ..
-        } => print_done(&backup::expire(port, backup, lifetime).await?, json),
+        } => print_done(
+            &backup::expire(port, id(backup).await?, lifetime).await?,
+            json,
+        ),
         BackupCommand::Verify { directory, backup } => {
+            let backup = match backup {
+                Some(backup) => Some(backup.resolve_in(port, directory.as_deref()).await?),
+                None => None,
+            };
             return backup_verify::run(port, directory, backup, json).await;
         }
         BackupCommand::Create {
@@ -264,7 +283,7 @@ async fn dispatch_backup(
         }
         BackupCommand::Prune { dry_run: true } => backup::list_prunable(port, json).await?,
         BackupCommand::Prune { dry_run: false } => {
-            let line = "backup: the controller deletes expired backups automatically; \
+            let line = "backup: the leader deletes expired backups automatically; \
                         use `backup prune --dry-run` to list them";
             anyhow::bail!(InvalidConfig(vec![line.to_owned()]));
         }
@@ -274,14 +293,18 @@ async fn dispatch_backup(
             owner,
         } => {
             let decision = NewPin {
-                backup,
+                backup: id(backup).await?,
                 owner: owner.unwrap_or_else(user),
                 reason,
             };
             print_done(&backup::pin(port, &decision).await?, json);
         }
-        BackupCommand::Unpin { backup } => print_done(&backup::unpin(port, backup).await?, json),
-        BackupCommand::Delete { backup } => print_done(&backup::delete(port, backup).await?, json),
+        BackupCommand::Unpin { backup } => {
+            print_done(&backup::unpin(port, id(backup).await?).await?, json)
+        }
+        BackupCommand::Delete { backup } => {
+            print_done(&backup::delete(port, id(backup).await?).await?, json)
+        }
     }
     Ok(0)
 }

@@ -37,7 +37,7 @@ pub(super) async fn run(port: &ControlPort, command: NodeCommand, json: bool) ->
     (outcome.does.iter().chain(&outcome.costs)).for_each(|line| outln!("{line}"));
     match dry_run {
         true => outln!("Dry run: nothing was changed"),
-        false => outln!("The task has accepted the order; follow it with `entrypoint status`"),
+        false => outln!("The node has accepted the order; follow it with `entrypoint status`"),
     }
     Ok(())
 }

@@ -7,16 +7,14 @@ use crate::api::overview::plan::{Divergence, OutsideTask, Plan};
 /// `plan` is `None` until the task knows whether it is the controller.
 pub(super) fn render(plan: Option<&Plan>) -> String {
     let Some(plan) = plan else {
-        return "This task has no repair plan yet. Only the Raft leader plans repairs.\n"
+        return "This node has no repair plan yet. Only the Raft leader plans repairs.\n"
             .to_owned();
     };
     let mut lines = match (&plan.why, plan.is_controller) {
         (Some(why), false) => vec![format!(
-            "This task is not the controller: {why}. Run this command on the leader, or open the status page."
+            "This node is not the leader: {why}. Run this command on the leader, or open the status page."
         )],
-        (Some(why), true) => vec![format!(
-            "This task is the controller but has no plan: {why}."
-        )],
+        (Some(why), true) => vec![format!("This node is the leader but has no plan: {why}.")],
         (None, _) => [plan.cluster(), plan.next_steps()].concat(),
     };
     if let Some(Divergence { suspect, diverged }) = &plan.divergence {
@@ -38,9 +36,9 @@ impl Plan {
     fn cluster(&self) -> Vec<String> {
         let (peers, shards) = (&self.peers, &self.shards);
         let mut lines = vec![
-            "This task is the controller.".to_owned(),
+            "This node is the leader.".to_owned(),
             format!(
-                "Peers: {} healthy{}.",
+                "Nodes: {} healthy{}.",
                 peers.alive,
                 nonzero(&[
                     (peers.hung, "hung"),
@@ -69,17 +67,17 @@ impl Plan {
             lines.push(format!("The desired task definition is {revision}."));
         }
         for OutsideTask { task, state } in &self.outside {
-            lines.push(format!("Task {task} is not a member (state: {state})."));
+            lines.push(format!("Node {task} is not a member (state: {state})."));
         }
         if let Some(Admission { kind, task }) = &self.orders.grant {
-            lines.push(format!("Task {task} has permission to {kind}."));
+            lines.push(format!("Node {task} has permission to {kind}."));
         }
         if let Some(order) = &self.orders.leaving {
             let progress = match order.is_drained {
                 true => "is drained and waiting for ECS to stop it",
                 false => "is being drained",
             };
-            lines.push(format!("Task {} {progress}: {}.", order.task, order.why));
+            lines.push(format!("Node {} {progress}: {}.", order.task, order.why));
         }
         lines
     }
@@ -126,16 +124,16 @@ mod tests {
     fn a_task_without_a_plan_explains_why() {
         assert_eq!(
             rendered(Value::Null),
-            "This task has no repair plan yet. Only the Raft leader plans repairs.\n"
+            "This node has no repair plan yet. Only the Raft leader plans repairs.\n"
         );
         let follower = rendered(json!({"steward": false, "why": "reason", "divergence": null}));
         assert!(
-            follower.starts_with("This task is not the controller: reason."),
+            follower.starts_with("This node is not the leader: reason."),
             "{follower}"
         );
         assert_eq!(
             rendered(json!({"steward": true, "why": "reason"})),
-            "This task is the controller but has no plan: reason.\n"
+            "This node is the leader but has no plan: reason.\n"
         );
     }
 
@@ -155,14 +153,14 @@ mod tests {
         assert_eq!(
             text.lines().collect::<Vec<_>>(),
             [
-                "This task is the controller.",
-                "Peers: 2 healthy, 1 hung, 1 dead.",
+                "This node is the leader.",
+                "Nodes: 2 healthy, 1 hung, 1 dead.",
                 "Shards: 1 of 4 fully replicated, 1 with only one live replica.",
                 "Shard a/0 has no live replica.",
                 "Shard a/1 is lost; restore its collection from a backup.",
                 "The desired task definition is qdrant:2.",
-                "Task new is not a member (state: empty).",
-                "Task new has permission to join.",
+                "Node new is not a member (state: empty).",
+                "Node new has permission to join.",
                 "Next: remove peer 3.",
                 "Waiting: peer 4 is hung.",
                 "ENTRYPOINT_REPAIR is dry-run, so no changes are made.",

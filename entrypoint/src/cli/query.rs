@@ -48,7 +48,7 @@ async fn print_route<T: DeserializeOwned>(
 
 /// `entrypoint peers`: the address and readiness of each node.
 pub(super) async fn peers(port: &ControlPort, json: bool) -> Result<()> {
-    let head = ["zone", "address", "http", "grpc", "ready", "task", "peer"];
+    let head = ["zone", "address", "http", "grpc", "ready", "node", "peer"];
     let show = |all: &PeerEndpoints, width| {
         let dash = || "-".to_owned();
         let rows = all.peers.iter().map(|peer| {

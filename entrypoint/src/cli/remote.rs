@@ -14,6 +14,8 @@ use super::trust;
 
 /// The variables that can hold the key, in order of precedence.
 const KEY_VARIABLES: [&str; 2] = ["QDRANT_API_KEY", "QDRANT__SERVICE__API_KEY"];
+/// How the control port's refusal of a key ends.
+const KEY_HEADER_ADVICE: &str = "in the api-key header";
 /// Added to every timeout, for the network and the load balancer.
 const LATENCY: Duration = Duration::from_secs(15);
 /// How often a request is sent before the refusal of a task that is older, or has not joined, is final.
@@ -33,18 +35,22 @@ pub(super) struct RemoteClusterClient {
 impl RemoteClusterClient {
     /// Reads the key and the trusted certificates from the environment. Errors never repeat the URL or the key, because
     /// either may hold a credential.
-    pub(super) fn new(url: &str) -> Result<Self> {
+    pub(super) fn new(source: &str, url: &str) -> Result<Self> {
         let url = Url::parse(url)
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url = url.context("--url is invalid: give https://HOST or https://HOST:PORT")?;
+        let url = url.with_context(|| {
+            format!(
+                "{source} is invalid: give https://HOST, or http://HOST:PORT for a port without TLS"
+            )
+        })?;
         ensure!(
             url.username().is_empty() && url.password().is_none(),
-            "--url must not contain credentials: put the key in QDRANT_API_KEY"
+            "{source} must not contain credentials: put the key in QDRANT_API_KEY"
         );
         ensure!(
-            url.path() == "/" && url.query().is_none(),
-            "--url must not have a path or a query: give https://HOST or https://HOST:PORT"
+            ["", "/status"].contains(&url.path().trim_end_matches('/')) && url.query().is_none(),
+            "{source} must not have a path or a query: give https://HOST or https://HOST:PORT"
         );
         let wire = match std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {
             Some(path) if url.scheme() == "https" => Wire::new(
@@ -147,8 +153,11 @@ impl RemoteClusterClient {
             401 if self.key.is_none() => {
                 format!("{origin} requires an API key: set QDRANT_API_KEY")
             }
+            401 if text.ends_with(KEY_HEADER_ADVICE) => text
+                .replace(": send ", ": put ")
+                .replace(KEY_HEADER_ADVICE, "in QDRANT_API_KEY"),
             404 | 405 if text.is_empty() => format!(
-                "{origin} does not serve {route}: the tasks run an older release, or the URL does not lead to the control port"
+                "{origin} does not serve {route}: the nodes run an older release, or the URL does not lead to the control port"
             ),
             _ if text.is_empty() || text.starts_with('<') => {
                 format!("{origin}{route} returned HTTP {code}")

@@ -61,14 +61,14 @@ async fn disks(port: &ControlPort) -> Result<Vec<TaskDisk>> {
         RAFT_COMMIT_TIMEOUT,
     );
     let Overview { disks } = parse_json_response(text.await?)?;
-    disks.context("the task that answered runs an image without this command")
+    disks.context("the node that answered runs an image without this command")
 }
 
 async fn entry_at(port: &ControlPort, index: u64) -> Result<RaftEntryId> {
     let disks = disks(port).await?.into_iter();
     let mut entries = disks.filter_map(|disk| Some(disk.rescue.crash_cause?.raft_entry?.id));
     entries.find(|id| id.index == index).with_context(|| {
-        format!("no reachable task fails on Raft entry {index}; see `entrypoint rescue list`")
+        format!("no reachable node fails on Raft entry {index}; see `entrypoint rescue list`")
     })
 }
 
@@ -94,7 +94,7 @@ fn list(disks: &[TaskDisk], json: bool) -> Result<()> {
             disk.qdrant_state_text.clone(),
         ]
     });
-    let head = ["task", "generation", "set aside", "Qdrant"];
+    let head = ["node", "generation", "set aside", "Qdrant"];
     out!("{}", table::render_rows(&head, rows, table::output_width()));
     for remedy in BTreeSet::from_iter(disks.iter().filter_map(suggested_remedy)) {
         outln!("{remedy}");
@@ -142,13 +142,13 @@ async fn order(port: &ControlPort, request: &RescueRequest, json: bool) -> Resul
             } else {
                 "has not accepted: "
             };
-            outln!("Task {} {refusal}{}.", outcome.task, outcome.explanation);
+            outln!("Node {} {refusal}{}.", outcome.task, outcome.explanation);
         }
     }
     let all_accepted = outcomes.iter().all(|outcome| outcome.accepted);
     ensure!(
         all_accepted,
-        "some tasks have not accepted; see `entrypoint rescue list`"
+        "some nodes have not accepted; see `entrypoint rescue list`"
     );
     Ok(())
 }

@@ -28,7 +28,7 @@ const DECISION_DELAY: Duration = Duration::from_secs(5);
 type Status = (String, Option<Result<()>>);
 
 /// Waits for as long as the restore takes, and returns its last status line.
-pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<String> {
+pub(super) async fn wait(port: &ControlPort, accepted: &AcceptedRequest) -> Result<String> {
     let (progress, began) = (Progress::new(), Instant::now());
     let (mut misses, mut confirmations) = (0, 0);
     loop {
@@ -37,7 +37,7 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
             .await;
         match answer.and_then(parse_json_response::<RestoreReport>) {
             Ok(report) => {
-                let (is_own_record, mut status) = status_of(&report, taken);
+                let (is_own_record, mut status) = status_of(&report, accepted);
                 if is_own_record || !port.is_remote() {
                     (misses, confirmations) = (0, 0);
                 } else {
@@ -47,7 +47,7 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
                         status = missing();
                     } else if !report.from_leader || confirmations < CONFIRMATIONS {
                         status = (
-                            "Waiting for a task that knows this restore".to_owned(),
+                            "Waiting for a node that knows this restore".to_owned(),
                             None,
                         );
                     }
@@ -69,9 +69,9 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
             }
             Err(why)
                 if has_status(&why, StatusCode::SERVICE_UNAVAILABLE)
-                    && matches!(taken, AcceptedRequest::OperatorDecision(_)) =>
+                    && matches!(accepted, AcceptedRequest::OperatorDecision(_)) =>
             {
-                progress.show_activity("Waiting for the tasks to form a cluster");
+                progress.show_activity("Waiting for the nodes to form a cluster");
             }
             // The task may be busy. The restore continues regardless, so keep polling.
             Err(why) => progress.show_activity(&format!("{why:#}")),
@@ -81,13 +81,13 @@ pub(super) async fn wait(port: &ControlPort, taken: &AcceptedRequest) -> Result<
 }
 
 /// Returns whether the report has this restore's record, and the status according to the report.
-fn status_of(report: &RestoreReport, taken: &AcceptedRequest) -> (bool, Status) {
-    match (taken, &report.records.disaster_recovery) {
-        (AcceptedRequest::ManualRestore(ours), _) => {
+fn status_of(report: &RestoreReport, accepted: &AcceptedRequest) -> (bool, Status) {
+    match (accepted, &report.records.disaster_recovery) {
+        (AcceptedRequest::ManualRestore(job), _) => {
             // An earlier release reports only the latest job.
             let latest = report.records.latest_manual_restore.as_ref();
             let mut all = (report.operations.iter().cloned()).chain(latest.map(Operation::from));
-            match all.find(|it| it.id == ours.token) {
+            match all.find(|it| it.id == job.token) {
                 Some(operation) => (true, operation_status(operation)),
                 None => (false, missing()),
             }

@@ -1,5 +1,5 @@
-//! `entrypoint status`: the verdict on the cluster, its alarms, nodes, backups and running work, and then the task that
-//! responds.
+//! `entrypoint status`: the verdict on the cluster, its alarms, nodes, backups and running work, and with `--all` the
+//! node that responds.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) async fn overview(port: &ControlPort) -> Result<Overview> {
 }
 
 /// Returns the exit code, which is the verdict's level if `check` is set.
-pub(super) async fn run(port: &ControlPort, json: bool, check: bool) -> Result<u8> {
+pub(super) async fn run(port: &ControlPort, json: bool, check: bool, all: bool) -> Result<u8> {
     let (text, status) = match port.get::<Status>("/v1/status").await {
         Err(why) if check => {
             errln!("entrypoint: {why:#}");
@@ -43,7 +43,7 @@ pub(super) async fn run(port: &ControlPort, json: bool, check: bool) -> Result<u
         Err(why) => Some(Verdict::unknown(&format!("{why:#}"))),
     };
     let verdict = verdict
-        .unwrap_or_else(|| Verdict::unknown("the task that responds runs an earlier release"));
+        .unwrap_or_else(|| Verdict::unknown("the node that responds runs an earlier release"));
     if json {
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(&text)?;
         fields.insert("verdict".to_owned(), json!(verdict));
@@ -51,7 +51,9 @@ pub(super) async fn run(port: &ControlPort, json: bool, check: bool) -> Result<u
     } else {
         let width = table::output_width();
         print_styled(&cluster(&verdict, overview.as_ref().ok(), &status, width));
-        out!("\n{}", task(&status, width));
+        if all {
+            out!("\n{}", own_details(&status, width));
+        }
     }
     Ok(if check { verdict.level as u8 } else { 0 })
 }
@@ -67,6 +69,7 @@ pub(crate) fn cluster(
         let rows = rows.iter().filter(|(_, text)| !text.is_empty());
         let rows = rows.map(|(name, text)| [format!("  {name}"), (*text).to_owned()]);
         let rows = table::render_rows(&[], rows, width);
+        let rows = rows.trim_start_matches('\n');
         format!(
             "{} {}",
             coloured(word, colour),
@@ -82,6 +85,7 @@ pub(crate) fn cluster(
     let action = verdict.action.as_deref().unwrap_or_default();
     let rows = [("detail", verdict.detail.as_str()), ("action", action)];
     let mut blocks = vec![block(word, &verdict.title, &rows)];
+    let said = format!("{} {} {action}", verdict.title, verdict.detail).to_lowercase();
     for alarm in alarms(overview, status) {
         let word = match alarm.severity {
             Severity::Critical => ("ALARM", RED),
@@ -92,6 +96,8 @@ pub(crate) fn cluster(
             ("meaning", &alarm.meaning),
             ("action", &alarm.action),
         ];
+        let is_new = |(_, text): &(&str, &str)| !said.contains(&text.to_lowercase());
+        let rows: Vec<_> = rows.into_iter().filter(is_new).collect();
         blocks.push(block(word, &alarm.name, &rows));
     }
     if let Some(overview) = overview {
@@ -196,7 +202,7 @@ fn summary(overview: &Overview) -> Vec<[String; 2]> {
     rows
 }
 
-fn task(status: &Status, width: u16) -> String {
+fn own_details(status: &Status, width: u16) -> String {
     let dash = || "-".to_owned();
     let generation = status
         .generation
@@ -205,7 +211,7 @@ fn task(status: &Status, width: u16) -> String {
     let peer = status.peer_id.map_or_else(dash, |id| id.to_string());
     let mut rows = vec![
         ("service", status.service.clone()),
-        ("task", status.task.to_string()),
+        ("node", status.task.to_string()),
         ("address", status.address.to_string()),
         ("zone", status.zone.clone().unwrap_or_else(dash)),
         (

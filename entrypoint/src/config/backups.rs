@@ -49,6 +49,10 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
             }),
         }
     }
+    if reader.is_set_to_empty(vars::BACKUP_PASSWORD.name) && config.backup_password.is_none() {
+        let line = "ENTRYPOINT_BACKUP_PASSWORD is set but empty, so backups use the publicly known default password; set a password or remove the variable";
+        reader.warnings.push(line.to_owned());
+    }
     // Require a new password. Otherwise, omitting it by mistake would switch the repository to the publicly known
     // default password.
     if config.backup_password_previous.is_some()

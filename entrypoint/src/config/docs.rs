@@ -65,11 +65,11 @@ unknown name is a warning, because a newer Qdrant may define it.
 | `QDRANT__SERVICE__HOST` | Use `::` on an IPv6-only network. |
 | `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | Required for restores. Tasks that start with a restore enable it until they are replaced. |
 | `QDRANT__STORAGE__*_PATH` | The storage and temporary directories must be private to the task. Neither they nor the snapshots directory may be inside the store. Qdrant empties `tmp` in all three at startup. |
-| `QDRANT__STORAGE__PERFORMANCE__*_SHARD_TRANSFERS_LIMIT` | If set, the incoming and outgoing limits also apply to the controller's transfers, where 0 counts as 1. |
+| `QDRANT__STORAGE__PERFORMANCE__*_SHARD_TRANSFERS_LIMIT` | If set, the incoming and outgoing limits also apply to the leader's transfers, where 0 counts as 1. |
 | `QDRANT__CLUSTER__GRPC_TIMEOUT_MS` | A transfer counts as stalled after ten times this long, and no sooner than after 10 minutes. |
-| `QDRANT_FRESH_READS` | With [our patches](../patches/README.md), `true` makes a read wait until Raft confirms that the node is up to date. The same applies to a write that no other node has confirmed. This costs a round trip to a majority; without a quorum, both return 503 after 10 s. |
-| `QDRANT_WRITE_ORDERING` | With [our patches](../patches/README.md), the default `ordering` of writes. `medium` (default) applies writes in the same order on all replicas; `weak` is upstream Qdrant's default. |
-| `QDRANT_URI`, `QDRANT_BOOTSTRAP` | If either is set, the entrypoint [only supervises Qdrant](architecture.md#pass-through). |
+| `QDRANT_FRESH_READS` | `true` makes a read wait until Raft confirms that the node is up to date. The same applies to a write that no other node has confirmed. This costs a round trip to a majority; without a quorum, both return 503 after 10 s. |
+| `QDRANT_WRITE_ORDERING` | The default `ordering` of writes. `medium` (default) applies writes in the same order on all replicas; `weak` is upstream Qdrant's default. |
+| `QDRANT_URI`, `QDRANT_BOOTSTRAP` | If either is set, the entrypoint [only supervises Qdrant](development/architecture.md#pass-through). |
 | `HTTP_PROXY` and related variables | Requests to private addresses and to the task's own network bypass the proxy. |
 
 The entrypoint sets the following defaults; [`qdrant.rs`](../entrypoint/src/config/qdrant.rs) gives the reasons. Override
@@ -100,7 +100,7 @@ impersonating a task, as well as reading the backups.
 Each must include its task's address, because tasks connect to each other by address. Any other certificate is rejected at
 startup. Qdrant reloads certificates only for REST, so replace the tasks before the certificates expire.
 
-**Turning TLS on or off in a running cluster** requires [patch](../patches/README.md) `0013` and three rolling updates. Let each finish before you start the next:
+**Turning TLS on or off in a running cluster** requires three rolling updates. Let each finish before you start the next:
 
 1. Set `ENTRYPOINT_MIXED_TLS=true`, and add your own certificates if you use any. Tasks now try TLS first and fall back to plaintext; Qdrant logs each fallback.
 2. Change the two TLS variables. During this update clients must try both protocols. A load balancer cannot, so it reaches only some of the tasks.

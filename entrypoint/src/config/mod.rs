@@ -35,6 +35,7 @@ pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, LogSafeText};
 pub use self::old_names::OLD_NAMES;
+pub(crate) use self::parse::parse_duration;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
@@ -42,6 +43,9 @@ pub use self::types::{
     SafeName, Secret, StoreUrl,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
+
+/// The default of the commands' `--url`. A node ignores it.
+pub(crate) const URL_VARIABLE: &str = "ENTRYPOINT_URL";
 
 /// A variable and its effective value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]

@@ -218,20 +218,22 @@ impl VariableType for bool {
     }
 }
 
+/// Ignores case, because humantime reads `M` as months.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, humantime::DurationError> {
+    humantime::parse_duration(&text.to_ascii_lowercase())
+}
+
 impl VariableType for Duration {
     const KIND: &'static str = "duration";
     const FORM: &'static str = "a duration with its unit, such as 250ms, 5s or 4m, at most 24h";
 
     fn parse(text: &str) -> Result<Self> {
         // humantime rejects a number without a unit, except 0, which is the same in every unit.
-        let read = |text: &str| match humantime::parse_duration(text) {
+        match parse_duration(text) {
             Ok(duration) if duration > LONGEST => Err(anyhow!("longer than 24h")),
             Ok(duration) => Ok(duration),
             Err(_) => Err(anyhow!("not a duration")),
-        };
-        // humantime reads `M` as months, which would exceed the 24-hour limit. Retry in lower case, because `m` means
-        // minutes.
-        read(text).or_else(|problem| read(&text.to_ascii_lowercase()).map_err(|_| problem))
+        }
     }
 
     fn show(&self) -> Option<String> {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    EffectiveVariable, ValueSource,
+    EffectiveVariable, URL_VARIABLE, ValueSource,
     declaration::{DocsSection, ENTRYPOINT_PREFIX, ErasedVar, QDRANT_PREFIX, Var},
     env::Env,
     error::{ConfigError, LogSafeText},
@@ -254,7 +254,7 @@ impl Reader {
         let has_key = keys
             .iter()
             .any(|key| self.is_set(key) && !self.is_set_to_empty(key));
-        for name in self.entries.keys() {
+        for name in self.entries.keys().filter(|name| *name != URL_VARIABLE) {
             let name = name.to_string_lossy();
             let upper = name.to_ascii_uppercase();
             let meant = if upper.starts_with(ENTRYPOINT_PREFIX) {

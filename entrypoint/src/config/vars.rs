@@ -121,8 +121,7 @@ variables! {
         "How long the [write log](write-log.md) is kept, and so how far back `restore --until` can go to the second. It \
          needs backups in the `restic` format.");
     backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", DocsSection::Common, || BackupFormat::Restic,
-        "`restic` reads and writes only changed data. `archives` copies every shard in full, as the first release \
-         did.");
+        "`restic` reads and writes only changed data. `archives` copies every shard in full.");
     backup_password: Option<Secret> = BACKUP_PASSWORD Var { docs_section: DocsSection::Common, ..api_key_var("ENTRYPOINT_BACKUP_PASSWORD",
         "Encrypts the restic repository. Backups cannot be restored without it.") };
     backup_password_file: Option<PathBuf> =
@@ -171,7 +170,7 @@ variables! {
         "The timeout of a request to Qdrant or to another task.");
 
     repair_mode: RepairMode = REPAIR var("ENTRYPOINT_REPAIR", DocsSection::Common, || RepairMode::Execute,
-        "With `dry-run` the controller only reports what it would repair, no restore runs, and no task requests \
+        "With `dry-run` the leader only reports what it would repair, no restore runs, and no task requests \
          ECS task protection. Backups are still made, verified and expired.");
     quorum_recovery: QuorumRecoveryMode =
         QUORUM_RECOVERY var("ENTRYPOINT_QUORUM_RECOVERY", DocsSection::Common, || QuorumRecoveryMode::Auto,
@@ -185,10 +184,10 @@ variables! {
         "A file that contains the other cluster's backup password, as an alternative to the variable.");
     min_replication_factor: MinReplicationFactor = COPIES with_dependent_default("ENTRYPOINT_REPLICATION_FACTOR", DocsSection::Common, || MinReplicationFactor::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
-        "The minimum replication factor, capped at the number of tasks. The controller raises lower factors to this \
+        "The minimum replication factor, capped at the number of tasks. The leader raises lower factors to this \
          value, unless it is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", DocsSection::Common, || ms(20_000),
-        "How long a peer must be unreachable to be [considered dead](architecture.md#dead-and-hung-peers).");
+        "How long a peer must be unreachable to be [considered dead](development/architecture.md#dead-and-hung-peers).");
     lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", DocsSection::Common, || ms(900_000),
         "How long to wait for a dead peer that holds the last replica of a shard, unless ECS reports it as stopped \
         or the write log has its writes. After that, the loss is recorded and the peer is removed.");
@@ -317,11 +316,11 @@ variables! {
         ENTRYPOINT_REPLICATION_FACTOR.");
     incoming_transfers: Option<usize> = QDRANT_INCOMING_TRANSFERS var(
         "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT", DocsSection::Qdrant, || None,
-        "The maximum number of transfers of one collection to one node. If set, it also limits the controller's \
+        "The maximum number of transfers of one collection to one node. If set, it also limits the leader's \
         transfers, to no fewer than one.");
     outgoing_transfers: Option<usize> = QDRANT_OUTGOING_TRANSFERS var(
         "QDRANT__STORAGE__PERFORMANCE__OUTGOING_SHARD_TRANSFERS_LIMIT", DocsSection::Qdrant, || None,
-        "The maximum number of transfers of one collection from one node. If set, it also limits the controller's \
+        "The maximum number of transfers of one collection from one node. If set, it also limits the leader's \
         transfers, to no fewer than one.");
     grpc_timeout_ms: Option<u32> = QDRANT_GRPC_TIMEOUT var("QDRANT__CLUSTER__GRPC_TIMEOUT_MS", DocsSection::Qdrant, || None,
         "The timeout of requests between nodes. A transfer counts as stalled after ten times as long, and no sooner \

@@ -26,6 +26,9 @@ pub(super) struct Announcement {
     /// The uuid of the deleted collection whose last state the job restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<String>,
+    /// The job's time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Utc>,
 }
 
 /// The [`reach`] of each of the job's collections.
@@ -52,6 +55,7 @@ pub(super) async fn record(
             token,
             reaches,
             deleted,
+            until: job.until,
         },
     )
     .await

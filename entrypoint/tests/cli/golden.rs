@@ -54,7 +54,7 @@ fn the_help_keeps_every_command_flag_and_text() {
     for line in command_lines("help.txt") {
         writeln!(current, "$ {line}").unwrap();
         let stable = |text: &String| {
-            !["Usage:", "--json", "-h, --help"]
+            !["Usage:", "--json", "-h, --help", "--help-all"]
                 .iter()
                 .any(|start| text.starts_with(start))
         };

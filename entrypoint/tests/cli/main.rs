@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "tests may fail loudly")]
 
+mod everyday;
 mod golden;
 mod layers;
 mod remote;

@@ -18,11 +18,11 @@ struct Script {
     requests: Vec<String>,
 }
 
-struct Outcome {
-    code: i32,
-    stdout: String,
-    stderr: String,
-    requests: Vec<String>,
+pub(super) struct Outcome {
+    pub code: i32,
+    pub stdout: String,
+    pub stderr: String,
+    pub requests: Vec<String>,
 }
 
 async fn respond(
@@ -69,7 +69,7 @@ async fn entrypoint(args: &str, env: &[(&str, &str)]) -> Outcome {
 }
 
 /// Runs the command against a server that sends these responses in order, and checks that it used them all.
-async fn run(args: &str, responses: impl IntoIterator<Item = Response>) -> Outcome {
+pub(super) async fn run(args: &str, responses: impl IntoIterator<Item = Response>) -> Outcome {
     let responses = responses.into_iter().collect();
     let script = Arc::new(Mutex::new(Script {
         responses,
@@ -99,16 +99,16 @@ async fn run(args: &str, responses: impl IntoIterator<Item = Response>) -> Outco
     }
 }
 
-fn ok(body: Value) -> Response {
+pub(super) fn ok(body: Value) -> Response {
     axum::Json(body).into_response()
 }
 
 /// The response of a task whose release lacks the route.
-fn older() -> Response {
+pub(super) fn older() -> Response {
     StatusCode::NOT_FOUND.into_response()
 }
 
-fn released(route: &str) -> Value {
+pub(super) fn released(route: &str) -> Value {
     let all: Value =
         serde_json::from_str(include_str!("golden/responses.json")).expect("it is JSON");
     all.get(route).expect("the route is recorded").clone()
@@ -123,7 +123,7 @@ async fn a_command_or_url_that_cannot_work_is_refused_in_one_line() {
         "--url http://127.0.0.1:1 check-config",
         "--url http://127.0.0.1:1 backup verify /tmp",
         "--url localhost:1 status",
-        "--url http://127.0.0.1:1/status status",
+        "--url http://127.0.0.1:1/dashboard status",
         "--url http://ann:sesame@127.0.0.1:1 status",
     ] {
         let Outcome { code, stderr, .. } = entrypoint(args, &[]).await;

@@ -97,8 +97,18 @@ impl BackedUpCollection {
 }
 
 impl BackupContents {
+    /// The label of an undo backup.
+    pub const UNDO_LABEL: &str = "before a restore";
+
+    /// Tells an operator that this is not an ordinary backup of the cluster.
+    pub fn label(&self) -> Option<&'static str> {
+        (self.is_upload.then_some("uploaded"))
+            .or(self.is_undo_backup.then_some(Self::UNDO_LABEL))
+            .or(self.is_folded.then_some("from the write log"))
+    }
+
     /// Whether this is an undo backup, an upload, or the fold of a restore to a point in time.
-    pub(crate) fn is_made_by_a_restore(&self) -> bool {
+    pub fn is_made_by_a_restore(&self) -> bool {
         self.is_undo_backup
             || self.is_upload
             || (self.is_folded && self.trigger == BackupTrigger::Manual)

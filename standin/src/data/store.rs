@@ -53,7 +53,7 @@ pub(crate) fn deletion(id: &PointId) -> Value {
     json!({"id": id, "deleted": true})
 }
 
-fn deletes(point: &Value) -> bool {
+pub(super) fn deletes(point: &Value) -> bool {
     point.get("deleted") == Some(&Value::Bool(true))
 }
 

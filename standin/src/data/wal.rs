@@ -178,8 +178,16 @@ pub fn append_from_outside(directory: &Path, entry: &[u8]) -> io::Result<()> {
 pub(crate) fn encode(points: &[Value], tag: &Ticks) -> io::Result<Vec<u8>> {
     let mut entry = Encoder::new(Vec::new());
     let mut write = || -> Result<(), minicbor::encode::Error<_>> {
+        entry.begin_map()?;
+        // Qdrant's form of a deletion, whose IDs the entrypoint only counts.
+        if !points.is_empty() && points.iter().all(super::store::deletes) {
+            entry.str("delete_points")?.map(1)?.str("ids")?;
+            entry.array(points.len() as u64)?;
+            for _ in points {
+                entry.null()?;
+            }
+        }
         entry
-            .begin_map()?
             .str("points")?
             .str(&serde_json::json!(points).to_string())?;
         entry.str("ids")?.begin_array()?;
@@ -238,7 +246,10 @@ pub(crate) fn replay(
         }
         for entry in parse(file)?.0 {
             let mut entry = Decoder::new(entry);
-            let operation = entry.map().and_then(|_| entry.str());
+            let operation = match entry.map().and_then(|_| entry.str()) {
+                Ok("delete_points") => entry.skip().and_then(|()| entry.str()),
+                operation => operation,
+            };
             // A fold begins by defining its vectors, which never change in the stand-in.
             if !operation
                 .map_err(io::Error::other)?

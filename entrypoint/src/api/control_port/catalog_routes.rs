@@ -55,7 +55,7 @@ impl IntoResponse for CatalogErrorResponse {
 
 pub(super) fn store_id(shared: &Shared) -> Result<StoreId> {
     let id = shared.shared_state.borrow().status.store_id.clone();
-    id.context("this task has not read the cluster's identity from the store yet; retry")
+    id.context("this node has not read the cluster's identity from the store yet; retry")
 }
 
 #[derive(Deserialize, IntoParams)]

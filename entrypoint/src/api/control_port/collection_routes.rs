@@ -1,20 +1,24 @@
-//! The route that lists the collections with their backups. Whatever Qdrant or the store cannot tell is left out.
+//! The routes that list the collections with their backups and deletions. Each names what it could not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use axum::Json;
 use axum::extract::{Query, State};
 use futures::{StreamExt as _, stream};
+use planner::names::CollectionName;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::{IntoParams, ToSchema};
 
 use super::Shared;
-use super::catalog_routes::store_id;
+use super::catalog_routes::{CatalogErrorResponse, store_id};
+use crate::backup::error::RequestRejection;
 use crate::backup::inventory::{CollectionBackup, mark_drops};
+use crate::backup::write_log::deletions::DeletionList;
 use crate::log::error_chain;
+use crate::restore::request::parse_time;
 
 /// How long to wait for one answer of Qdrant, and for the points of all collections.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -114,21 +118,56 @@ pub(super) async fn collections(
     })
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeletionQuery {
+    /// A collection, alias or deleted collection.
+    name: String,
+    /// Search the day before this time, which is written as for a restore. Defaults to now.
+    until: Option<String>,
+}
+
+/// Lists a collection's deletions of points in one day of the write log. It searches backwards for up to 20 s.
+#[utoipa::path(get, path = "/v1/overview/deletions", params(DeletionQuery), responses(
+    (status = 200, description = "The deletions, and the time that was searched.", body = DeletionList),
+    (status = 409, description = "The write log is off."),
+    (status = 503, description = "The store is unreadable, or other searches are running."),
+))]
+pub(super) async fn deletions(
+    State(shared): State<Shared>,
+    Query(DeletionQuery { name, until }): Query<DeletionQuery>,
+) -> Result<Json<DeletionList>, CatalogErrorResponse> {
+    let until = parse_time(until.as_deref().unwrap_or("now"), crate::clock::now())
+        .map_err(|why| anyhow!(RequestRejection::Invalid(format!("until: {why}"))))?;
+    let aliases = shared.qdrant.with_timeout(TIMEOUT).aliases().await;
+    let alias = aliases.iter().flatten().find(|it| it.alias_name == name);
+    let target = alias.map(|it| it.collection_name.clone());
+    let names = Vec::from_iter(target.into_iter().chain([name]).map(CollectionName));
+    let mut list = shared.backups.inventory.deletions(&names, until).await?;
+    list.notes.extend(aliases.err().map(|why| {
+        format!(
+            "If the name is a new alias, earlier deletions are not listed: {}.",
+            error_chain(&why)
+        )
+    }));
+    Ok(Json(list))
+}
+
 async fn read_backups(
     shared: &Shared,
     live: &BTreeMap<String, Vec<String>>,
     only: Option<&str>,
 ) -> Result<BTreeMap<String, Vec<CollectionBackup>>> {
-    let (inventory, ours) = (&shared.backups.inventory, store_id(shared)?);
+    let (inventory, store_id) = (&shared.backups.inventory, store_id(shared)?);
     let Some(typed) = only else {
         let names = live.keys().cloned().collect();
-        let last = inventory.last_backups(&ours, &names).await?.into_iter();
+        let last = inventory.last_backups(&store_id, &names).await?.into_iter();
         return Ok(last.map(|(name, backup)| (name, vec![backup])).collect());
     };
     let name = live.keys().next().map_or(typed, String::as_str);
     let aliases = live.values().flatten().map(String::as_str);
     let names: Vec<_> = [name, typed].into_iter().chain(aliases).collect();
-    let backups = inventory.backups_of(&ours, &names).await?;
+    let backups = inventory.backups_of(&store_id, &names).await?;
     Ok(BTreeMap::from_iter(
         (!backups.is_empty()).then(|| (name.to_owned(), backups)),
     ))

@@ -45,6 +45,7 @@ const TABLE: &[(&str, &str, Passes)] = &[
     ("GET", "/v1/plan", READ),
     ("GET", "/v1/overview", READ),
     ("GET", "/v1/overview/collections", READ),
+    ("GET", "/v1/overview/deletions", READ),
     ("GET", "/v1/overview/load", READ),
     ("GET", "/v1/overview/support", MANAGE),
     ("POST", "/v1/peers", MANAGE),
@@ -470,7 +471,7 @@ async fn a_change_is_visible_from_another_task_with_who_what_and_from_where() {
         panic!("{changes:?}")
     };
     let expected = json!({"at": resumed["at"], "owner": "ann", "credential": r"JWT for ci \u001b",
-        "from": "203.0.113.7", "via": "127.0.0.1", "what": "resumed the controller"});
+        "from": "203.0.113.7", "via": "127.0.0.1", "what": "resumed the leader"});
     assert_eq!(*resumed, expected);
     let expected = json!({"at": paused["at"], "owner": "on call", "credential": "API key",
         "from": "127.0.0.1", "what": paused["what"]});

@@ -69,7 +69,7 @@ pub(super) async fn act(
     match ask_leader(&shared, &request).await {
         Ok(outcome) => {
             if !request.dry_run {
-                let what = format!("gave the order to {verb} task {}", outcome.task);
+                let what = format!("gave the order to {verb} node {}", outcome.task);
                 caller.record_change(&request.owner, &what).await;
             }
             Json(outcome).into_response()
@@ -114,7 +114,7 @@ async fn decide(shared: &Shared, request: &NodeRequest) -> Result<NodeOutcome> {
 /// Orders follow each other, and each is checked on a view that shows the effect of the one before.
 async fn decide_in_turn(shared: &Shared, request: &NodeRequest) -> Result<NodeOutcome> {
     if shared.backups.monitoring.config.repair_mode == RepairMode::DryRun {
-        bail!("the controller changes nothing, because ENTRYPOINT_REPAIR is dry-run");
+        bail!("the leader changes nothing, because ENTRYPOINT_REPAIR is dry-run");
     }
     let current = shared
         .shared_state
@@ -134,7 +134,7 @@ async fn decide_in_turn(shared: &Shared, request: &NodeRequest) -> Result<NodeOu
         anyhow::Ok((one_at_a_time, next_view(shared).await?))
     };
     let turn = tokio::time::timeout(VIEW_TIMEOUT, turn).await;
-    let (_one_at_a_time, view) = turn.context("the controller is busy; try again")??;
+    let (_one_at_a_time, view) = turn.context("the leader is busy; try again")??;
     let outcome = outcome(shared, request, view).await?;
     let (task, action) = (&outcome.task, request.action);
     let accepted = match address_of_other_task(shared, task)? {
@@ -145,7 +145,7 @@ async fn decide_in_turn(shared: &Shared, request: &NodeRequest) -> Result<NodeOu
             .await
             .map(drop),
     };
-    accepted.with_context(|| format!("task {task}"))?;
+    accepted.with_context(|| format!("node {task}"))?;
     Ok(outcome)
 }
 
@@ -186,10 +186,10 @@ async fn outcome(
         NodeAction::Keep => {
             let mut peers = view.peers.values();
             if !peers.any(|it| it.details.wants_replacement && it.task.as_ref() == Some(&task)) {
-                bail!("task {task} is not being replaced");
+                bail!("node {task} is not being replaced");
             }
             let does = format!(
-                "Task {task} keeps running. Its drain ends, and the controller spreads the replicas again."
+                "Node {task} keeps running. Its drain ends, and the leader spreads the replicas again."
             );
             (vec![does], Vec::new())
         }
@@ -205,27 +205,27 @@ fn find_task(view: &ClusterView, typed: &str) -> Result<TaskId> {
     match matches.as_slice() {
         [first, ..] if first.0 == typed => Ok((*first).clone()),
         [only] if !typed.is_empty() => Ok((*only).clone()),
-        [] => bail!("no member has the task ID {typed:?}; `entrypoint status` lists them"),
-        _ => bail!("{typed:?} does not identify one task: give more of its ID"),
+        [] => bail!("no member has the node ID {typed:?}; `entrypoint status` lists them"),
+        _ => bail!("{typed:?} does not identify one node: give more of its ID"),
     }
 }
 
 fn restart(task: &TaskId, replicas: usize) -> (Vec<String>, Vec<String>) {
     let does = format!(
-        "Qdrant on task {task} restarts with its disk, and its replicas ({replicas}) then catch up."
+        "Qdrant on node {task} restarts with its disk, and its replicas ({replicas}) then catch up."
     );
-    let cost = "Requests that reach this task fail until Qdrant has loaded its data.";
+    let cost = "Requests that reach this node fail until Qdrant has loaded its data.";
     (vec![does], vec![cost.to_owned()])
 }
 
 fn replacement(task: &TaskId, plan: Replacement) -> (Vec<String>, Vec<String>) {
     let Replacement { moved, dropped } = plan;
     let does = vec![
-        format!("Task {task} is drained while it serves. Replicas that move to other tasks: {moved}."),
+        format!("Node {task} is drained while it serves. Replicas that move to other nodes: {moved}."),
         "It then stops, and ECS starts a new task. Outside ECS, its restart policy or you must start one.".to_owned(),
     ];
     let cost = format!(
-        "Shards that are one replica short until the new task has joined, because every other task has them: {dropped}."
+        "Shards that are one replica short until the new node has joined, because every other node has them: {dropped}."
     );
     (does, Vec::from_iter((dropped > 0).then_some(cost)))
 }

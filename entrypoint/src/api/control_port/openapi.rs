@@ -28,6 +28,7 @@ use super::{
         overview_routes::plan,
         overview_routes::overview,
         collection_routes::collections,
+        collection_routes::deletions,
         diagnosis_routes::load,
         diagnosis_routes::support,
         node_routes::act,

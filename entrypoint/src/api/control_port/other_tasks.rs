@@ -66,7 +66,7 @@ pub(super) async fn ask_others<T: DeserializeOwned>(
 /// Addresses are reused, so a request that is meant for another task can arrive here.
 pub(super) fn ensure_meant_for_this_task(shared: &Shared, task: &TaskId) -> Result<()> {
     let is_local = shared.shared_state.borrow().status.task == *task;
-    ensure!(is_local, "another task has its address now");
+    ensure!(is_local, "another node has its address now");
     Ok(())
 }
 
@@ -81,7 +81,7 @@ pub(super) fn address_of_other_task(shared: &Shared, task: &TaskId) -> Result<Op
     match found {
         _ if status.task == *task => Ok(None),
         Some((address, _)) => Ok(Some(*address)),
-        None => bail!("no reachable task has this ID; `entrypoint rescue list` shows them"),
+        None => bail!("no reachable node has this ID; `entrypoint rescue list` shows them"),
     }
 }
 

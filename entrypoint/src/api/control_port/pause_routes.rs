@@ -29,9 +29,9 @@ pub(super) async fn set_pause(
             tracing::warn!(
                 event = events::PAUSED,
                 owner,
-                "Controller paused until {until}: {reason}"
+                "Leader paused until {until}: {reason}"
             );
-            let what = format!("paused the controller until {until:.0}: {reason}");
+            let what = format!("paused the leader until {until:.0}: {reason}");
             caller.record_change(&owner, &what).await;
             (StatusCode::OK, format!("paused until {until}\n"))
         }
@@ -51,10 +51,8 @@ pub(super) async fn end_pause(
 ) -> (StatusCode, String) {
     match pause::resume(&shared.qdrant).await {
         Ok(()) => {
-            tracing::info!(event = events::RESUMED, "Controller resumed");
-            caller
-                .record_change(by.name(), "resumed the controller")
-                .await;
+            tracing::info!(event = events::RESUMED, "Leader resumed");
+            caller.record_change(by.name(), "resumed the leader").await;
             (StatusCode::OK, "resumed\n".to_owned())
         }
         Err(error) => refused(&error),

@@ -33,7 +33,7 @@ pub(super) async fn download_quarantined_data(
     Query(by): Query<OperatorNameQuery>,
     Path(task): Path<TaskId>,
 ) -> Response {
-    let what = format!("the quarantined data of task {:?}", task.0);
+    let what = format!("the quarantined data of node {:?}", task.0);
     match archive_of(&shared, &task).await {
         Ok(archive) => {
             caller

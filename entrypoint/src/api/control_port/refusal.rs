@@ -9,7 +9,7 @@ use super::limits::{BODY_TIMEOUT, MAX_BODY_KIB};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("this route is not served through a load balancer; use a task's control port")]
+    #[error("this route is not served through a load balancer; use a node's control port")]
     InternalRouteViaProxy,
     #[error("requests from another origin are refused; open the status page at this address")]
     CrossOrigin,
@@ -19,7 +19,7 @@ pub(super) enum Refusal {
     NeedsManageCredential(CredentialError),
     #[error("this credential has too little access: send Qdrant's API key in the api-key header")]
     TooLittleAccess,
-    #[error("a task accepts {per_minute} such requests a minute; retry in {retry_after} s")]
+    #[error("a node accepts {per_minute} such requests a minute; retry in {retry_after} s")]
     RateLimited { per_minute: u32, retry_after: u64 },
     #[error("the request body must be at most {} KiB", MAX_BODY_KIB)]
     BodyTooLarge,

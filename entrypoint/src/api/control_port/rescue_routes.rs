@@ -54,7 +54,7 @@ pub(super) async fn rescue(
     match order_all(&shared, &request).await {
         Ok(outcomes) => {
             if !request.dry_run {
-                let what = format!("ordered the tasks to {remedy}");
+                let what = format!("ordered the nodes to {remedy}");
                 caller.record_change(by.name(), &what).await;
             }
             Json(outcomes).into_response()
@@ -81,7 +81,7 @@ async fn order_all(shared: &Shared, request: &RescueRequest) -> Result<Vec<Rescu
     .await;
     match outcomes.first() {
         Some(first) if !outcomes.iter().any(|outcome| outcome.accepted) => {
-            bail!("task {}: {}", first.task, first.explanation)
+            bail!("node {}: {}", first.task, first.explanation)
         }
         _ => Ok(outcomes),
     }

@@ -24,7 +24,7 @@ use crate::events;
 use crate::log::error_chain;
 use crate::restore::request::{
     AcceptedRequest, CancelRestore, CollectionToDelete, LocalView, RequestError, RestoreReport,
-    RestoreRequest, RestoreResponse, RestoredBytes, parse_time,
+    RestoreRequest, RestoreResponse, RestoredBytes, describe_source, parse_time,
 };
 
 /// The body of `POST /v1/restores`. The fields are the flags of `entrypoint restore`.
@@ -36,7 +36,7 @@ pub(super) struct StartRestore {
     /// deleted or has lost a shard.
     #[schema(value_type = Option<String>, pattern = "^[0-9]{8}T[0-9]{6}Z$")]
     set: Option<BackupId>,
-    /// Restore the state at this time instead, from the write log: `2027-01-05T14:02:59Z`, or `10m ago`.
+    /// Restore the state at this time instead, from the write log: `2027-01-05T14:02:59Z`, `10m ago`, or as for `--until`.
     until: Option<String>,
     /// Another cluster's store: a directory, or `s3://bucket/prefix`.
     from: Option<String>,
@@ -90,6 +90,12 @@ struct StartedRestore {
     /// From the write log: for each restored collection, pairs of a shard and the time up to which it has all writes.
     #[schema(value_type = Option<Object>)]
     reaches: Option<Value>,
+    /// The request's `until` as it was read, in RFC 3339.
+    until: Option<String>,
+    /// What happens, in sentences whose wording may change.
+    does: Vec<String>,
+    /// What is lost or missing.
+    costs: Vec<String>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -165,7 +171,11 @@ pub(super) async fn start(
         let restores_shards = lost_shards::is_supported(peers.clone());
         let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
+        let reports = status.observations.other_node_reports.values();
+        let reports = reports.map(|it| (it.peer_id, it.details.log_due));
+        let log_due = reports.chain([(status.peer_id, status.details.log_due)]);
         LocalView {
+            log_due: log_due.filter_map(|(peer, due)| peer.zip(due)).collect(),
             disks: tasks.map(|task| task.resources.disk()).collect(),
             unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
             restores_shards,
@@ -179,34 +189,34 @@ pub(super) async fn start(
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
     let expected_lost = body.expected_lost.as_ref();
-    let taken = match is_unformed {
+    let response = match is_unformed {
         true => requests
-            .choose_before_recovery(request, &here, expected_lost)
+            .choose_before_recovery(request.clone(), &here, expected_lost)
             .await
-            .map(RestoreResponse::from),
+            .map(|it| RestoreResponse::from(it).worded(&request, &BTreeSet::new())),
         false => requests.submit(request, here, expected_lost).await,
     };
-    let taken = match taken {
-        Ok(taken) => taken,
+    let response = match response {
+        Ok(response) => response,
         Err(error) => return refused(&membership, &error),
     };
     if dry_run {
-        return Json(taken).into_response();
+        return Json(response).into_response();
     }
     tracing::info!(
         event = events::RESTORE_ASKED,
         "{}",
-        taken.accepted.summary()
+        response.accepted.summary()
     );
     caller
-        .record_change(&owner, &describe(&taken.accepted))
+        .record_change(&owner, &describe(&response.accepted))
         .await;
-    (StatusCode::ACCEPTED, Json(taken)).into_response()
+    (StatusCode::ACCEPTED, Json(response)).into_response()
 }
 
 /// Describes an accepted request for the change log.
-fn describe(taken: &AcceptedRequest) -> String {
-    let decision = match taken {
+fn describe(accepted: &AcceptedRequest) -> String {
+    let decision = match accepted {
         AcceptedRequest::ManualRestore(job) => return describe_job(job),
         AcceptedRequest::OperatorDecision(decision) => decision,
     };
@@ -226,26 +236,25 @@ fn describe(taken: &AcceptedRequest) -> String {
 }
 
 fn describe_job(job: &RestoreJob) -> String {
-    let pieces = job
+    let names = job
         .collections
         .iter()
-        .map(|(name, piece)| match piece.name_takeover {
-            NameTakeover::NoTakeover if piece.name_in_backup == *name => name.to_string(),
-            NameTakeover::NoTakeover => format!("{} as {name}", piece.name_in_backup),
-            NameTakeover::AliasUnusedOriginalName => piece.existing_name().to_string(),
+        .map(|(name, collection)| match collection.name_takeover {
+            NameTakeover::NoTakeover if collection.name_in_backup == *name => name.to_string(),
+            NameTakeover::NoTakeover => format!("{} as {name}", collection.name_in_backup),
+            NameTakeover::AliasUnusedOriginalName => collection.existing_name().to_string(),
             NameTakeover::SwitchAlias => format!(
                 "{} as {name} (switching its aliases)",
-                piece.existing_name()
+                collection.existing_name()
             ),
             NameTakeover::ReplaceExisting { .. } => {
-                format!("{} (replacing it)", piece.existing_name())
+                format!("{} (replacing it)", collection.existing_name())
             }
         });
     format!(
-        "requested a restore from backup {}{}: {}",
-        job.backup,
-        job.source_store_message_suffix(),
-        pieces.collect::<Vec<_>>().join(", ")
+        "requested a restore from {}: {}",
+        describe_source(job),
+        names.collect::<Vec<_>>().join(", ")
     )
 }
 
@@ -305,10 +314,14 @@ pub(super) async fn progress(
     let requests = &shared.backups.restore_requests;
     let read = async {
         let records = requests.progress().await?;
-        let operations = requests.operations(records.latest_manual_restore.as_ref());
-        Ok((operations.await?, records))
+        let job = records.latest_manual_restore.as_ref();
+        let until = match job {
+            Some(job) => requests.requested_time(job).await?,
+            None => None,
+        };
+        Ok((requests.operations(job).await?, until, records))
     };
-    let (operations, records) = match read.await {
+    let (operations, until, records) = match read.await {
         Ok(read) => read,
         Err(error) => return refused(&Membership::of(&shared), &error),
     };
@@ -325,6 +338,7 @@ pub(super) async fn progress(
     let bytes = restore.loaded_and_total_bytes.filter(|_| running);
     Json(RestoreReport {
         records,
+        until,
         needs_decision_reason: restore.operator_wait_reason.filter(|_| recovering),
         activity: restore.activity,
         bytes: bytes.map(|(done, total)| RestoredBytes { done, total }),
@@ -385,7 +399,7 @@ impl Membership {
         match self {
             Self::NotMember(reason) if code == StatusCode::SERVICE_UNAVAILABLE => {
                 let line = format!(
-                    "this task is not a cluster member at the moment ({reason}); retry, so that another task answers: {why}\n"
+                    "this node is not a cluster member at the moment ({reason}); retry, so that another node answers: {why}\n"
                 );
                 (code, [(RETRY_AFTER, "1")], line).into_response()
             }

@@ -46,6 +46,7 @@ pub(super) fn all() -> Vec<Route> {
         get("/v1/plan", Read, overview_routes::plan),
         get("/v1/overview", Read, overview_routes::overview),
         get("/v1/overview/collections", RateLimitedStoreRead, collection_routes::collections),
+        get("/v1/overview/deletions", RateLimitedStoreRead, collection_routes::deletions),
         get("/v1/overview/load", RateLimitedStoreRead, diagnosis_routes::load),
         get("/v1/overview/support", Manage, diagnosis_routes::support),
         get("/v1/events", Read, overview_routes::events),

@@ -44,6 +44,7 @@ fn backup(missing: usize, origin: BackupTrigger) -> Backup {
         is_corrupt: false,
         pinned: false,
         is_being_deleted: false,
+        label: None,
     }
 }
 

@@ -1,17 +1,26 @@
-//! The backups by collection: the last one of each, and one collection's points and size in all of them.
+//! The backups by collection: the last one of each, and one collection's history.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use planner::backup::catalog::BackupContents;
 use planner::backup::folder::{RecordRead, catalog_entry};
 use planner::ids::StoreId;
+use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::time::Utc;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
 use super::Inventory;
+use crate::backup::error::RequestRejection;
+use crate::backup::write_log::deletions::{self, DeletionList};
+
+/// A search, and the wait for another one, end before a load balancer's idle timeout of a minute.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A collection in one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -27,6 +36,8 @@ pub(crate) struct CollectionBackup {
     pub restorable: bool,
     /// The points that it had next, in a later backup or now, if those are at least a tenth fewer.
     pub drops_to: Option<u64>,
+    /// Set for an undo backup, an upload, and a fold of the write log.
+    pub label: Option<String>,
 }
 
 impl CollectionBackup {
@@ -39,24 +50,45 @@ impl CollectionBackup {
             points: entry.points(),
             bytes: bytes.fold(0, u64::saturating_add),
             restorable: status.is_some_and(|it| it.is_restorable()),
+            label: contents.label().map(str::to_owned),
             drops_to: None,
         }
     }
 }
 
-/// Marks the restorable backups after which the points dropped. `backups` are newest first.
+/// Marks the ordinary, restorable backups after which the points dropped. `backups` are newest first.
 pub(crate) fn mark_drops(backups: &mut [CollectionBackup], points_now: Option<u64>) {
     let mut next = points_now;
     for backup in backups.iter_mut().filter(|it| it.restorable) {
-        if let Some(points) = backup.points {
-            backup.drops_to =
-                next.filter(|next| *next <= points - points.div_ceil(10) && points > 0);
-            next = Some(points);
+        match (backup.points, backup.label.as_deref()) {
+            (Some(points), None) => {
+                backup.drops_to =
+                    next.filter(|next| *next <= points - points.div_ceil(10) && points > 0);
+                next = Some(points);
+            }
+            // What a restore has removed is no drop, also for the backup before this one.
+            (Some(points), Some(BackupContents::UNDO_LABEL)) => next = Some(points),
+            _ => {}
         }
     }
 }
 
 impl Inventory {
+    /// The deletions of points in the day before `until`.
+    pub(crate) async fn deletions(
+        &self,
+        names: &[CollectionName],
+        until: Utc,
+    ) -> Result<DeletionList> {
+        if !self.has_write_log {
+            let why = "the write log is off, so deletions are not recorded: see ENTRYPOINT_WRITE_LOG_KEEP";
+            return Err(RequestRejection::Conflict(why.to_owned()).into());
+        }
+        let turn = timeout(SEARCH_TIMEOUT, self.searching.lock()).await.ok();
+        let _one_at_a_time = turn.context("other searches of the write log are running; retry")?;
+        deletions::list(&self.store, names, until, Instant::now() + SEARCH_TIMEOUT).await
+    }
+
     /// A finished backup of this cluster, or `None` for anything else that could be read.
     async fn if_finished(
         &self,
@@ -139,6 +171,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_state_that_a_restore_has_replaced_is_never_recommended() {
+        let backup = |(points, label): (u64, Option<&str>)| CollectionBackup {
+            backup: "20260301T000000Z".parse().unwrap(),
+            name: String::new(),
+            points: Some(points),
+            bytes: 0,
+            restorable: true,
+            drops_to: None,
+            label: label.map(str::to_owned),
+        };
+        let (undo, fold) = (Some(BackupContents::UNDO_LABEL), Some("from the write log"));
+        let mut backups = [
+            (200, undo),
+            (200, None),
+            (900, fold),
+            (5, fold),
+            (100, None),
+        ]
+        .map(backup);
+        mark_drops(&mut backups, Some(100));
+        assert_eq!(backups.map(|it| it.drops_to), [None; 5]);
+    }
+
+    #[test]
     fn the_last_restorable_backup_before_each_drop_is_marked() {
         let marks = |now, newest_first: &[(Option<u64>, bool)]| {
             let backups = newest_first
@@ -149,6 +205,7 @@ mod tests {
                     points: *points,
                     bytes: 0,
                     restorable: *restorable,
+                    label: None,
                     drops_to: None,
                 });
             let mut backups: Vec<_> = backups.collect();

@@ -34,14 +34,13 @@ fn state(backup: &CatalogedBackup) -> String {
         BackupState::Finished(contents) => {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
-            let kind = match (contents.is_undo_backup, contents.is_folded) {
-                _ if contents.is_upload => {
+            let kind = match contents.label() {
+                Some(label) if contents.is_upload => {
                     let delay = std::time::Duration::from_secs(contents.delay_seconds);
-                    &format!(", uploaded at {}", backup.id.time().plus(delay))
+                    format!(", {label} at {}", backup.id.time().plus(delay))
                 }
-                (true, _) => ", before a restore",
-                (_, true) => ", from the write log",
-                _ => "",
+                Some(label) => format!(", {label}"),
+                None => String::new(),
             };
             format!("{complete}/{} complete{kind}", all.len())
         }

@@ -44,6 +44,9 @@ pub(crate) struct ListedBackup {
     pub pinned: bool,
     /// Whether the backup is finished, is not being deleted, and has an intact collection.
     pub restorable: bool,
+    /// Whether it is an undo backup, an upload, or the fold of a restore to a point in time.
+    #[serde(default)]
+    pub made_by_restore: bool,
     pub labels: DisplayLabels,
 }
 
@@ -54,9 +57,9 @@ impl Inventory {
     }
 
     /// Reads all backups and applies the retention policy to them.
-    pub(crate) async fn list(&self, ours: &StoreId) -> Result<CatalogResponse> {
+    pub(crate) async fn list(&self, store_id: &StoreId) -> Result<CatalogResponse> {
         let settings = self.retention.as_ref().ok_or_else(disabled)?;
-        let catalog = self.catalog(ours).await?;
+        let catalog = self.catalog(store_id).await?;
         let decisions = decide_retention(
             settings,
             catalog.backups(),
@@ -81,17 +84,17 @@ impl Inventory {
     /// The dry run of unpinning. Returns whether retention would delete the backup, and a message for the operator.
     pub(crate) async fn dry_run_unpin(
         &self,
-        ours: &StoreId,
+        store_id: &StoreId,
         backup: BackupId,
     ) -> Result<(bool, String)> {
-        pin::removable_pin(&self.store, ours, backup).await?;
+        pin::removable_pin(&self.store, store_id, backup).await?;
         let Some(settings) = &self.retention else {
             return Ok((
                 false,
                 format!("backup {backup} would be kept, because retention is disabled"),
             ));
         };
-        let catalog = self.catalog(ours).await?;
+        let catalog = self.catalog(store_id).await?;
         // Retention keeps more while a backup is unreadable, so its decision would not last.
         if let Some(why) = catalog.first_read_error() {
             anyhow::bail!("cannot tell whether retention would delete backup {backup}: {why}");
@@ -114,9 +117,9 @@ impl Inventory {
         })
     }
 
-    async fn catalog(&self, ours: &StoreId) -> Result<BackupCatalog> {
+    async fn catalog(&self, store_id: &StoreId) -> Result<BackupCatalog> {
         let _one_at_a_time = self.listing.lock().await;
-        BackupCatalog::read(&self.store, ours, "").await
+        BackupCatalog::read(&self.store, store_id, "").await
     }
 }
 
@@ -146,6 +149,7 @@ fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Lis
         pinned: backup.pinned,
         restorable: contents
             .is_some_and(|it| it.collections.values().any(|one| one.is_restorable())),
+        made_by_restore: contents.is_some_and(|it| it.is_made_by_a_restore()),
         labels: DisplayLabels::of(backup, decision),
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Inventory {
     retention: Option<Arc<RetentionSettings>>,
     listing: Arc<Mutex<()>>,
     verifying: Arc<Mutex<()>>,
+    searching: Arc<Mutex<()>>,
+    has_write_log: bool,
 }
 
 impl Inventory {
@@ -38,6 +40,8 @@ impl Inventory {
             retention: retention_settings(config).map(Arc::new),
             listing: Arc::default(),
             verifying: Arc::default(),
+            searching: Arc::default(),
+            has_write_log: config.write_log_keep().is_some(),
         }
     }
 

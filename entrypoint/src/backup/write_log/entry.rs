@@ -48,6 +48,27 @@ pub(super) fn vector_change(entry: &[u8]) -> Option<(&str, &str)> {
     Some((operation, field(entry, "vector_name")?.str().ok()?))
 }
 
+/// Which points an entry deletes.
+pub(super) enum DeletedPoints {
+    Ids(u64),
+    /// Rare, because Qdrant 1.19 resolves a filter before it logs it (lib/shard/src/resolve.rs).
+    Filter,
+}
+
+/// `None` if the entry deletes no point.
+pub(super) fn deleted_points(entry: &[u8]) -> Option<DeletedPoints> {
+    let mut entry = Decoder::new(entry);
+    entry.map().ok()?;
+    match entry.str().ok()? {
+        "delete_points" => {
+            let count = field(entry, "ids")?.array().ok()?;
+            (count != Some(0)).then_some(count.map_or(DeletedPoints::Filter, DeletedPoints::Ids))
+        }
+        "delete_points_by_filter" => Some(DeletedPoints::Filter),
+        _ => None,
+    }
+}
+
 pub(super) fn encode(value: &Value) -> Result<Vec<u8>> {
     let mut output = Encoder::new(Vec::new());
     match value {

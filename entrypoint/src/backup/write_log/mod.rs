@@ -15,8 +15,10 @@
 //! | `fold_shard` | writes one shard of it |
 //! | `vector_filter` | fits its entries to the final vectors |
 //! | `replays` | counts how often disaster recovery has begun to replay it |
+//! | [`deletions`] | lists the deletions of a collection's points |
 //! | [`watch`] | on the leader: how far a fold would get, and deletes old objects |
 
+pub(crate) mod deletions;
 mod entry;
 pub(crate) mod fold;
 mod fold_lost;

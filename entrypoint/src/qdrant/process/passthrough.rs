@@ -28,7 +28,7 @@ const VARIABLES: [&str; 2] = ["QDRANT_URI", "QDRANT_BOOTSTRAP"];
 /// The program names that a command line for the official image uses to start Qdrant.
 const PROGRAMS: [&str; 2] = ["qdrant", "entrypoint.sh"];
 /// Flags that the entrypoint handles itself instead of passing them through.
-const OURS: [&str; 4] = ["-h", "--help", "--json", "--url"];
+const OURS: [&str; 5] = ["-h", "--help", "--help-all", "--json", "--url"];
 
 /// An invocation that was meant for Qdrant rather than for the entrypoint.
 #[derive(Debug, Clone, PartialEq, Eq)]

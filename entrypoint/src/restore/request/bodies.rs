@@ -2,8 +2,11 @@
 
 use planner::records::{Operation, RestoreJob, RestoreProgress};
 use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
+use planner::time::Utc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::describe_source;
 
 /// The body of `DELETE /v1/restores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,11 +37,10 @@ impl AcceptedRequest {
             Self::ManualRestore(job) => {
                 let names: Vec<_> = job.collections.keys().map(ToString::to_string).collect();
                 format!(
-                    "{} requested a restore of {} from backup {}{}",
+                    "{} requested a restore of {} from {}",
                     job.requested_by,
                     names.join(", "),
-                    job.backup,
-                    job.source_store_message_suffix()
+                    describe_source(job)
                 )
             }
             Self::OperatorDecision(OperatorRestoreDecision {
@@ -86,6 +88,10 @@ pub struct RestoreRecords {
 pub(crate) struct RestoreReport {
     #[serde(flatten)]
     pub records: RestoreRecords,
+    /// The time that `job` was requested for, if it restores from the write log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub until: Option<Utc>,
     /// Why disaster recovery is waiting for an operator's decision, if it is.
     #[serde(default)]
     #[serde(rename = "needs_decision")]

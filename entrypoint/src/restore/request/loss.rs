@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use planner::backup::write_log::fold::covers;
+use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::records::backup::ManifestCollection;
+use planner::records::write_log::{IDLE, Millis, UNSHIPPED, millis, second};
 use planner::restore::decision::OperatorRestoreDecision;
 use planner::time::Utc;
+use qdrant_api::ReplicaState;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::ToSchema;
 
+use super::wording::IdleShards;
 use super::{AcceptedRequest, RequestError, RestoreRequest, RestoreRequests, conflict};
 use crate::log::error_chain;
 use crate::qdrant::metadata;
@@ -35,6 +40,14 @@ pub(crate) struct RestoreResponse {
     /// For a restore from the write log: the second up to which each shard has all writes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reaches: BTreeMap<CollectionName, Vec<(ShardId, Utc)>>,
+    /// The request's time, as it was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Utc>,
+    /// What happens and what is lost, in sentences. Earlier releases send neither.
+    #[serde(default)]
+    pub does: Vec<String>,
+    #[serde(default)]
+    pub costs: Vec<String>,
 }
 
 impl From<AcceptedRequest> for RestoreResponse {
@@ -44,6 +57,9 @@ impl From<AcceptedRequest> for RestoreResponse {
             would_delete: Vec::new(),
             points: BTreeMap::new(),
             reaches: BTreeMap::new(),
+            until: None,
+            does: Vec::new(),
+            costs: Vec::new(),
         }
     }
 }
@@ -56,6 +72,11 @@ pub(crate) struct CollectionToDelete {
     pub name: CollectionName,
     /// Qdrant's estimate. Null if the collection cannot be counted.
     pub points: Option<u64>,
+}
+
+/// Whether a node has had nothing to log since `reach`. An idle one records a poll only once a minute.
+fn is_idle(reach: Utc, log_due: Millis, until: Utc) -> bool {
+    second(log_due) <= reach && millis(until) <= log_due.saturating_add(IDLE + UNSHIPPED)
 }
 
 /// Fails if `lost` has a collection that the operator does not expect to lose.
@@ -84,35 +105,75 @@ impl RestoreRequests {
         accepted: AcceptedRequest,
         collections: &[ManifestCollection],
         request: &RestoreRequest,
+        log_due: &BTreeMap<PeerId, Millis>,
     ) -> Result<RestoreResponse, RequestError> {
         let mut response = RestoreResponse::from(accepted);
         if request.dry_run {
             response.would_delete = self.collections_to_delete(&response.accepted).await?;
         }
         let AcceptedRequest::ManualRestore(job) = &response.accepted else {
-            return Ok(response);
+            return Ok(response.worded(request, &IdleShards::new()));
         };
-        for (name, piece) in &job.collections {
+        let (mut idle, deadline) = (IdleShards::new(), Instant::now() + COUNT_TIMEOUT);
+        for (name, collection) in &job.collections {
             let entry = collections
                 .iter()
-                .find(|it| it.name == piece.name_in_backup);
+                .find(|it| it.name == collection.name_in_backup);
             if let Some(points) = entry.and_then(|it| it.points()).filter(|_| request.dry_run) {
                 response.points.insert(name.clone(), points);
             }
             if let Some(entry) = entry.filter(|_| request.until.is_some() || job.folds()) {
                 let times = entry.files.iter().map(|file| (file.shard, file.started));
                 response.reaches.insert(name.clone(), times.collect());
+                if let Some(until) = request.until.or(job.until) {
+                    let shards = self.idle_shards(entry, until, log_due, deadline).await;
+                    idle.extend(shards.into_iter().map(|shard| (name.clone(), shard)));
+                }
             }
         }
-        Ok(response)
+        Ok(response.worded(request, &idle))
     }
 
-    /// The collections that `taken` would delete, with their points.
+    /// The shards whose log ends before `until` only because an Active replica has had nothing to log.
+    async fn idle_shards(
+        &self,
+        entry: &ManifestCollection,
+        until: Utc,
+        log_due: &BTreeMap<PeerId, Millis>,
+        deadline: Instant,
+    ) -> Vec<ShardId> {
+        if entry.files.iter().all(|file| covers(file.started, until)) {
+            return Vec::new();
+        }
+        let cluster =
+            match timeout_at(deadline, self.qdrant.collection_cluster(&entry.name.0)).await {
+                Ok(Ok(cluster)) => cluster,
+                Ok(Err(error)) => {
+                    tracing::debug!(
+                        "Cannot list the replicas of {}: {}",
+                        entry.name,
+                        error_chain(&error)
+                    );
+                    return Vec::new();
+                }
+                Err(_elapsed) => return Vec::new(),
+            };
+        let idle = entry.files.iter().filter(|file| {
+            cluster
+                .replicas()
+                .filter(|it| it.shard_id == file.shard.0 && *it.state == ReplicaState::Active)
+                .filter_map(|it| log_due.get(&PeerId(it.peer_id)))
+                .any(|due| is_idle(file.started, *due, until))
+        });
+        idle.map(|file| file.shard).collect()
+    }
+
+    /// The collections that `accepted` would delete, with their points.
     async fn collections_to_delete(
         &self,
-        taken: &AcceptedRequest,
+        accepted: &AcceptedRequest,
     ) -> Result<Vec<CollectionToDelete>, RequestError> {
-        let names: Vec<CollectionName> = match taken {
+        let names: Vec<CollectionName> = match accepted {
             AcceptedRequest::ManualRestore(job) => job.replaced_collections().cloned().collect(),
             AcceptedRequest::OperatorDecision(decision) => self.cleared_by(decision).await?,
         };
@@ -152,5 +213,18 @@ impl RestoreRequests {
             Err(_elapsed) => None,
         };
         CollectionToDelete { name, points }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_idle_only_if_the_log_has_its_last_poll_and_that_is_recent() {
+        let reach = second(100_900);
+        assert!(is_idle(reach, 100_900, second(150_000)));
+        assert!(!is_idle(reach, 101_900, second(150_000)));
+        assert!(!is_idle(reach, 100_900, second(170_000)));
     }
 }

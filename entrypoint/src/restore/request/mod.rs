@@ -9,10 +9,12 @@ mod least_loss;
 mod loss;
 mod operator_decision;
 mod source_backup;
+mod typed_time;
 mod until;
+mod wording;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::folder::RecordRead;
 use planner::backup::schedule::Interval;
@@ -23,6 +25,7 @@ use planner::operations::Work;
 use planner::records::Usage;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::records::write_log::Millis;
 use planner::records::{Operation, RESTORE_JOB_METADATA_KEY, RestoreJob, SourceStore};
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
@@ -42,7 +45,8 @@ pub(crate) use self::bodies::{RestoreReport, RestoredBytes};
 pub use self::error::RequestError;
 use self::error::{bad, conflict};
 pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
-pub(crate) use self::until::parse_time;
+pub(crate) use self::typed_time::parse_time;
+pub(crate) use self::wording::describe_source;
 use super::sources::RestoreSources;
 use super::{announced_reach, job_end};
 use crate::backup::BackupStore;
@@ -74,6 +78,8 @@ pub struct LocalView {
     pub disks: Vec<Option<Usage>>,
     /// The peers whose Qdrant does not respond.
     pub unreachable_peers: BTreeSet<PeerId>,
+    /// For each peer that responds, the time that the write log must reach to have its writes.
+    pub log_due: BTreeMap<PeerId, Millis>,
     /// Every member can restore lost shards.
     pub restores_shards: bool,
     /// Cancelled once the client, or its load balancer, no longer waits for the answer.
@@ -147,8 +153,10 @@ impl RestoreRequests {
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<RestoreResponse, RequestError> {
+        let log_due = here.log_due.clone();
         let (accepted, collections) = self.accept(&request, here, expected_lost).await?;
-        self.response(accepted, &collections, &request).await
+        self.response(accepted, &collections, &request, &log_due)
+            .await
     }
 
     /// Also returns the collections in a manual restore's backup.
@@ -352,6 +360,15 @@ impl RestoreRequests {
         })
     }
 
+    /// The time that `job` restores to, which its record loses after the fold.
+    pub(crate) async fn requested_time(
+        &self,
+        job: &RestoreJob,
+    ) -> Result<Option<Utc>, RequestError> {
+        let announced = announced_reach::Announcement::of(&self.qdrant, job).await?;
+        Ok(announced.and_then(|it| it.until))
+    }
+
     /// The requested backups and restores that have a record, and `job`, newest first.
     pub(crate) async fn operations(
         &self,
@@ -424,12 +441,12 @@ impl RestoreRequests {
     /// Reads the catalog of all backups from the store.
     async fn backups(&self, here: &LocalView) -> Result<BackupCatalog, RequestError> {
         let unnamed = || RequestError::StateUnreadable(STORE_ID_UNKNOWN.to_owned());
-        let ours = here.store_id.as_ref().ok_or_else(unnamed)?;
+        let store_id = here.store_id.as_ref().ok_or_else(unnamed)?;
         let running = here
             .oldest_qdrant_version
             .known()
             .map_or(UNKNOWN_VERSION, String::as_str);
-        let catalog = BackupCatalog::read(&self.backup_store, ours, running).await;
+        let catalog = BackupCatalog::read(&self.backup_store, store_id, running).await;
         catalog.map_err(|error| RequestError::StateUnreadable(format!("{error:#}")))
     }
 

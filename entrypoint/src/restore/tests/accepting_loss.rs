@@ -175,6 +175,7 @@ impl Recovery {
             ..RestoreRequest::default()
         };
         let here = LocalView {
+            log_due: [].into(),
             unreachable_peers: Default::default(),
             restores_shards: true,
             client_gone: Default::default(),

@@ -89,6 +89,7 @@ impl Staging {
 
     async fn submit(&self, request: RestoreRequest) -> Result<RestoreJob, RequestError> {
         let here = LocalView {
+            log_due: [].into(),
             unreachable_peers: Default::default(),
             restores_shards: true,
             client_gone: self.client_gone.clone(),

@@ -44,6 +44,9 @@ pub struct Backup {
     pub pinned: bool,
     #[serde(rename = "going")]
     pub is_being_deleted: bool,
+    /// Set for an undo backup, an upload, and a fold of the write log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 /// Summarizes `backups`, keeping their order.
@@ -70,6 +73,7 @@ pub(crate) fn summary(backups: &[CatalogedBackup]) -> Vec<Backup> {
             }),
             pinned: backup.pinned,
             is_being_deleted: backup.tombstoned,
+            label: contents.and_then(|it| it.label()).map(str::to_owned),
         }
     };
     backups.iter().map(backup).collect()

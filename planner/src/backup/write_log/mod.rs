@@ -7,6 +7,7 @@
 //! | [`chain`] | chooses one shard's base and the entries to replay on it |
 //! | `moment` | ends the shards and the description of one collection at the same time |
 //! | [`fold`] | chooses the collections of a folded backup |
+//! | [`search`] | chooses the blocks that hold each write to a collection once |
 //! | [`upkeep`] | decides which backups are bases, when the log needs a new one, and what may be deleted |
 //!
 //! # Design
@@ -59,4 +60,5 @@ pub mod history;
 mod last_state;
 pub mod listing;
 mod moment;
+pub mod search;
 pub mod upkeep;

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::ledger::{WINDOW, dump, expect_same};
 use super::{NAME, begin, expect, host, pass, sessions};
@@ -22,6 +22,25 @@ async fn restore(world: &World, until: &str, more: &[&str]) -> anyhow::Result<St
     let arguments = [&["restore", "--collection", NAME, "--until", until], more].concat();
     let leader = world.leader().map_err(|why| anyhow::anyhow!("{why}"))?;
     command(&leader, &arguments).await
+}
+
+/// The points that `backup show` lists as deleted since `time`, and the time just before the first of them.
+async fn deletions_since(world: &World, time: Timestamp) -> anyhow::Result<(usize, String)> {
+    let leader = world.leader().map_err(|why| anyhow::anyhow!("{why}"))?;
+    let shown = command(&leader, &["backup", "show", "--collection", NAME, "--json"]).await?;
+    let shown: Value = serde_json::from_str(&shown)?;
+    let time = time.to_string();
+    let read = || {
+        let mut listed = shown.pointer("/log/deletions")?.as_array()?.clone();
+        listed.retain(|it| it.get("at").and_then(Value::as_str) >= Some(time.as_str()));
+        let points: u64 = listed
+            .iter()
+            .filter_map(|it| it.get("points")?.as_u64())
+            .sum();
+        let first = listed.last()?.get("restore_to")?.as_str()?;
+        Some((usize::try_from(points).ok()?, first.to_owned()))
+    };
+    read().with_context(|| format!("no deletion since {time}: {shown}"))
 }
 
 /// A client deletes all points in the second after the last good write, and later the collection.
@@ -56,7 +75,7 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
     let until = time.to_string();
     let shown = restore(world, &until, &["--as", "before", "--dry-run"]).await?;
     let reaches = format!(
-        "Shard 1 of before reaches {}",
+        "Every restored shard of before reaches {}",
         time - SignedDuration::from_secs(1)
     );
     expect(
@@ -67,7 +86,15 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
     for name in ["before", "deleted"] {
         world.repairing.unpromised(name);
     }
-    restore(world, &until, &["--as", "before", "--wait"]).await?;
+    let (points, just_before) = deletions_since(world, time).await?;
+    expect(
+        "the delete is listed with its count",
+        points == good.len(),
+        points,
+    )?;
+    let result = restore(world, &just_before, &["--as", "before", "--wait"]).await?;
+    let names_time = result.contains(&format!("the requested time was {just_before}"));
+    expect("the result names the time", names_time, result)?;
     let restored = dump(world, "before").await?;
     expect_same("the delete is undone", &good, &restored)?;
 

@@ -52,6 +52,12 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
         (200, &json!([{"name": "notes", "points": 120}])),
         "{dry_run}"
     );
+    let cost = |points: &str| {
+        format!(
+            "The live collection notes is DELETED{points}. Its writes after 2026-12-27T05:19:49Z are lost."
+        )
+    };
+    assert_eq!(dry_run["costs"][0], cost(", with about 120 points"));
     assert!(serde_json::from_value::<RestoreResponse>(dry_run).is_ok());
     assert_eq!(
         task.send(START, replace("dryrun", json!(true))).await.0,
@@ -71,8 +77,9 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
     assert_eq!(code, 202, "{started}");
     assert_eq!(
         started,
-        json!({"job": task.get("/v1/restores").await["job"]})
+        json!({"job": task.get("/v1/restores").await["job"], "does": started["does"], "costs": started["costs"]})
     );
+    assert_eq!(started["costs"][0], cost(""));
     assert_eq!(
         task.send("DELETE /v1/restores", json!({"owner": "bob"}))
             .await
