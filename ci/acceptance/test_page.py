@@ -61,7 +61,12 @@ def _sign_in(page: Page, cluster: Cluster, key: str) -> None:
     _button(page, "Show cluster status").click()
 
 
+def _expand(page: Page, name: str) -> None:
+    page.locator("summary", has_text=re.compile(f"^{name}")).click()
+
+
 def _open_backup(page: Page, backup: str) -> None:
+    _expand(page, "Backups")
     page.get_by_role("button", name=re.compile(rf"^{backup[:4]}-{backup[4:6]}-{backup[6:8]}: \d+ backup")).click()
     page.get_by_role("button", name=re.compile(f"^Backup {backup}")).click()
     expect(page.locator("#backup").get_by_role("row", name=re.compile(r"^notes\b.* 100 "))).to_be_visible()
@@ -98,7 +103,8 @@ def test_a_deleted_collection_is_restored(cluster: Cluster, backup: str, page: P
     _button(dialog, "Restore").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert cluster.read("notes") == points(100)
-    expect(page.get_by_role("region", name="Changes")).to_contain_text(OPERATOR)
+    _expand(page, "Changes")
+    expect(page.locator("#changes")).to_contain_text(OPERATOR)
     _screenshots(page, "restored")
 
 
@@ -137,8 +143,7 @@ def test_a_wrong_delete_is_undone_to_the_second(cluster: Cluster, page: Page) ->
     _button(page, "Restore to a time").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Collection, also a deleted one").fill("notes")
-    # The browser omits zero seconds, and Playwright insists on reading back what it typed.
-    dialog.get_by_label("Time (UTC)").fill(second.removesuffix(":00"))
+    dialog.get_by_role("textbox", name="Time", exact=True).fill(f"{moment:%a %b %d %H:%M:%S} UTC {moment:%Y}")
     dialog.get_by_label("Your name").fill(OPERATOR)
     dialog.get_by_role("radio", name="Under its own name").check()
     expect(dialog.locator("#plan")).to_contain_text(re.compile(f"as of ({reached}|{second})".replace("T", " ")))
@@ -146,7 +151,31 @@ def test_a_wrong_delete_is_undone_to_the_second(cluster: Cluster, page: Page) ->
     _screenshots(page, "restore-to-a-time")
     _button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
+    expect(_operations(page)).to_contain_text(f"{moment:%Y-%m-%d %H:%M:%S} UTC")
     assert cluster.read("notes") == points(150)
+
+
+@pytest.mark.usefixtures("backup")
+def test_a_deletion_at_an_unknown_time_is_found_and_undone(cluster: Cluster, page: Page) -> None:
+    written = f"{datetime.now(UTC) + timedelta(seconds=2):%Y-%m-%dT%H:%M:%SZ}"
+    until(
+        "the log has begun",
+        lambda: (cluster.call("GET", "/v1/overview")["backups"]["recoverable_until"] or "") > written,
+    )
+    cluster.call("POST", "/collections/notes/points/delete?wait=true", {"points": list(range(40))})
+    until("the log has the deletion", lambda: cluster.call("GET", "/v1/overview/deletions?name=notes")["deletions"])
+
+    _sign_in(page, cluster, KEY)
+    _button(page, "Backups of notes").click()
+    deletions = page.get_by_role("list", name="Deletions in notes")
+    expect(deletions).to_contain_text("Deleted")
+    _screenshots(page, "deletions")
+    deletions.get_by_role("button", name="Restore to just before").last.click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Your name").fill(OPERATOR)
+    _button(dialog, "Restore").click()
+    expect(_operations(page)).to_contain_text("Restore finished")
+    assert (cluster.read("notes-restored"), cluster.read("notes")) == (points(100), points(100)[40:])
 
 
 def test_a_collection_keeps_its_name(cluster: Cluster, backup: str, page: Page) -> None:
@@ -253,15 +282,17 @@ def test_the_loss_is_accepted_when_no_backup_is_intact(cluster: Cluster, page: P
 
 
 def test_the_read_only_key_sees_no_actions(cluster: Cluster, backup: str, page: Page) -> None:
-    names = ("Restore notes", "Back up now", "Verify", "Pin", "Pause", "Run canary")
+    names = ("Restore notes", "Back up now", "Verify", "Pin", "Pause repairs", "Run canary")
     actions = page.get_by_role("button", name=re.compile(f"^({'|'.join(names)})$"))
     _sign_in(page, cluster, KEY)
     _open_backup(page, backup)
+    _expand(page, "Canary")
     expect(actions).to_have_count(len(names))
 
     _button(page, "Forget key").click()
     _sign_in(page, cluster, READ_ONLY_KEY)
     _open_backup(page, backup)
+    _expand(page, "Canary")
     assert (actions.count(), page.locator(".act").count()) == (0, 0)
     _screenshots(page, "read-only")
 
@@ -301,7 +332,7 @@ def test_an_unwell_cluster_says_why_and_a_node_is_replaced(cluster: Cluster, bac
     for task in cluster.tasks[1:]:
         assert "is not being repaired" in docker("exec", task, "entrypoint", "status").splitlines()[0]
     docker("unpause", victim)
-    _button(page, "Resume").click()
+    _button(page, "Resume repairs").click()
     dialog.get_by_label("Your name").fill(OPERATOR)
     _button(dialog, "Resume").click()
     until("the verdict is ok", lambda: cluster.command("status", "--check").returncode == 0)

@@ -22,6 +22,7 @@ use entrypoint::api::page::Page;
 use serde_json::{Value, json};
 
 const RUNBOOK: &str = include_str!("../../docs/runbook.md");
+const DRIVER: &str = include_str!("../src/api/page/tests/driver.js");
 const EVIL: &str = "<img src=x onerror=\"document.title='broken in'\">";
 
 fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
@@ -86,8 +87,13 @@ async fn serve_page(html: String, policy: String, overviews: Vec<Value>) -> Sock
     };
     let html = ([(header::CONTENT_SECURITY_POLICY, policy)], Html(html));
     let html = move || std::future::ready(html.clone());
+    let driver = ([(header::CONTENT_TYPE, "text/javascript")], DRIVER);
     let router = Router::new()
         .route("/", get(html))
+        .route(
+            "/driver.js",
+            get(move || std::future::ready(driver.clone())),
+        )
         .route("/v1/overview", get(answer));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
@@ -200,10 +206,8 @@ async fn among_a_thousand_shards_the_under_replicated_one_comes_first_on_a_phone
 }
 
 /// The scenarios and their assertions are in the script. It runs in virtual time, so its waits cost nothing.
-#[tokio::test]
-async fn an_operator_restores_and_decides_by_clicks() {
+async fn run_scenarios(name: &str, scenarios: &str) {
     const PAGE_SCRIPT: &str = "<script type=\"module\">";
-    let scenarios = include_str!("../src/api/page/tests/actions.js");
     let both = format!("<script type=\"module\" nonce=\"test\">{scenarios}</script>{PAGE_SCRIPT}");
     let (html, policy) = page();
     let html = html.replacen(PAGE_SCRIPT, &both, 1);
@@ -216,9 +220,29 @@ async fn an_operator_restores_and_decides_by_clicks() {
         "pinned": false, "going": false
     }] });
     let at = serve_page(html, policy, vec![overview]).await;
-    let Some(page) = drawn(at, "actions", &["--virtual-time-budget=200000"]).await else {
+    let screen = ["--window-size=1280,900", "--virtual-time-budget=200000"];
+    let Some(page) = drawn(at, name, &screen).await else {
         return;
     };
     let root = page.split("<head>").next().unwrap();
     assert!(root.contains("data-result=\"passed\""), "{root}");
+}
+
+#[tokio::test]
+async fn an_operator_restores_and_decides_by_clicks() {
+    run_scenarios("actions", include_str!("../src/api/page/tests/actions.js")).await;
+}
+
+#[tokio::test]
+async fn accidents_are_shown_as_they_are_and_can_be_undone() {
+    run_scenarios(
+        "accidents",
+        include_str!("../src/api/page/tests/accidents.js"),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn six_nodes_and_five_collections_fit_two_screens() {
+    run_scenarios("layout", include_str!("../src/api/page/tests/layout.js")).await;
 }

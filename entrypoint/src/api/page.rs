@@ -14,6 +14,7 @@ macro_rules! style {
     () => {
         concat!(
             include_str!("page/status.css"),
+            include_str!("page/details.css"),
             include_str!("page/actions.css"),
         )
     };
@@ -31,11 +32,13 @@ macro_rules! script {
             include_str!("page/operations.js"),
             include_str!("page/runbook.js"),
             include_str!("page/summary.js"),
+            include_str!("page/alarms.js"),
             include_str!("page/nodes.js"),
             include_str!("page/shards.js"),
             include_str!("page/charts.js"),
             include_str!("page/collections.js"),
             include_str!("page/collection.js"),
+            include_str!("page/deletions.js"),
             include_str!("page/load.js"),
             include_str!("page/repair.js"),
             include_str!("page/canary.js"),
@@ -44,6 +47,7 @@ macro_rules! script {
             include_str!("page/backup_actions.js"),
             include_str!("page/download.js"),
             include_str!("page/restore.js"),
+            include_str!("page/restore_actions.js"),
             include_str!("page/recovery.js"),
             include_str!("page/rescue.js"),
             include_str!("page/history.js"),

@@ -35,7 +35,7 @@ async function refusal(response, changes) {
   // A load balancer answers with an HTML page.
   const text = headers.get('content-type')?.includes('html') ? '' : (await response.text()).trim();
   if ((status === 404 && !text) || status === 405 || status === 422) {
-    const message = `The task does not support this request (${text || `HTTP ${status}`}). It may run an earlier version: try again after the rolling update.`;
+    const message = `The node does not support this request (${text || `HTTP ${status}`}). It may run an earlier version: try again after the rolling update.`;
     return new ApiError(message, status, true);
   }
   const message = text || `HTTP ${status}`;
@@ -66,7 +66,8 @@ async function send(method, route, body, signal) {
 
 /**
  * Repeats a request that a task refused without acting. A request without a response is never repeated.
- * @param {() => Promise<Response>} request
+ * @template Answer
+ * @param {() => Promise<Answer>} request
  */
 async function withRetries(request) {
   for (let attempt = 1; ; attempt++) {

@@ -67,15 +67,8 @@ function collectionTable(backup) {
 /** @param {NonNullable<typeof selectedBackup>} selection */
 function backupView({ id, details, error }) {
   const title = el('h3', null, `Backup ${id}`);
-  if (error) {
-    const problem = el(
-      'p',
-      { class: 'problem', role: 'alert' },
-      `Cannot read the backup: ${error} `,
-      button('Try again', () => selectBackup(id)),
-    );
-    return [title, problem];
-  }
+  const retry = button('Try again', () => selectBackup(id));
+  if (error) return [title, problemLine(`Cannot read the backup: ${error} `, retry)];
   if (!details) return [title, soft('Reading the backup…')];
   const { pin } = details;
   const actions = [

@@ -75,7 +75,7 @@ function verifyAction({ set, bytes: size }) {
     });
   };
   const does = [
-    `A task reads the backup’s files (${bytes(size)}) from the store and checks them.`,
+    `A node reads the backup’s files (${bytes(size)}) from the store and checks them.`,
     'Keep this page open until it finishes.',
   ];
   return { title: `Verify backup ${set}`, plan: () => ({ does, loses: [], verb: 'Verify', run }) };

@@ -107,11 +107,12 @@ function periodBackups(backups, period) {
   /** @param {Backup} backup */
   const choice = (backup) => {
     const [tone, text] = backupState(backup);
-    const name = `Backup ${backup.id}, ${text}${backup.pinned ? ', pinned' : ''}`;
+    const label = backup.label ? `, ${backup.label}` : '';
+    const name = `Backup ${backup.id}, ${text}${label}${backup.pinned ? ', pinned' : ''}`;
     const time = isoTime(backup.at)
       .slice(period.length > 7 ? 11 : 5, 19)
       .replace('T', ' ');
-    return button(`${time}${backup.pinned ? ' ★' : ''}`, () => selectBackup(backup.id), {
+    return button(`${time}${label}${backup.pinned ? ' ★' : ''}`, () => selectBackup(backup.id), {
       class: `pick ${tone}`,
       title: name,
       'aria-label': name,
@@ -131,20 +132,19 @@ function periodBackups(backups, period) {
  * @param {Overview['backups']} status
  * @param {number} now
  */
-function calendar({ kept, making, says, verification, recoverable_until: until }, now) {
+function calendar({ kept, making, says, verification }, now) {
   if (!kept) {
     return soft(
       says ||
         (state.overview?.verdict?.state === 'needs_decision'
-          ? 'No controller runs yet. “Choose a backup”, above, lists the backups in the store.'
-          : 'No backup data: backups are disabled (ENTRYPOINT_BACKUP_INTERVAL), or the controller has not listed them yet.'),
+          ? 'There is no leader yet. “Choose a backup”, above, lists the backups in the store.'
+          : 'No backup data: backups are disabled (ENTRYPOINT_BACKUP_INTERVAL), or the leader has not listed them yet.'),
     );
   }
   const backups = (kept.all ?? []).filter((backup) => !backup.going).sort((a, b) => a.at - b.at);
   const period = selectedPeriod ?? isoTime(backups.at(-1)?.at ?? now).slice(0, 10);
   return [
     !backups.length && para('There are no backups yet.'),
-    until && para('Recoverable until ', el('b', null, utcText(until)), ', checked every minute.'),
     making && para(tag('busy', 'now'), ` Backup ${making} is in progress`),
     says && soft(says),
     verification && soft(`Verification: ${verification}`),
@@ -163,15 +163,14 @@ function calendar({ kept, making, says, verification, recoverable_until: until }
 /** @param {Overview} overview */
 function drawCalendar({ backups, now }) {
   const minute = Math.floor(unixSeconds(now) / 60) * 60;
-  const shown = [backups.kept, backups.making, backups.says, backups.verification, backups.recoverable_until];
+  const shown = [backups.kept, backups.making, backups.says, backups.verification];
   draw('backups', [shown, minute, state.overview?.verdict?.state, selectedPeriod, selectedBackup?.id], () =>
     calendar(backups, minute),
   );
-  draw('backup-actions', state.access, () =>
-    div(
-      'buttons end',
-      actionButton('Restore to a time', restoreToTimeAction),
-      actionButton('Back up now', backUpAction),
-    ),
-  );
+  const newest = backups.kept?.all?.find((backup) => backup.id === backups.kept?.newest);
+  const summary = [
+    newest && `the latest is ${duration(unixSeconds(now) - newest.at)} old, ${backupState(newest)[1]}`,
+    backups.making && 'one is in progress',
+  ];
+  draw('backups-summary', summary, () => summary.filter(Boolean).join('; '));
 }

@@ -21,11 +21,15 @@ function canaryRunView(run) {
 
 /** @param {Overview} overview */
 function drawCanary({ canary: { last, rests } }) {
-  draw('canary', [last, rests], () => [
-    last ? canaryRunView(last) : soft('The canary has not run since this task became the leader.'),
+  draw('canary-summary', [last, rests], () => {
+    if (!last) return rests ? 'skipped' : 'not run yet';
+    return [canaryProblems(last).length ? tag('bad', 'failed') : 'passed', ` at ${clock(last.at)} UTC`];
+  });
+  draw('canary', [last, rests, state.access], () => [
+    last ? canaryRunView(last) : soft('The canary has not run under this leader.'),
     rests && soft(`Skipped: ${rests}.`),
+    div('spaced', actionButton('Run canary', canaryAction)),
   ]);
-  draw('canary-actions', state.access, () => actionButton('Run canary', canaryAction));
 }
 
 /** @returns {Action} */

@@ -67,6 +67,13 @@ function chartOptions({ from, to, format, marks = [] }) {
  * @param {Graph} graph
  */
 function graphCard(graph) {
+  const heading = div('row', el('h3', null, graph.title), graph.note && el('small', { class: 'end' }, graph.note));
+  const { Chart } = window;
+  const isEmpty = graph.lines.every(({ points }) => points.every(({ y }) => y === null));
+  if (isEmpty || !Chart) {
+    const why = isEmpty ? graph.whyEmpty : 'The graph needs the package libjs-chart.js in the image.';
+    return div('graph', heading, div('canvas blank soft', why));
+  }
   const canvas = el('canvas', { role: 'img', 'aria-label': graph.title });
   const datasets = graph.lines.map(({ name, points }, index) => {
     const colour = lineColour(index);
@@ -74,15 +81,10 @@ function graphCard(graph) {
     return { label: name, data: points, borderColor: colour, backgroundColor: colour, borderWidth: 1.5, pointRadius };
   });
   queueMicrotask(() => {
-    if (!window.Chart) return;
     // Chart.js holds on to a canvas that has left the page.
-    for (const chart of Object.values(window.Chart.instances)) if (!chart.canvas.isConnected) chart.destroy();
+    for (const chart of Object.values(Chart.instances)) if (!chart.canvas.isConnected) chart.destroy();
     const plugins = [markPlugin(graph.marks ?? [])];
-    new window.Chart(canvas, { type: 'line', data: { datasets }, options: chartOptions(graph), plugins });
+    new Chart(canvas, { type: 'line', data: { datasets }, options: chartOptions(graph), plugins });
   });
-  return div(
-    'graph',
-    div('row', el('h3', null, graph.title), graph.note && el('small', { class: 'end' }, graph.note)),
-    window.Chart ? div('canvas', canvas) : soft('The graph needs the package libjs-chart.js in the image.'),
-  );
+  return div('graph', heading, div('canvas', canvas));
 }

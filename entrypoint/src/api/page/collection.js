@@ -1,19 +1,20 @@
 // @ts-check
-// One collection across all backups: when its points dropped, and which backup still has them.
+// One collection over time: when it lost points, and how to get them back.
 
 const BACKUPS_AT_FIRST = 8;
 
-/** @type {{name: string, list?: CollectionList, error?: string, showsAll?: boolean} | null} */
+/** @type {{name: string, list?: CollectionList, deletions: DeletionSearch, error?: string, showsAll?: boolean} | null} */
 let selectedCollection = null;
 
 /** @param {string | null} name */
 async function selectCollection(name) {
-  selectedCollection = name === null ? null : { name };
+  selectedCollection = name === null ? null : { name, deletions: { pages: [] } };
   render();
   if (!selectedCollection) return;
   $('collection').focus();
+  searchDeletions(selectedCollection.name, selectedCollection.deletions);
   await readCollection(selectedCollection);
-  $('collection').scrollIntoView({ block: 'nearest' });
+  $('collection').scrollIntoView({ block: 'start' });
 }
 
 /** @param {NonNullable<typeof selectedCollection>} selection */
@@ -32,9 +33,9 @@ async function readCollection(selection) {
  * @param {CollectionBackup} backup
  * @param {string} label
  */
-function restoreButton({ name, exists }, { backup, name: nameThen, points, bytes: size }, label) {
+function restoreButton({ name, exists }, { backup, name: nameThen }, label) {
   // The name that it had then is an alias by now, if a restore has replaced it since.
-  const source = { name: exists === false ? name : nameThen, points, bytes: size, exists };
+  const source = { name: exists === false ? name : nameThen, exists };
   return actionButton(label, () => restoreAction(backup, source), `${label} ${backup}`);
 }
 
@@ -43,12 +44,13 @@ function restoreButton({ name, exists }, { backup, name: nameThen, points, bytes
  * @param {number} now
  */
 function collectionGraphs({ backups, points }, now) {
-  const oldestFirst = backups.filter((one) => one.restorable).reverse();
+  const oldestFirst = backups.filter((one) => one.restorable && !one.label).reverse();
+  if (oldestFirst.length < 2) return soft('Graphs appear with its second complete backup.');
   /** @type {(value: (backup: CollectionBackup) => number | null) => {x: number, y: number | null}[]} */
   const series = (value) =>
     oldestFirst.map((one) => ({ x: backupSeconds(one.backup), y: value(one) })).filter(({ y }) => y !== null);
   const counts = [...series((one) => one.points), { x: now, y: points }];
-  const span = { from: counts[0].x, to: now };
+  const span = { from: counts[0].x, to: now, whyEmpty: 'Its backups do not record this.' };
   /** @param {number} count */
   const format = (count) => count.toLocaleString('en');
   return div(
@@ -64,12 +66,8 @@ function collectionGraphs({ backups, points }, now) {
  * @param {number} now
  */
 function collectionHistory(collection, selection, now) {
-  const { backups, exists, points } = collection;
-  const facts =
-    exists === false
-      ? div('row', soft('It is not in the cluster.'), lastStateButton(collection.name, 'Restore its last state'))
-      : soft(`It has ${pointsText(points)} now.`);
-  if (!backups.length) return [facts, soft('No backup has it yet.')];
+  const { backups } = collection;
+  if (!backups.length) return soft('No backup has it yet.');
   const good = backups.find((one) => one.drops_to !== null);
   /** @param {CollectionBackup} one */
   const row = (one) =>
@@ -82,6 +80,7 @@ function collectionHistory(collection, selection, now) {
         div(
           'row',
           backupTime(one.backup),
+          one.label && tag('none', one.label),
           !one.restorable && tag('bad', 'incomplete or corrupt'),
           one.drops_to !== null && tag('warn', `then ${plural(one.drops_to, 'point')}`),
         ),
@@ -96,7 +95,6 @@ function collectionHistory(collection, selection, now) {
     render();
   };
   return [
-    facts,
     good &&
       div(
         'effect warn row spaced',
@@ -118,12 +116,22 @@ function drawCollection({ now }) {
   draw('collection', [selection, state.access, darkScheme.matches], () => {
     if (!selection) return null;
     const { name, list, error } = selection;
-    const close = button('Close', () => selectCollection(null), { class: 'end', 'aria-label': `Close ${name}` });
     const [collection] = list?.collections ?? [];
+    const deleted = collection?.exists === false;
+    const buttons = [
+      deleted && lastStateButton(name, 'Restore its last state'),
+      actionButton('Restore to a time', () => restoreToTimeAction(name), `Restore ${name} to a time`),
+      button('Close', () => selectCollection(null), { 'aria-label': `Close ${name}` }),
+    ];
+    const facts =
+      collection && soft(deleted ? 'It is not in the cluster.' : `It has ${pointsText(collection.points)} now.`);
     return div(
       'part',
-      div('row', el('h3', null, `${name} in all backups`), close),
-      [error, ...(list?.problems ?? [])].map((text) => text && el('p', { class: 'problem', role: 'alert' }, text)),
+      div('row', el('h3', { class: 'large' }, name), facts, div('buttons end', buttons)),
+      el('h4', null, 'Deletions'),
+      deletionsView(name, selection.deletions),
+      el('h4', null, 'Backups'),
+      [error, ...(list?.problems ?? [])].map((text) => text && problemLine(text)),
       !list && !error && soft('Reading the backups…'),
       list && !collection && soft('Neither the cluster nor a backup has it.'),
       collection && collectionHistory(collection, selection, unixSeconds(now)),

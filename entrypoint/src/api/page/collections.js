@@ -11,7 +11,7 @@ let collectionsShown = COLLECTIONS_AT_FIRST;
 const collectionSource = slowSource('overview/collections', COLLECTIONS_REFRESH_MS);
 
 /**
- * Joins the controller's view of a collection with what the list says about it.
+ * Joins the leader's view of a collection with what the list says about it.
  * @param {string} name
  * @param {Collection | undefined} live
  * @param {ListedCollection | undefined} listed
@@ -37,7 +37,7 @@ function collectionRow({ name, live, listed, health, degraded, deleted, last, dr
   const notes = [
     deleted && tag('none', 'deleted'),
     dropped && tag('warn', 'points dropped'),
-    degraded > 0 && tag('warn', 'under-replicated'),
+    live && hasLostShard(live) ? tag('bad', 'shard lost') : degraded > 0 && tag('warn', 'under-replicated'),
     live?.restoring && tag('busy', 'being restored'),
     live?.resharding && tag('busy', 'being resharded'),
     Boolean(listed?.aliases.length) && el('small', null, `alias ${listed?.aliases.join(', ')}`),
@@ -67,6 +67,7 @@ function collectionsView(overview, search) {
   const live = new Map((collectionsOf(overview) ?? []).map((one) => [one.name, one]));
   const listed = new Map((value?.collections ?? []).map((one) => [one.name, one]));
   const names = [...new Set([...live.keys(), ...listed.keys()])];
+  $('search').hidden = !search && names.length <= COLLECTIONS_AT_FIRST;
   /** @param {string} name */
   const matches = (name) =>
     [name, ...(listed.get(name)?.aliases ?? [])].some((one) => one.toLowerCase().includes(search));
@@ -81,6 +82,7 @@ function collectionsView(overview, search) {
     !Array.isArray(unread) && `The replicas are unknown: ${unread.unknown}`,
     ...[problem, ...(value?.problems ?? [])].map((text) => text && `The list is incomplete: ${text}`),
   ].map((text) => text && soft(text));
+  if (!names.length && !Array.isArray(unread)) return problems;
   if (!entries.length) return [problems, soft(names.length ? 'No collection matches.' : 'There are no collections.')];
   const caption = el('p', { class: 'soft', role: 'status' });
   const rows = entries.slice(0, collectionsShown).map((entry) => collectionRow(entry, caption));
@@ -94,12 +96,13 @@ function collectionsView(overview, search) {
     caption,
     rows.length < entries.length &&
       div('row spaced', button('Show more collections', showMore), soft(`${rows.length} of ${entries.length} shown`)),
-    legend([
-      ['ok', 'active'],
-      ['busy', 'recovering'],
-      ['hole', 'missing or unreachable'],
-      ['bad', 'shard unavailable'],
-    ]),
+    entries.some(({ health }) => health.some(({ replicas }) => replicas.some(({ tone }) => tone !== 'ok'))) &&
+      legend([
+        ['ok', 'active'],
+        ['busy', 'recovering'],
+        ['hole', 'missing or unreachable'],
+        ['bad', 'shard unavailable'],
+      ]),
   ];
 }
 
@@ -112,7 +115,7 @@ function drawCollections(overview) {
   const data = [cluster?.collections, cluster?.wanted_tasks, nodes, version, search, collectionsShown];
   draw('collections', data, () => collectionsView(overview, search));
   draw('counted', readAt, () => [
-    readAt > 0 && `Points and backups as of ${isoTime(readAt / 1000).slice(11, 19)} UTC `,
+    readAt > 0 && `Counted at ${isoTime(readAt / 1000).slice(11, 19)} UTC `,
     button('Refresh', () => collectionSource.refresh(true), { 'aria-label': 'Refresh the collections' }),
   ]);
 }

@@ -56,6 +56,8 @@ const soft = (...children) => el('p', { class: 'soft' }, children);
 const code = (text) => el('code', null, text);
 /** @type {(tone: Tone, text: string) => HTMLElement} */
 const tag = (tone, text) => el('span', { class: `tag ${tone}` }, text);
+/** @type {(...children: Child[]) => HTMLElement} */
+const problemLine = (...children) => el('p', { class: 'problem', role: 'alert' }, children);
 /** @type {(items: Child[]) => HTMLElement} */
 const list = (items) =>
   el(

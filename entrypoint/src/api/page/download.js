@@ -73,7 +73,7 @@ function supportBundleAction() {
     showResult('ok', 'Support bundle saved', file);
   };
   const does = [
-    `Your browser saves ${file}, with every task’s status, plan, events, load, recent log and configuration.`,
+    `Your browser saves ${file}, with every node’s status, plan, events, load, recent log and configuration.`,
     'It has no key, password or payload. It does name collections, addresses and operators.',
   ];
   return { title: 'Download a support bundle', plan: () => ({ does, loses: [], verb: 'Download', run }) };

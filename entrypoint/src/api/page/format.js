@@ -15,6 +15,8 @@ const clock = (time) => isoTime(unixSeconds(time)).slice(11, 19);
 const dateAndClock = (time) => isoTime(unixSeconds(time)).slice(0, 19).replace('T', ' ');
 /** @type {(a: string, b: string) => number} */
 const byText = (a, b) => Number(a > b) - Number(a < b);
+/** @type {(text: string) => string} */
+const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`;
 /** @type {(error: unknown) => string} */
 const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
@@ -27,9 +29,12 @@ const backupTime = (id) => `${id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d
 /** @type {(id: string) => number} */
 const backupSeconds = (id) => unixSeconds(backupTime(id).replace(' ', 'T').replace(' UTC', 'Z'));
 
-/** @param {{task: string | null, peer: string | null}} node */
-function nodeName({ task, peer }) {
-  if (!task) return `node ${peer}`;
+/**
+ * A node that has never responded is known only by its address.
+ * @param {{task: string | null, uri?: string | null}} node
+ */
+function nodeName({ task, uri }) {
+  if (!task) return uri?.replace(/^\w+:\/\/|:\d+\/?$/g, '') ?? 'unknown node';
   return task.length > 14 ? task.slice(0, 8) : task;
 }
 

@@ -1,5 +1,5 @@
 // @ts-check
-// The lists of operators' changes and of the leader's events, newest first.
+// The lists of operators' changes, of restores and of the leader's events, newest first.
 
 const HISTORY_AT_FIRST = 12;
 /** @type {Set<string>} */
@@ -30,6 +30,8 @@ function drawEvents({ events }) {
       el('b', null, event),
       el('span', null, text),
     );
+  const notable = events.filter(({ level }) => level === 'WARN' || level === 'ERROR').length;
+  draw('events-summary', notable, () => `the recent log${notable ? `, with ${plural(notable, 'warning')}` : ''}`);
   draw('events', [events, expandedLists.has('events')], () => historyList('events', events.map(item).reverse()));
 }
 
@@ -44,16 +46,24 @@ function drawChanges() {
       el('span', null, el('b', null, el('bdi', null, owner || 'unnamed')), ' ', el('bdi', null, what)),
       el('span', { class: 'soft' }, `${credential}, from ${from}`),
     );
-  draw('changes', [changes, changesError, expandedLists.has('changes')], () => {
-    if (!changes && !changesError) return null;
+  // An upload outlasts the request that began it, so its outcome must be found here.
+  const restores = (state.restores?.operations ?? []).filter(({ kind, ended_at }) => kind.restore && ended_at);
+  /** @param {OperationRecord} record */
+  const restoreItem = ({ kind, phase, outcome, requested_by, ended_at }) =>
+    el(
+      'li',
+      { class: 'change' },
+      el('span', { class: 'soft' }, ended_at && dateAndClock(ended_at)),
+      el('span', null, el('b', null, kind.restore?.join(', ')), ` ${phase}: ${outcome}`),
+      el('bdi', { class: 'soft' }, requested_by),
+    );
+  draw('changes', [changes, changesError, restores, [...expandedLists]], () => {
     const newestFirst = changes && [...changes].sort((a, b) => unixSeconds(b.at) - unixSeconds(a.at));
     return [
-      el('h2', null, 'Changes'),
-      div(
-        'card',
-        changesError && soft(`Cannot read the latest changes: ${changesError}`),
-        newestFirst && historyList('changes', newestFirst.map(item)),
-      ),
+      changesError && soft(`Cannot read the latest changes: ${changesError}`),
+      newestFirst && historyList('changes', newestFirst.map(item)),
+      restores.length > 0 &&
+        div('part', el('h3', null, 'Restores'), historyList('restores', restores.map(restoreItem))),
     ];
   });
 }

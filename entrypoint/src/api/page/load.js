@@ -26,7 +26,11 @@ const loadSource = slowSource('overview/load', LOAD_REFRESH_MS);
  */
 function loadView(tasks, now) {
   const from = now - loadHours * 3600;
-  const names = tasks.map(({ task }) => nodeName({ task, peer: null }));
+  const names = tasks.map(({ task }) => nodeName({ task }));
+  const unread = tasks.map(({ unknown }, index) => unknown && soft(`No history of node ${names[index]}: ${unknown}`));
+  const recent = tasks.flatMap(({ samples }) => samples).filter(({ at }) => at >= from);
+  if (!recent.length) return [soft('There are no samples yet. A node takes one every 30 seconds.'), unread];
+  const countsRequests = recent.some(({ requests }) => requests !== null);
   const marks = tasks
     .flatMap(({ events }) => events)
     .map(({ at, level, text }) => ({
@@ -45,14 +49,18 @@ function loadView(tasks, now) {
     const latest = lines.flatMap(({ points }) => points.at(-1)?.y ?? []);
     const isRate = unit === '/s';
     const value = isRate ? latest.reduce((sum, one) => sum + one, 0) : Math.max(...latest);
-    const note = latest.length ? `now ${format(value)} ${isRate ? 'in all' : 'at most'}` : 'unknown';
-    return graphCard({ title, note, from, to: now, format, lines, marks });
+    const note = latest.length ? `now ${format(value)} ${isRate ? 'in all' : 'at most'}` : '';
+    const whyEmpty =
+      measure === 'latency_ms' && countsRequests
+        ? 'There were no requests in this period.'
+        : 'No node reports this metric.';
+    return graphCard({ title, note, whyEmpty, from, to: now, format, lines, marks });
   });
   const key = names.map((name, index) => el('span', null, el('i', { css: { '--tone': lineColour(index) } }), name));
   return [
     div('graphs', graphs),
     div('key', key, el('span', null, 'Vertical lines are events; point at one to read it. Times are UTC.')),
-    tasks.map(({ unknown }, index) => unknown && soft(`No history of task ${names[index]}: ${unknown}`)),
+    unread,
   ];
 }
 

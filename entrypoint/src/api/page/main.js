@@ -10,7 +10,14 @@ const STALE_SECONDS = 15;
 const MOST_REFUSALS = 3;
 
 /** @returns {State} */
-const emptyState = () => ({ overview: null, access: 'none', restores: null, changes: null, changesError: '' });
+const emptyState = () => ({
+  overview: null,
+  outage: null,
+  access: 'none',
+  restores: null,
+  changes: null,
+  changesError: '',
+});
 /** It is replaced when the key changes, so that late answers for the earlier key are discarded. */
 let state = emptyState();
 let answeredAt = 0;
@@ -18,15 +25,16 @@ let changesDueAt = 0;
 let refusals = 0;
 let refreshTimer = 0;
 
+const isStale = () => Date.now() - answeredAt > STALE_SECONDS * 1000;
+
 function render() {
-  const { overview } = state;
+  const { overview, outage } = state;
+  $('known').hidden = !overview;
+  if (outage) drawVerdict(outage);
+  else if (overview) drawVerdict(overview.verdict ?? EARLIER_RELEASE, headlineAlarm(overview));
+  showFreshness();
   if (!overview) return;
-  const headline =
-    overview.verdict ?? unknownVerdict('Cluster status unavailable', 'The task that responds runs an earlier release.');
-  document.title = `${headline.title} · ${overview.service}`;
   setText('name', overview.service);
-  setText('life', overview.generation === null ? 'no generation yet' : `generation ${overview.generation}`);
-  drawVerdict(headline);
   setText('past', overview.past_recovery ?? '');
   for (const section of [
     drawTiles,
@@ -49,8 +57,9 @@ function render() {
   drawChanges();
   draw('support', state.access, () => actionButton('Support bundle', supportBundleAction));
   const { task, controller, version } = overview.told_by;
-  const reporter = `task ${task}${controller ? ' (leader)' : ''}${version ? `, version ${version}` : ''}`;
-  setText('foot', `Reported by ${reporter}.${state.access === 'read' ? ' This key is read-only.' : ''}`);
+  const reporter = `node ${nodeName({ task })}${controller ? ' (leader)' : ''}${version ? `, version ${version}` : ''}`;
+  const generation = overview.generation === null ? '' : `Generation ${overview.generation}. `;
+  setText('foot', `${generation}Reported by ${reporter}.${state.access === 'read' ? ' This key is read-only.' : ''}`);
 }
 
 /**
@@ -66,9 +75,9 @@ function askForKey(problem) {
   [answeredAt, changesDueAt, refusals, leaderTrustedUntil] = [0, 0, 0, 0];
   setOperations([]);
   actionDialog.close();
-  for (const id of [...drawn.keys(), 'name', 'life', 'foot', 'announcement']) fill(id);
+  for (const id of [...drawn.keys(), 'name', 'past', 'foot', 'announcement']) fill(id);
   drawn.clear();
-  document.title = 'Qdrant cluster';
+  showInTab('Qdrant cluster', 'none');
   $('all').hidden = true;
   $('ask').hidden = false;
   setText('refused', problem);
@@ -121,7 +130,7 @@ async function refresh() {
     collectionSource.refresh(false);
     loadSource.refresh(false);
     operations.filter(({ kind, running }) => kind === 'backup' && running).forEach(pollBackup);
-    [state.overview, answeredAt, refusals] = [overview, Date.now(), 0];
+    [state.overview, state.outage, answeredAt, refusals] = [overview, null, Date.now(), 0];
     showPage();
     render();
   } catch (error) {
@@ -132,9 +141,11 @@ async function refresh() {
       const refusedAtOnce = !answeredAt && answer?.access === 'none';
       if (refusedAtOnce || ++refusals >= MOST_REFUSALS)
         return askForKey(`Access denied: ${answer?.reason ?? 'invalid API key'}.`);
-    } else if (!answeredAt) {
+    } else if (isStale()) {
+      // Age alone does not show an outage, because a background tab polls rarely.
+      state.outage = outageVerdict(error, answeredAt);
       showPage();
-      drawVerdict(unknownVerdict('Cannot reach the cluster', messageOf(error)));
+      render();
     }
   }
   clearTimeout(refreshTimer);
@@ -157,11 +168,8 @@ function showPage() {
 }
 
 function showFreshness() {
-  const age = answeredAt ? (Date.now() - answeredAt) / 1000 : 0;
-  const stale = age > STALE_SECONDS;
-  document.body.classList.toggle('old', stale);
-  const since = isoTime(answeredAt / 1000).slice(11, 19);
-  setText('fresh', !answeredAt ? '' : stale ? `no response since ${since} UTC; showing the last known state` : 'live');
+  $('known').classList.toggle('old', isStale());
+  setText('fresh', !answeredAt ? '' : isStale() ? `as of ${clock(isoTime(answeredAt / 1000))} UTC` : 'live');
 }
 
 /** @param {Event} event */

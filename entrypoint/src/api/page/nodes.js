@@ -7,8 +7,14 @@ const NODE_STATES = {
   hung: ['bad', 'Qdrant not responding'],
   unsure: ['warn', 'unreachable'],
   dead: ['bad', 'dead'],
-  outside: ['busy', 'not joined yet'],
+  outside: ['busy', 'waiting to join'],
 };
+
+/**
+ * Whether there is a cluster that could take an order.
+ * @param {Overview} overview
+ */
+const hasLiveMember = ({ nodes }) => nodes.some((node) => node.state === 'alive');
 
 /**
  * @param {string} name
@@ -30,16 +36,13 @@ function usageBar(name, used, size) {
 /**
  * @param {ClusterNode} node
  * @param {number | null} replicas
+ * @param {boolean} showsRevision
  */
-function nodeCard(node, replicas) {
+function nodeCard(node, replicas, showsRevision) {
   const [tone, problem] = NODE_STATES[node.state] ?? ['none', node.state];
   const { disk_size, disk_free, memory_limit, memory_used, alarms = [] } = node.room ?? {};
   const diskUsed = disk_size && disk_free !== undefined ? disk_size - disk_free : null;
-  const facts = [
-    node.peer && (replicas === null ? 'replicas unknown' : plural(replicas, 'replica')),
-    node.qdrant && `Qdrant ${node.qdrant}`,
-    node.revision,
-  ];
+  const facts = [node.qdrant && `Qdrant ${node.qdrant}`, showsRevision && node.revision];
   // `node_silent` is about another node, so showing it on the reporting node's card would mislead.
   const alarmTags = alarms
     .filter((name) => name !== 'node_silent')
@@ -49,28 +52,28 @@ function nodeCard(node, replicas) {
     div(
       'row',
       el('h3', { title: node.task }, nodeName(node)),
-      node.leads && tag('busy', 'controller'),
+      node.leads && tag('busy', 'leader'),
       node.state === 'alive' && (node.ready ? tag('ok', 'ready') : tag('warn', 'not ready')),
       problem && tag(tone, problem),
       node.leaving && tag('warn', 'leaving'),
       node.wants_replacement && tag('warn', 'to be replaced'),
+      node.peer && replicas !== null && el('small', { class: 'end' }, plural(replicas, 'replica')),
     ),
-    soft(facts.filter(Boolean).join(' · ')),
     node.state !== 'alive' && soft(node.says),
-    node.state !== 'dead' &&
+    ['alive', 'hung'].includes(node.state) &&
       div('room', usageBar('Disk', diskUsed, disk_size), usageBar('Memory', memory_used, memory_limit)),
     alarmTags.length > 0 && el('p', { class: 'row spaced' }, alarmTags),
-    nodeButtons(node),
+    div('row spaced', soft(facts.filter(Boolean).join(' · ')), nodeButtons(node)),
   );
 }
 
 /** @param {ClusterNode} node */
-function nodeButtons({ task, peer, state: liveness, wants_replacement }) {
+function nodeButtons({ task, state: liveness, wants_replacement }) {
   if (!task || state.access !== 'manage' || !['alive', 'hung'].includes(liveness)) return null;
-  const name = nodeName({ task, peer });
+  const name = nodeName({ task });
   /** @type {(verb: string) => Child} */
   const offer = (verb) => actionButton(verb, () => nodeAction(task, name, verb), `${verb} ${name}`);
-  return div('buttons spaced', offer('Restart'), liveness === 'alive' && offer(wants_replacement ? 'Keep' : 'Replace'));
+  return div('buttons end', offer('Restart'), liveness === 'alive' && offer(wants_replacement ? 'Keep' : 'Replace'));
 }
 
 /**
@@ -104,12 +107,14 @@ function drawZones(overview) {
     replicas: copies ? copies.filter(([holder]) => holder === index).length : null,
   }));
   nodes.sort((a, b) => byZone(a.node, b.node) || byText(a.node.task ?? '', b.node.task ?? ''));
+  const revisions = new Set(overview.nodes.flatMap((node) => node.revision ?? []));
+  const hasZones = overview.nodes.some((node) => node.zone);
   draw('zones', [nodes, state.access], () =>
     [...groupBy(nodes, ({ node }) => node.zone || 'Zone unknown')].map(([zone, members]) =>
       div(
         'zone',
-        el('h3', null, zone),
-        members.map(({ node, replicas }) => nodeCard(node, replicas)),
+        hasZones && el('h3', null, zone),
+        members.map(({ node, replicas }) => nodeCard(node, replicas, revisions.size > 1)),
       ),
     ),
   );

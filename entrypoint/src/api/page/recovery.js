@@ -55,27 +55,18 @@ function recoveryOperation(
 
 /**
  * @param {{set: string, newer_qdrant?: boolean} | {accept_loss: true}} decision
- * @param {Pick<Plan, 'does' | 'loses' | 'verb'>} description
+ * @param {string} verb
  * @returns {Promise<Plan>}
  */
-async function planDecision(decision, { does, loses, verb }) {
-  /** @type {RestoreAnswer} */
-  const { wish, deletes = [] } = await requestJson('POST', 'restores', {
-    ...decision,
-    owner: dryRunOwner(),
-    dry_run: true,
-  });
+async function planDecision(decision, verb) {
+  const { wish, deletes = [], does, loses } = await dryRunRestore(decision);
   if (!wish) throw new Error('The disaster recovery has finished, so there is nothing to decide.');
   const names = [...new Set([...wish.lost, ...deletes.map(({ name }) => name)])].sort();
   const destructive = names.length > 0 || 'accept_loss' in decision;
   const typed = names.length === 1 ? names[0] : state.overview?.service || 'accept';
   return {
     does,
-    loses: [
-      ...wish.lost.map((name) => ['The collection ', code(name), ', fully or partly.']),
-      ...deletes.map(deletionText),
-      ...loses,
-    ],
+    loses,
     verb,
     typed: destructive ? typed : undefined,
     subject: names,
@@ -90,7 +81,6 @@ async function planDecision(decision, { does, loses, verb }) {
 /** @returns {Action} */
 function chooseBackupAction() {
   const choice = el('select', { 'aria-label': 'Backup' });
-  const newer = newerQdrantOption();
   const listBackups = async () => {
     /** @type {Catalog} */
     const { backups } = await requestJson('GET', 'catalog');
@@ -101,51 +91,17 @@ function chooseBackupAction() {
       ...usable.map(({ set, labels }) => el('option', { value: set }, `${backupTime(set)}, ${labels.state}`)),
     );
   };
-  return {
+  return withNewerQdrantOption({
     title: 'Choose a backup',
-    options: [field('Backup', choice), newer.control],
-    async plan() {
+    options: field('Backup', choice),
+    async plan(consent) {
       if (!choice.length) await listBackups();
-      const set = choice.value;
-      /** @type {BackupDetails} */
-      const { collections } = await requestJson('GET', backupRoute(set));
-      const restored = collections
-        .filter(isIntact)
-        .map(({ name, points, bytes: size }) => [code(name), `: ${pointsText(points)}, ${bytes(size)}`]);
-      return planDecision(
-        { set, ...newer.fields() },
-        {
-          does: [
-            `The cluster restores ${plural(restored.length, 'collection')} from backup ${set}, and then starts serving.`,
-            ...restored,
-          ],
-          loses: [`All writes after ${backupTime(set)}.`],
-          verb: 'Restore this backup',
-        },
-      );
+      return planDecision({ set: choice.value, ...consent }, 'Restore this backup');
     },
-  };
+  });
 }
 
 /** @returns {Action} */
 function acceptLossAction() {
-  return {
-    title: 'Accept the loss',
-    plan() {
-      const progress = Object.values(state.restores?.everything?.collections ?? {});
-      const restored = progress.filter((collection) => collection !== 'pending' && collection.done).length;
-      return planDecision(
-        { accept_loss: true },
-        {
-          does: [
-            restored
-              ? `The recovery ends, and the cluster serves the ${plural(restored, 'collection')} restored so far.`
-              : 'The recovery ends, and the cluster starts serving with nothing restored.',
-          ],
-          loses: ['Everything that has not been restored.'],
-          verb: 'Accept the loss',
-        },
-      );
-    },
-  };
+  return { title: 'Accept the loss', plan: () => planDecision({ accept_loss: true }, 'Accept the loss') };
 }

@@ -1,5 +1,5 @@
 // @ts-check
-// What the controller is doing, and pausing and resuming it.
+// What the leader is repairing, if anything, and pausing and resuming it.
 
 const MOST_WAITS = 12;
 
@@ -18,8 +18,8 @@ function transferLines(overview) {
 
 /** @param {Overview} overview */
 function repairView(overview) {
-  const { cluster, plan, repair } = overview;
-  if (!cluster || !plan) return soft('Repair plan unavailable: no data from the leader.');
+  const { cluster, plan } = overview;
+  if (!cluster || !plan) return null;
   const lines = flatten([
     cluster.paused && para(tag('warn', 'paused'), ` by ${cluster.paused.owner}: ${cluster.paused.reason}`),
     plan.why && para(plan.why),
@@ -30,29 +30,24 @@ function repairView(overview) {
   ]);
   const waits = plan.waiting_on ?? [];
   const more = waits.length > MOST_WAITS ? [soft(`and ${waits.length - MOST_WAITS} more`)] : [];
-  return div(
-    'stack',
-    lines,
-    !lines.length && !waits.length && para('Nothing to repair.'),
-    repair.running_seconds !== null
-      ? soft('Some replicas are missing.')
-      : repair.last_seconds !== null && soft(`The last repair took ${duration(repair.last_seconds)}.`),
-    waits.length > 0 && div('', soft('Waiting'), list([...waits.slice(0, MOST_WAITS), ...more])),
-  );
+  if (!lines.length && !waits.length) return null;
+  const waiting = waits.length > 0 && div('', soft('Waiting'), list([...waits.slice(0, MOST_WAITS), ...more]));
+  return [el('h2', null, 'Repair'), div('card stack', lines, waiting)];
 }
 
 /** @param {Overview} overview */
 function drawRepair(overview) {
-  const { cluster, plan, repair } = overview;
-  const data = [plan, cluster?.paused, transferLines(overview), repair.running_seconds === null, repair.last_seconds];
+  const { cluster, plan } = overview;
+  const data = [plan, cluster?.paused, transferLines(overview)];
   draw('repair', data, () => repairView(overview));
-  // Without the leader's data, it is unknown whether the controller is paused.
+  // Without the leader's data, it is unknown whether it is paused.
   const paused = cluster ? Boolean(cluster.paused) : null;
+  $('repair-actions').hidden = !hasLiveMember(overview);
   draw('repair-actions', [paused, state.access], () =>
     div(
       'buttons',
-      paused !== true && actionButton('Pause', pauseAction),
-      paused !== false && actionButton('Resume', resumeAction),
+      paused !== true && actionButton('Pause repairs', pauseAction),
+      paused !== false && actionButton('Resume repairs', resumeAction),
     ),
   );
 }
@@ -67,21 +62,21 @@ function pauseAction() {
   );
   const reason = el('input', { required: '', maxlength: 250 });
   return {
-    title: 'Pause the controller',
+    title: 'Pause repairs and backups',
     options: field('Duration', length),
     details: field('Reason', reason),
     plan: () => ({
       does: [
-        `The controller changes nothing for ${length.selectedOptions[0].text}, or until you resume it. Qdrant keeps serving.`,
+        `The leader changes nothing for ${length.selectedOptions[0].text}, or until you resume it. Qdrant keeps serving.`,
       ],
       loses: [
         'Repairs, backups, restores and rolling updates stop during the pause.',
-        'If all tasks stop meanwhile, they make no final backup.',
+        'If all nodes stop meanwhile, they make no final backup.',
       ],
       verb: 'Pause',
       async run(owner) {
         const response = await request('POST', 'pause', { owner, reason: reason.value, seconds: Number(length.value) });
-        showResult('warn', 'Controller paused', `The controller is ${(await response.text()).trim()}.`);
+        showResult('warn', 'Repairs and backups paused', `The leader is ${(await response.text()).trim()}.`);
       },
     }),
   };
@@ -90,7 +85,7 @@ function pauseAction() {
 /** @returns {Action} */
 function resumeAction() {
   return {
-    title: 'Resume the controller',
+    title: 'Resume repairs and backups',
     plan() {
       const paused = state.overview?.cluster?.paused ?? null;
       return {
@@ -103,7 +98,7 @@ function resumeAction() {
         subject: paused,
         async run(owner) {
           await request('DELETE', withQuery('pause', { owner }));
-          showResult('ok', 'Controller resumed', 'Repairs, backups and restores continue.');
+          showResult('ok', 'The pause has ended', 'Repairs, backups and restores continue.');
         },
       };
     },

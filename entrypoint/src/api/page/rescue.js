@@ -1,5 +1,5 @@
 // @ts-check
-// The tasks whose Qdrant cannot run without an operator, and the remedies.
+// The nodes whose Qdrant cannot run without an operator, and the remedies.
 
 /**
  * @param {string} title
@@ -9,7 +9,7 @@
 function remedyButton(title, remedy, risk) {
   /** @type {(outcomes: RescueOutcome[]) => string[]} */
   const lines = (outcomes) =>
-    outcomes.map(({ task, accepted, text }) => `Task ${task} ${accepted ? '' : 'has not accepted: '}${text}.`);
+    outcomes.map(({ task, accepted, text }) => `Node ${task} ${accepted ? '' : 'has not accepted: '}${text}.`);
   return actionButton(title, () => ({
     title,
     async plan() {
@@ -31,13 +31,13 @@ function remedyButton(title, remedy, risk) {
 
 /** @param {string} name */
 function setAsideButton(name) {
-  const loses = ['These tasks do not serve the collection until you restore it or load it again.'];
+  const loses = ['These nodes do not serve the collection until you restore it or load it again.'];
   return remedyButton(`Set ${name} aside`, { set_aside: name }, { loses, typed: name });
 }
 
 /** @param {string} name */
 function quarantineButton(name) {
-  const loses = ['These tasks can never load the collection again. Its files can still be downloaded.'];
+  const loses = ['These nodes can never load the collection again. Its files can still be downloaded.'];
   return remedyButton(`Quarantine ${name}`, { quarantine: name }, { loses, typed: name });
 }
 
@@ -53,11 +53,11 @@ function remediesFor({ task, failing, cause, set_aside, waits_for_claim }) {
       ),
     !entry && collection && (set_aside.includes(collection) ? quarantineButton : setAsideButton)(collection),
     ...set_aside.map((name) =>
-      remedyButton(`Load ${name} again`, { load: name }, { loses: ['These tasks serve nothing while they restart.'] }),
+      remedyButton(`Load ${name} again`, { load: name }, { loses: ['These nodes serve nothing while they restart.'] }),
     ),
     waits_for_claim &&
       remedyButton(
-        `Release task ${task}`,
+        `Release node ${task}`,
         { release: task },
         { loses: ['Its future writes, if the claimed generation is running out of sight.'], typed: 'release' },
       ),
@@ -77,7 +77,7 @@ function diskLine({ task, qdrant, set_aside, is_current, quarantined }) {
 
 /** @param {Overview} overview */
 function drawRescue({ disks = [], cluster }) {
-  // Beside a working controller, quarantined data is the normal result of a rebuild.
+  // Beside a working leader, quarantined data is the normal result of a rebuild.
   const shown = disks.filter(
     (disk) =>
       disk.failing ||

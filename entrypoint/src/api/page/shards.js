@@ -7,6 +7,9 @@
  */
 const collectionsOf = ({ cluster }) => (Array.isArray(cluster?.collections) ? cluster.collections : null);
 
+/** @param {Collection} collection */
+const hasLostShard = ({ shards = [] }) => shards.some((shard) => shard.lost);
+
 /**
  * @param {Shard} shard
  * @param {number} wanted The number of replicas that the shard should have.
@@ -37,7 +40,7 @@ function shardCell({ shard, replicas, degraded, served }, caption) {
     return `var(--${served ? tone : 'bad'}) ${index * step}% ${end - gap}%, var(--card) 0 ${end}%`;
   });
   const places = replicas.map(({ node, text }) =>
-    node ? `${nodeName(node)} in ${node.zone || 'an unknown zone'} ${text}` : text,
+    node ? `${nodeName(node)}${node.zone ? ` in ${node.zone}` : ''} ${text}` : text,
   );
   const name = `Shard ${shard.id}${shard.key ? ` (${shard.key})` : ''}`;
   const description = `${name}: ${shard.lost ? 'lost; ' : ''}${places.join(', ') || 'no replicas'}`;

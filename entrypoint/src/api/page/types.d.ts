@@ -56,6 +56,7 @@ interface Verdict {
 
 interface Alarm {
   tasks?: string[];
+  title?: string;
   name: string;
   severity: string;
   text: string;
@@ -66,6 +67,7 @@ interface Alarm {
 interface ClusterNode {
   task: string | null;
   peer: string | null;
+  uri: string | null;
   zone: string | null;
   state: string;
   says: string;
@@ -106,6 +108,7 @@ interface Backup {
   bad: boolean;
   pinned: boolean;
   going: boolean;
+  label?: string | null;
 }
 
 interface CanaryRun {
@@ -143,6 +146,28 @@ interface CollectionBackup {
   bytes: number;
   restorable: boolean;
   drops_to: number | null;
+  label?: string | null;
+}
+
+/** `GET /v1/overview/deletions` */
+interface DeletionPage {
+  deletions: Deletion[];
+  since: string;
+  cut_short: boolean;
+  notes: string[];
+}
+
+interface Deletion {
+  at: string;
+  restore_to: string;
+  text: string;
+}
+
+interface DeletionSearch {
+  pages: DeletionPage[];
+  running?: boolean;
+  problem?: { text: string; isLogOff: boolean };
+  showsAll?: boolean;
 }
 
 type Measure = 'requests' | 'errors' | 'latency_ms' | 'cpu' | 'memory' | 'disk';
@@ -173,6 +198,7 @@ interface SlowSource<Answer> {
 interface Graph {
   title: string;
   note?: string;
+  whyEmpty: string;
   from: number;
   to: number;
   format(value: number): string;
@@ -266,7 +292,16 @@ interface Restores {
   activity?: string;
   bytes?: ByteCount | null;
   from_leader?: boolean;
-  operations?: { id: string; phase: string; outcome: string }[];
+  operations?: OperationRecord[];
+}
+
+interface OperationRecord {
+  id: string;
+  kind: { restore?: string[] };
+  requested_by: string;
+  phase: string;
+  ended_at: string | null;
+  outcome: string;
 }
 
 interface Recovery {
@@ -282,7 +317,7 @@ interface RestoreJob {
   token: string;
   by: string;
   set: string;
-  pieces: Record<string, RestorePiece>;
+  pieces: Record<string, JobCollection>;
   state: 'running' | 'naming' | 'finished' | { undoing?: string; failed?: string };
   closed?: string[];
   keeps_names?: boolean;
@@ -295,7 +330,7 @@ interface LostShards {
   shards: number[];
 }
 
-interface RestorePiece {
+interface JobCollection {
   from: string;
   present?: string;
   then: 'nothing' | 'name' | 'switch' | { replace: { uuid: string } };
@@ -309,6 +344,7 @@ interface DeletedCollection {
 /** `POST /v1/restores` */
 interface RestoreTarget {
   as?: string;
+  replace?: boolean;
   keep_name?: boolean;
   newer_qdrant?: boolean;
 }
@@ -317,7 +353,9 @@ interface RestoreAnswer {
   job?: RestoreJob;
   wish?: { lost: string[] };
   deletes?: DeletedCollection[];
-  reaches?: Record<string, [number, string][]>;
+  does?: string[];
+  costs?: string[];
+  until?: string;
 }
 
 /** What an action would do, shown before the operator confirms it. */
@@ -366,12 +404,16 @@ interface Operation {
   tone: Tone;
   title: string;
   lines: string[];
+  /** The time that a restore was asked for. */
+  until?: string;
   running?: boolean;
   bytes?: ByteCount | null;
 }
 
 interface State {
   overview: Overview | null;
+  /** Replaces the overview's verdict while the cluster does not respond. */
+  outage: Verdict | null;
   access: string;
   restores: Restores | null;
   changes: Change[] | null;

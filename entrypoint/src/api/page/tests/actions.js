@@ -1,102 +1,33 @@
 // @ts-check
-// Clicks through the page against a scripted API. entrypoint/tests/page_in_browser.rs runs this before the page's own
-// script, serves the overview, and reads the result from the root element.
-export {};
+// An operator's actions.
+import {
+  assertEqual,
+  click,
+  EVIL,
+  expand,
+  findButton,
+  job,
+  overviewFields,
+  reportRestores,
+  routes,
+  run,
+  SET,
+  see,
+  sent,
+  serverFetch,
+  shows,
+  type,
+  until,
+} from './driver.js';
 
-const EVIL = '<img src=x>';
-const SET = '20261222T214500Z';
+const HARMLESS = { does: [EVIL], costs: [] };
+const newerQdrant = () => new Response('pass --newer-qdrant', { status: 409 });
 
-/** @typedef {Record<string, unknown>} Body */
-/**
- * The answers by method and path. Any other route is missing, as on a task of an earlier release.
- * @type {Record<string, (body: Body) => unknown>}
- */
-const routes = {};
-/**
- * The requests that were not reads or dry runs.
- * @type {Body[]}
- */
-const sent = [];
-
-/**
- * Fields that replace those of the served overview.
- * @type {Body}
- */
-const overviewFields = {};
-
-const serverFetch = window.fetch;
-window.fetch = async (url, options) => {
-  const [path, query = ''] = String(url).split('?');
-  if (path === 'v1/overview') {
-    const overview = await (await serverFetch(url)).json();
-    return new Response(JSON.stringify({ ...overview, ...overviewFields }));
-  }
-  const route = `${options?.method} ${path}`;
-  const body = { ...Object.fromEntries(new URLSearchParams(query)), ...JSON.parse(String(options?.body ?? '{}')) };
-  if (options?.method !== 'GET' && !body.dry_run) sent.push({ route, ...body });
-  const answer = routes[route]?.(body) ?? new Response('', { status: 404 });
-  return answer instanceof Response ? answer : new Response(JSON.stringify(answer));
-};
-
-/** @type {(actual: unknown, expected: unknown) => void} */
-function assertEqual(actual, expected) {
-  const [left, right] = [JSON.stringify(actual), JSON.stringify(expected)];
-  if (left !== right) throw new Error(`expected ${right}, got ${left}`);
-}
-
-/** @type {<T>(what: string, find: () => T) => Promise<NonNullable<T>>} */
-async function until(what, find) {
-  for (const deadline = Date.now() + 20000; Date.now() < deadline; ) {
-    const found = find();
-    if (found) return found;
-    await new Promise((resolve) => setTimeout(resolve, 100));
-  }
-  throw new Error(`timed out waiting for: ${what}`);
-}
-
-/** The part of the page that a user can reach. */
-const reachable = () => document.querySelector('dialog[open]') ?? document.querySelector('#all');
-/** @param {string} text */
-const see = (text) => until(text, () => reachable()?.textContent?.includes(text));
-
-/** @param {string} name */
-function findButton(name) {
-  const buttons = [...(reachable()?.querySelectorAll('button') ?? [])];
-  return buttons.find((button) => (button.getAttribute('aria-label') ?? button.textContent) === name);
-}
-
-/** @param {string} name */
-async function click(name) {
-  await until(`button ${name}`, () => findButton(name)?.disabled === false);
-  findButton(name)?.click();
-}
-
-/** @type {(selector: string, value: string) => void} */
-function type(selector, value) {
-  const input = document.querySelector(selector);
-  if (!(input instanceof HTMLInputElement)) throw new Error(`no input ${selector}`);
-  input.value = value;
-  input.dispatchEvent(new Event('input', { bubbles: true }));
-}
-
-function allowNewerQdrant() {
+async function allowNewerQdrant() {
+  await see('Allow untested data');
   const box = document.querySelector('#options label:last-child input[type=checkbox]');
   if (!(box instanceof HTMLInputElement)) throw new Error('no checkbox');
   box.click();
-}
-
-/** @type {(token: string, then: unknown, phase: unknown) => Body} */
-const job = (token, then, phase) => ({
-  token,
-  by: 'operator',
-  set: SET,
-  pieces: { new: { from: 'notes', then } },
-  state: phase,
-});
-
-/** @param {Body} fields */
-function reportRestores(fields) {
-  routes['GET v1/restores'] = () => ({ everything: null, job: null, from_leader: true, ...fields });
 }
 
 async function aKeyOfAnEarlierReleaseMovesToTheTab() {
@@ -105,6 +36,8 @@ async function aKeyOfAnEarlierReleaseMovesToTheTab() {
 }
 
 async function theReadOnlyKeySeesNoButtons() {
+  await expand('Backups');
+  await expand('Changes');
   await click(`Backup ${SET}, complete`);
   await see('1,200');
   await see(`${EVIL} paused`);
@@ -116,9 +49,10 @@ async function theReadOnlyKeySeesNoButtons() {
 async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
   let refusals = 1;
   routes['POST v1/restores'] = (body) =>
-    body.dry_run || refusals-- <= 0 ? { job: job('a', 'name', 'running') } : null;
+    body.dry_run || refusals-- <= 0 ? { ...HARMLESS, job: job('a', 'name', 'running') } : null;
   await click('Restore notes');
   await see('Nothing is lost.');
+  assertEqual(shows('newer Qdrant'), false);
   type('#owner', 'operator');
   await click('Restore');
   await see('Restore in progress');
@@ -126,19 +60,20 @@ async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
   assertEqual(sent.splice(0), [expected, expected]);
   reportRestores({ job: job('a', 'name', 'finished') });
   await see('Restore finished');
-  const finished = { id: 'a', phase: 'finished', outcome: '1 of 1 collections are restored' };
+  const finished = { id: 'a', kind: {}, phase: 'finished', outcome: '1 of 1 collections are restored' };
   reportRestores({ job: job('next', 'name', 'running'), operations: [finished] });
   await see('Restore in progress');
-  reportRestores({ operations: [{ id: 'next', phase: 'failed', outcome: 'no room for it' }, finished] });
+  reportRestores({ operations: [{ id: 'next', kind: {}, phase: 'failed', outcome: 'no room for it' }, finished] });
   await see('no room for it');
 }
 
 async function replacingNeedsTheNameAndAnUnchangedPlan() {
   let uuid = 'first';
-  const deletes = [{ name: 'notes', points: 7 }];
-  routes['POST v1/restores'] = () => ({ job: job('b', { replace: { uuid } }, 'running'), deletes });
+  const costs = ['notes is deleted, with 7 points'];
+  routes['POST v1/restores'] = (body) =>
+    body.newer_qdrant ? { job: job('b', { replace: { uuid } }, 'running'), does: [], costs } : newerQdrant();
   await click('Restore notes');
-  allowNewerQdrant();
+  await allowNewerQdrant();
   await see('notes is deleted, with 7 points');
   type('#typed', 'note');
   assertEqual(findButton('Replace')?.disabled, true);
@@ -180,10 +115,10 @@ async function aWaitingRecoveryIsDecided() {
   reportRestores({ everything, needs_decision: 'a newer backup is unreadable' });
   routes['GET v1/catalog'] = () => ({ backups: [{ set: SET, restorable: true, labels: { state: '2/2 complete' } }] });
   routes['POST v1/restores'] = (body) =>
-    body.newer_qdrant ? { wish: { lost: [EVIL] } } : new Response('pass --newer-qdrant', { status: 409 });
+    body.newer_qdrant ? { wish: { lost: [EVIL] }, does: [], costs: [`The collection ${EVIL}`] } : newerQdrant();
   await click('Choose a backup');
   await see('Pass --newer-qdrant');
-  allowNewerQdrant();
+  await allowNewerQdrant();
   await see(`The collection ${EVIL}`);
   assertEqual(findButton('Restore this backup')?.disabled, true);
   type('#typed', EVIL);
@@ -206,7 +141,7 @@ async function anAlarmOpensItsRunbookSection() {
 
 async function aBackupIsChosenBeforeAClusterForms() {
   overviewFields.alarms = [{ name: 'restore_waits', severity: 'critical', text: 'lost', meaning: '', action: '' }];
-  routes['POST v1/restores'] = () => ({ wish: { lost: [] } });
+  routes['POST v1/restores'] = () => ({ ...HARMLESS, wish: { lost: [] } });
   await see('Runbook: restore_waits');
   await click('Choose a backup');
   await click('Restore this backup');
@@ -219,6 +154,7 @@ async function everyVerdictIsShownAsItIs() {
   /** @type {{test_verdicts: Record<string, Verdict>}} */
   const { test_verdicts } = await (await serverFetch('v1/overview')).json();
   assertEqual(Object.keys(test_verdicts).length >= 20, true);
+  overviewFields.alarms = [];
   for (const verdict of Object.values(test_verdicts)) {
     overviewFields.verdict = verdict;
     const { title, detail, action, level } = verdict;
@@ -260,12 +196,6 @@ async function aCancelledRestoreHasNotFailed() {
   await see('Restore cancelled');
 }
 
-/** @type {string[]} */
-const errors = [];
-window.addEventListener('error', (event) => errors.push(event.message));
-window.addEventListener('unhandledrejection', (event) => errors.push(String(event.reason)));
-window.addEventListener('securitypolicyviolation', (event) => errors.push(event.violatedDirective));
-
 localStorage.setItem('qdrant-cluster-key', 'secret');
 reportRestores({});
 routes['GET v1/access'] = () => ({ access: 'read' });
@@ -278,30 +208,18 @@ routes[`GET v1/catalog/${SET}`] = () => {
   return { set: SET, qdrant: '1.19.0', bytes: 19456, pin: { by: EVIL, why: EVIL }, collections };
 };
 
-async function runAll() {
-  for (const scenario of [
-    aKeyOfAnEarlierReleaseMovesToTheTab,
-    theReadOnlyKeySeesNoButtons,
-    aDeletedCollectionIsRestoredDespiteAnEarlierTask,
-    replacingNeedsTheNameAndAnUnchangedPlan,
-    aRequestWithoutAnAnswerIsNotRepeated,
-    aVerificationThatIsCutOffIsNoSuccess,
-    aWaitingRecoveryIsDecided,
-    anAlarmOpensItsRunbookSection,
-    aBackupIsChosenBeforeAClusterForms,
-    aCancelledRestoreHasNotFailed,
-    theLastGoodBackupIsOneClickAway,
-    aNodeIsReplacedUnlessTheClusterRefuses,
-    everyVerdictIsShownAsItIs,
-  ]) {
-    try {
-      await scenario();
-      assertEqual([errors, document.images.length], [[], 0]);
-    } catch (error) {
-      return `${scenario.name}: ${error}`;
-    }
-  }
-  return 'passed';
-}
-
-runAll().then((result) => document.documentElement.setAttribute('data-result', result));
+run([
+  aKeyOfAnEarlierReleaseMovesToTheTab,
+  theReadOnlyKeySeesNoButtons,
+  aDeletedCollectionIsRestoredDespiteAnEarlierTask,
+  replacingNeedsTheNameAndAnUnchangedPlan,
+  aRequestWithoutAnAnswerIsNotRepeated,
+  aVerificationThatIsCutOffIsNoSuccess,
+  aWaitingRecoveryIsDecided,
+  anAlarmOpensItsRunbookSection,
+  aBackupIsChosenBeforeAClusterForms,
+  aCancelledRestoreHasNotFailed,
+  theLastGoodBackupIsOneClickAway,
+  aNodeIsReplacedUnlessTheClusterRefuses,
+  everyVerdictIsShownAsItIs,
+]);
