@@ -179,7 +179,7 @@ Parameters:
     AllowedValues: [efs, s3]
   BackupInterval:
     Type: String
-    Description: Time between backups. Losing all tasks loses the writes since the last backup.
+    Description: Time between backups. The write log holds the writes between them.
     Default: 15m
     AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
   ProtectedCopyDays:
@@ -1567,7 +1567,7 @@ Resources:
   QdrantAddressOccupied:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica. docs/runbook.md#address_occupied"
+      AlarmDescription: "For two minutes, a new node has had the same IP address as a dead node that held a shard's only replica. docs/runbook.md#address_occupied"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_address_occupied
       Statistic: Maximum
@@ -1612,7 +1612,7 @@ Resources:
   QdrantQuorumRecoveryStuck:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Quorum recovery has stalled: a task is waiting for a generation that has not formed. docs/runbook.md#quorum_recovery_stuck"
+      AlarmDescription: "Quorum recovery has stalled: a node is waiting for a generation that has not formed. docs/runbook.md#quorum_recovery_stuck"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_recovery_stuck
       Statistic: Maximum
@@ -1762,7 +1762,7 @@ Resources:
   QdrantFoundingFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This task failed to bootstrap a new cluster. docs/runbook.md#founding_fails"
+      AlarmDescription: "This node failed to bootstrap a new cluster. docs/runbook.md#founding_fails"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_founding_fails
       Statistic: Maximum
@@ -1777,7 +1777,7 @@ Resources:
   QdrantNotAMember:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT. docs/runbook.md#not_a_member"
+      AlarmDescription: "This node has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT. docs/runbook.md#not_a_member"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_not_a_member
       Statistic: Maximum
@@ -1792,7 +1792,7 @@ Resources:
   QdrantQuarantineBlocks:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The cluster is lost, and this task holds quarantined data. docs/runbook.md#quarantine_blocks"
+      AlarmDescription: "The cluster is lost, and this node holds quarantined data. docs/runbook.md#quarantine_blocks"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quarantine_blocks
       Statistic: Maximum
@@ -1807,7 +1807,7 @@ Resources:
   QdrantDiskUnreadable:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This task cannot read its own disk. docs/runbook.md#disk_unreadable"
+      AlarmDescription: "This node cannot read its own disk. docs/runbook.md#disk_unreadable"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_disk_unreadable
       Statistic: Maximum
@@ -1916,7 +1916,7 @@ Resources:
   QdrantKeyRefused:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This task's Qdrant rejects the entrypoint's API key. docs/runbook.md#key_refused"
+      AlarmDescription: "This node's Qdrant rejects the entrypoint's API key. docs/runbook.md#key_refused"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_key_refused
       Statistic: Maximum
@@ -1993,7 +1993,7 @@ Resources:
   QdrantRepairBlind:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The controller has been unable to read the cluster state for two minutes. docs/runbook.md#repair_blind"
+      AlarmDescription: "The leader has been unable to read the cluster state for two minutes. docs/runbook.md#repair_blind"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_repair_blind
       Statistic: Maximum
@@ -2023,7 +2023,7 @@ Resources:
   QdrantRepairStuck:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A replica fits on no task, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT. docs/runbook.md#repair_stuck"
+      AlarmDescription: "A replica fits on no node, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT. docs/runbook.md#repair_stuck"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_repair_stuck
       Statistic: Maximum

@@ -11,12 +11,13 @@ import subprocess
 import sys
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 Value = Any
 POLL_SECONDS = 10
+JOB_MINUTES, TASK_MINUTES, EFS_MINUTES = 24 * 60, 2 * 60, 15
 # The time that a new mount target's DNS record needs to propagate.
 DNS_SECONDS = 90
 NO_STORE = 3
@@ -54,21 +55,31 @@ def log(message: str) -> None:
     sys.stderr.write(f"{message}\n")
 
 
+def wait_until(what: str, minutes: int, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + minutes * 60
+    while not is_done():
+        if time.monotonic() >= deadline:
+            sys.exit(f"Waited {minutes} minutes for {what}. Check it in the AWS console before you try again.")
+        time.sleep(POLL_SECONDS)
+
+
 class Stack:
-    """A stack of cluster-full.yaml or single.yaml."""
+    """A stack of one of the templates."""
 
     def __init__(self, name: str) -> None:
         (stack,) = aws("cloudformation", "describe-stacks", StackName=name)["Stacks"]
         self.name, self.region = stack["StackName"], stack["StackId"].split(":")[3]
         self.parameters = {one["ParameterKey"]: one["ParameterValue"] for one in stack.get("Parameters", [])}
         self.outputs = {one["OutputKey"]: one["OutputValue"] for one in stack.get("Outputs", [])}
-        if "CopyRoleArn" not in self.outputs:
-            sys.exit(f"Stack {name} has no output CopyRoleArn. Name a stack with an EFS store and a protected copy.")
 
     def resource(self, logical_id: str) -> str:
         """Returns a resource's physical ID."""
         found = aws("cloudformation", "describe-stack-resource", StackName=self.name, LogicalResourceId=logical_id)
         return found["StackResourceDetail"]["PhysicalResourceId"]
+
+    def role(self, logical_id: str) -> str:
+        """Returns a role's ARN."""
+        return aws("iam", "get-role", RoleName=self.resource(logical_id))["Role"]["Arn"]
 
 
 def start_job(stack: Stack, point: str) -> str:
@@ -87,8 +98,12 @@ def start_job(stack: Stack, point: str) -> str:
 
 def wait_for_job(job_id: str) -> str:
     """Returns the ID of the new file system."""
-    while (job := aws("backup", "describe-restore-job", RestoreJobId=job_id))["Status"] in {"PENDING", "RUNNING"}:
-        time.sleep(POLL_SECONDS)
+
+    def described() -> Value:
+        return aws("backup", "describe-restore-job", RestoreJobId=job_id)
+
+    wait_until(f"restore job {job_id}", JOB_MINUTES, lambda: described()["Status"] not in {"PENDING", "RUNNING"})
+    job = described()
     if job["Status"] != "COMPLETED":
         sys.exit(f"Restore job {job_id} is {job['Status']}: {job.get('StatusMessage', 'no reason given')}")
     return job["CreatedResourceArn"].split("/")[-1]
@@ -102,53 +117,51 @@ def mount_target(stack: Stack, file_system: str) -> Iterator[None]:
         found = aws("efs", "describe-mount-targets", FileSystemId=file_system)["MountTargets"]
         return [one for one in found if one["LifeCycleState"] != "deleted"]
 
-    def wait_while(*states: str) -> None:
-        while any(one["LifeCycleState"] in states for one in targets()):
-            time.sleep(POLL_SECONDS)
+    def wait_while(field: str, value: str) -> None:
+        what = f"the mount target of {file_system}"
+        wait_until(what, EFS_MINUTES, lambda: all(one[field] != value for one in targets()))
 
     subnet = stack.parameters["SubnetA"]
     # An interrupted run can have left one.
-    wait_while("deleting")
+    wait_while("LifeCycleState", "deleting")
     target = next((one for one in targets() if one["SubnetId"] == subnet), None)
     if not target:
         groups = [stack.resource("FileSystemGroup")]
         target = aws("efs", "create-mount-target", FileSystemId=file_system, SubnetId=subnet, SecurityGroups=groups)
     try:
-        wait_while("creating")
+        wait_while("LifeCycleState", "creating")
         time.sleep(DNS_SECONDS)
         yield
     finally:
         aws("efs", "delete-mount-target", MountTargetId=target["MountTargetId"])
-        while any(one["MountTargetId"] == target["MountTargetId"] for one in targets()):
-            time.sleep(POLL_SECONDS)
+        wait_while("MountTargetId", target["MountTargetId"])
 
 
 @contextmanager
-def task_definition(stack: Stack, file_system: str) -> Iterator[str]:
-    logs = {"awslogs-group": stack.outputs["LogGroup"], "awslogs-region": stack.region, "awslogs-stream-prefix": "move"}
+def task_definition(stack: Stack, name: str, process: Value, volume: Value, **more: Value) -> Iterator[str]:
+    """Defines a one-off task that runs `process` in the EFS `volume`, and logs to the streams `name`/."""
+    logs = {"awslogs-group": stack.outputs["LogGroup"], "awslogs-region": stack.region, "awslogs-stream-prefix": name}
     container = {
-        "name": "move",
+        "name": name,
         "image": stack.parameters["Image"],
-        "user": "0",
         "workingDirectory": "/mnt",
-        "entryPoint": ["/bin/sh", "-ec", MOVE, "move"],
-        "command": ["1000", "1000"],
-        "mountPoints": [{"sourceVolume": "copy", "containerPath": "/mnt"}],
+        "mountPoints": [{"sourceVolume": "store", "containerPath": "/mnt"}],
         "logConfiguration": {"logDriver": "awslogs", "options": logs},
+        **process,
     }
-    volume = {"fileSystemId": file_system, "transitEncryption": "ENABLED"}
     arn = aws(
         "ecs",
         "register-task-definition",
-        family=f"{stack.name}-move-store",
+        family=f"{stack.name}-{name}-store",
         requiresCompatibilities=["FARGATE"],
         networkMode="awsvpc",
         runtimePlatform={"operatingSystemFamily": "LINUX", "cpuArchitecture": stack.parameters["Architecture"]},
         cpu="256",
         memory="512",
-        executionRoleArn=aws("iam", "get-role", RoleName=stack.resource("ExecutionRole"))["Role"]["Arn"],
-        volumes=[{"name": "copy", "efsVolumeConfiguration": volume}],
+        executionRoleArn=stack.role("ExecutionRole"),
+        volumes=[{"name": "store", "efsVolumeConfiguration": {"transitEncryption": "ENABLED", **volume}}],
         containerDefinitions=[container],
+        **more,
     )["taskDefinition"]["taskDefinitionArn"]
     try:
         yield arn
@@ -169,10 +182,14 @@ def run_task(stack: Stack, definition: str) -> Value:
     if not started["tasks"]:
         sys.exit(f"ECS did not start the task: {started['failures']}")
     (task,) = started["tasks"]
-    while task["lastStatus"] != "STOPPED":
-        time.sleep(POLL_SECONDS)
+
+    def has_stopped() -> bool:
         # ECS can omit a task that it has just started.
-        (task,) = aws("ecs", "describe-tasks", cluster=cluster, tasks=[task["taskArn"]])["tasks"] or [task]
+        for found in aws("ecs", "describe-tasks", cluster=cluster, tasks=[task["taskArn"]])["tasks"]:
+            task.update(found)
+        return task["lastStatus"] == "STOPPED"
+
+    wait_until(f"task {task['taskArn']} to stop", TASK_MINUTES, has_stopped)
     return task
 
 
@@ -181,7 +198,9 @@ def prepare(stack: Stack, file_system: str) -> None:
     if aws("efs", "describe-access-points", FileSystemId=file_system)["AccessPoints"]:
         sys.exit(f"File system {file_system} is already in use. Pass a recovery point's ARN to restore a new one.")
     log(f"Moving the store into place on {file_system}. This takes a few minutes.")
-    with mount_target(stack, file_system), task_definition(stack, file_system) as definition:
+    process = {"user": "0", "entryPoint": ["/bin/sh", "-ec", MOVE, "move"], "command": ["1000", "1000"]}
+    volume = {"fileSystemId": file_system}
+    with mount_target(stack, file_system), task_definition(stack, "move", process, volume) as definition:
         task = run_task(stack, definition)
     code = task["containers"][0].get("exitCode")
     if code == NO_STORE:
@@ -194,8 +213,7 @@ def prepare(stack: Stack, file_system: str) -> None:
 
     if described()["ThroughputMode"] != "elastic":
         aws("efs", "update-file-system", FileSystemId=file_system, ThroughputMode="elastic")
-    while described()["LifeCycleState"] == "updating":
-        time.sleep(POLL_SECONDS)
+    wait_until(f"the update of {file_system}", EFS_MINUTES, lambda: described()["LifeCycleState"] != "updating")
     aws("efs", "tag-resource", ResourceId=file_system, Tags=[{"Key": "Name", "Value": f"{stack.name}-qdrant-restored"}])
     # Last, because it would lock the task out.
     aws("efs", "put-file-system-policy", FileSystemId=file_system, Policy=json.dumps(POLICY))
@@ -207,6 +225,8 @@ def main() -> None:
     parser.add_argument("point", help="a recovery point's ARN, or a restore job's ID to resume an interrupted run")
     arguments = parser.parse_args()
     stack = Stack(arguments.stack)
+    if "CopyRoleArn" not in stack.outputs:
+        sys.exit(f"Stack {stack.name} has no output CopyRoleArn. Name a stack with an EFS store and a protected copy.")
     job = start_job(stack, arguments.point) if arguments.point.startswith("arn:") else arguments.point
     log(f"Waiting for restore job {job}. To resume an interrupted run, pass this ID instead of the recovery point.")
     file_system = wait_for_job(job)

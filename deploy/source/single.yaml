@@ -81,7 +81,7 @@ Parameters:
 
   BackupInterval:
     Type: String
-    Description: Time between scheduled backups. If the task is killed, the writes since the last backup are lost.
+    Description: Time between scheduled backups. The write log holds the writes between them.
     Default: 15m
     AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
 
@@ -355,7 +355,7 @@ Resources:
   FailedBackupAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: The task stopped without a final backup. Writes since the newest backup are lost. docs/runbook.md#failedbackupalarm
+      AlarmDescription: The task stopped without a final backup. The last seconds of writes may be lost. docs/runbook.md#failedbackupalarm
       Namespace: !Sub 'Qdrant/${AWS::StackName}'
       MetricName: FailedFinalBackups
       Statistic: Sum

@@ -19,6 +19,7 @@ from moto.cloudformation.utils import yaml_tag_constructor
 from moto.core.common_models import CloudFormationModel
 from moto.core.responses import ActionResult
 from moto.ec2.models.security_groups import SecurityGroupIngress
+from moto.efs.models import AccessPoint
 from moto.elbv2.models import FakeLoadBalancer, FakeTargetGroup
 from moto.s3.models import FakeBucket
 
@@ -281,3 +282,6 @@ Stack.parse_template = staticmethod(lambda template: yaml.load(template, _FastLo
 
 # moto fails to look up a resource by its logical ID if the stack has one whose condition is false.
 Stack.stack_resources = property(lambda stack: [one for one in stack.resource_map.values() if one is not None])
+
+# moto reports no physical ID for an access point.
+AccessPoint.physical_resource_id = property(lambda point: point.access_point_id)

@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import boto3
 import pytest
@@ -13,7 +14,7 @@ from missing import SELECTIONS
 from resolved import resources
 
 from build import Value, read
-from restore_file_system import MOVE, NO_STORE
+from restore_file_system import JOB_MINUTES, MOVE, NO_STORE, wait_for_job
 
 
 def _resources(template: str, **parameters: str) -> Value:
@@ -100,3 +101,12 @@ def test_a_recovery_point_without_backups_is_refused(tmp_path: Path) -> None:
     assert _move(tmp_path) == NO_STORE
     (tmp_path / "aws-backup-restore_1/qdrant/.cluster").mkdir(parents=True)
     assert _move(tmp_path) == NO_STORE
+
+
+def test_the_wait_for_a_restore_job_has_a_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    slept: list[float] = []
+    monkeypatch.setattr("restore_file_system.time", SimpleNamespace(sleep=slept.append, monotonic=lambda: sum(slept)))
+    monkeypatch.setattr("restore_file_system.aws", lambda *_, **__: {"Status": "RUNNING"})
+    with pytest.raises(SystemExit, match="minutes for restore job stuck"):
+        wait_for_job("stuck")
+    assert sum(slept) == JOB_MINUTES * 60
