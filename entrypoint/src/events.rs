@@ -24,27 +24,27 @@ events! {
     ALARM_WARNING = "alarm.warning": "A warning was raised for a problem that resolves itself or is not yet urgent.";
     ALARM_OVER = "alarm.over": "An alarm or a warning has cleared.";
     ACTION_FAILED = "action.failed": "An action failed or was rejected. The next iteration of the reconcile loop decides again.";
-    CLAIMED = "generation.claimed": "This task has claimed the next cluster generation.";
-    ABANDONED = "generation.abandoned": "This task has marked a claim as abandoned.";
-    FORMED = "generation.formed": "This task has bootstrapped a new cluster generation.";
+    CLAIMED = "generation.claimed": "This node has claimed the next cluster generation.";
+    ABANDONED = "generation.abandoned": "This node has marked a claim as abandoned.";
+    FORMED = "generation.formed": "This node has bootstrapped a new cluster generation.";
     PUBLISHED = "generation.published": "The cluster identity was written to the cluster metadata.";
-    RECOVERY_CLAIMED = "requorum.claimed": "Quorum recovery: this task has claimed the next generation on behalf of the survivors.";
+    RECOVERY_CLAIMED = "requorum.claimed": "Quorum recovery: this node has claimed the next generation on behalf of the survivors.";
     RECOVERY_FORMED = "requorum.formed": "Quorum recovery: the new generation is formed. The latest changes to collections and aliases may be lost.";
-    RECOVERY_RESUMED = "requorum.resumed": "Quorum recovery: the claim failed early, so this task resumes in its current generation.";
-    RECOVERY_RESTS = "requorum.rests": "Quorum recovery: this task stops its Qdrant while another survivor claims the next generation.";
-    RECOVERY_REJOINS = "requorum.rejoins": "Quorum recovery: this task resets its Raft state to join the new generation with its data.";
-    RECOVERY_SHED = "requorum.shed": "Quorum recovery: this task drops a replica because a stable member has a newer one.";
-    RECOVERY_REJOINED = "requorum.rejoined": "Quorum recovery: this task has joined the new generation with its data.";
+    RECOVERY_RESUMED = "requorum.resumed": "Quorum recovery: the claim failed early, so this node resumes in its current generation.";
+    RECOVERY_RESTS = "requorum.rests": "Quorum recovery: this node stops its Qdrant while another survivor claims the next generation.";
+    RECOVERY_REJOINS = "requorum.rejoins": "Quorum recovery: this node resets its Raft state to join the new generation with its data.";
+    RECOVERY_SHED = "requorum.shed": "Quorum recovery: this node drops a replica because a stable member has a newer one.";
+    RECOVERY_REJOINED = "requorum.rejoined": "Quorum recovery: this node has joined the new generation with its data.";
     RECREATED = "generation.recreated": "This member has rewritten records of its generation that were missing from the store.";
-    JOINED = "peer.joined": "This task's Qdrant has joined the cluster as a Raft voter.";
+    JOINED = "peer.joined": "This node's Qdrant has joined the cluster as a Raft voter.";
     DISCARDED = "disk.discarded": "Qdrant's files were deleted from this disk, because their data was never served to \
         clients or they contained no collections.";
     FREED_LATE = "disk.freed_late": "An interrupted deletion of Qdrant's files was completed.";
     QUARANTINED = "disk.set_aside": "The data on this disk was quarantined.";
-    RESCUED = "disk.rescued": "This task has applied an operator's `entrypoint rescue` order.";
-    NODE_ORDERED = "node.ordered": "This task has accepted an operator's `entrypoint node` order.";
+    RESCUED = "disk.rescued": "This node has applied an operator's `entrypoint rescue` order.";
+    NODE_ORDERED = "node.ordered": "This node has accepted an operator's `entrypoint node` order.";
     RESERVE_RELEASED = "disk.reserve_released": "The disk is full, so the space that was held back for a restart is released.";
-    READY = "ready": "This task is ready for traffic from the load balancer.";
+    READY = "ready": "This node is ready for traffic from the load balancer.";
     QDRANT_BUILD = "qdrant.build": "The Qdrant version and which of our patches it includes.";
     QDRANT_STARTED = "qdrant.started": "Qdrant was started.";
     QDRANT_EXITED = "qdrant.exited": "Qdrant exited unexpectedly. Includes the exit status and the restart delay.";
@@ -55,25 +55,25 @@ events! {
     JOIN_FAILED = "join.failed": "Qdrant failed to join the cluster and will retry. The data on disk is kept.";
     STORE_LOST = "store.lost": "The store cannot be read or written.";
     STORE_BACK = "store.back": "The store is available again.";
-    PEER_GONE = "peer.gone": "A peer is considered dead: it is unreachable, and a second signal such as its heartbeat or DNS confirms it.";
-    PEER_BACK = "peer.back": "A peer that was considered dead became reachable before it was removed.";
-    PEER_REMOVED = "peer.removed": "A dead peer was removed from Raft.";
+    PEER_GONE = "peer.gone": "A node is considered dead: it is unreachable, and a second signal such as its heartbeat or DNS confirms it.";
+    PEER_BACK = "peer.back": "A node that was considered dead became reachable before it was removed.";
+    PEER_REMOVED = "peer.removed": "A dead node was removed from Raft.";
     CHANGE = "api.change": "An operator made a change through a command, the status page or the API. Includes the owner, the credential and the client's address.";
     CHANGE_LOG_FAILED = "api.change_log_failed": "An entry of the change log in the store could not be written, read or deleted. The change itself has taken effect.";
-    PAUSED = "steward.paused": "An operator paused the controller.";
-    RESUMED = "steward.resumed": "An operator resumed the controller.";
-    GRANT_GIVEN = "grant.given": "The controller allowed a task to join or to become ready.";
-    GRANT_WITHDRAWN = "grant.withdrawn": "The controller cleared a task's admission, because it was used or is no longer needed.";
-    DRAIN_BEGUN = "evacuation.begun": "The controller started to drain a task so that ECS can stop it.";
-    DRAIN_ENDED = "evacuation.ended": "The controller cleared the drain request for a task.";
+    PAUSED = "steward.paused": "An operator paused repairs and backups.";
+    RESUMED = "steward.resumed": "An operator resumed repairs and backups.";
+    GRANT_GIVEN = "grant.given": "The leader allowed a node to join or to become ready.";
+    GRANT_WITHDRAWN = "grant.withdrawn": "The leader cleared a node's admission, because it was used or is no longer needed.";
+    DRAIN_BEGUN = "evacuation.begun": "The leader started to drain a task so that ECS can stop it.";
+    DRAIN_ENDED = "evacuation.ended": "The leader cleared the drain request for a node.";
     PEER_RELEASED = "peer.released": "A drained task has no replicas left and is waiting for ECS to stop it.";
-    REPAIR_PLAN = "heal.plan": "The repair plan changed. Includes the next action and what the controller is waiting for.";
-    REPAIR_ACTION = "heal.action": "The controller sent a change request to Qdrant.";
-    REPAIR_REFUSED = "heal.refused": "The controller skipped a change because its final precondition check failed.";
-    REPAIR_FAILED = "heal.failed": "Qdrant rejected a change or did not respond. The controller retries later.";
+    REPAIR_PLAN = "heal.plan": "The repair plan changed. Includes the next action and what the leader is waiting for.";
+    REPAIR_ACTION = "heal.action": "The leader sent a change request to Qdrant.";
+    REPAIR_REFUSED = "heal.refused": "The leader skipped a change because its final precondition check failed.";
+    REPAIR_FAILED = "heal.failed": "Qdrant rejected a change or did not respond. The leader retries later.";
     DIVERGENCE_SUSPECT = "divergence.suspect": "The logical clocks of an Active replica lag behind those of the other \
         replicas. Their content is compared next.";
-    DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their logical clocks or points. The controller \
+    DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their logical clocks or points. The leader \
         overwrites the points on which independent replicas outvote another; points without a majority need an operator.";
     DIVERGENCE_REWRITTEN = "divergence.rewritten": "Points on which a replica disagreed with the majority were \
         overwritten with the majority's values.";
@@ -87,15 +87,15 @@ events! {
     PROTECTION_OFF = "protection.off": "This task has released its task protection.";
     PROTECTION_REFUSED = "protection.refused": "A task protection request failed and will be retried.";
     PROTECTION_LOST = "protection.lost": "Task protection has expired.";
-    MEMBER_FORGOTTEN = "member.forgotten": "The controller removed the member record of a long-dead task from the \
+    MEMBER_FORGOTTEN = "member.forgotten": "The leader removed the member record of a long-dead node from the \
         store.";
-    MEMBER_STOPPED = "member.stopped": "The controller asked ECS to stop an unreachable task, in case it is still running.";
-    MEMBER_KEPT = "member.kept": "A task has been unreachable for a long time, but its member record is kept in the \
+    MEMBER_STOPPED = "member.stopped": "The leader asked ECS to stop an unreachable task, in case it is still running.";
+    MEMBER_KEPT = "member.kept": "A node has been unreachable for a long time, but its member record is kept in the \
         store for now.";
-    BACKUP_ASKED = "set.asked": "A manual backup was requested and is queued for the controller.";
+    BACKUP_ASKED = "set.asked": "A manual backup was requested and is queued for the leader.";
     BACKUP_REQUEST_DROPPED = "set.request_dropped": "A backup request was dropped.";
-    BACKUP_BEGUN = "set.begun": "A backup has started, and each shard is assigned to a task.";
-    BACKUP_PART = "set.part": "This task has backed up a shard and read it back.";
+    BACKUP_BEGUN = "set.begun": "A backup has started, and each shard is assigned to a node.";
+    BACKUP_PART = "set.part": "This node has backed up a shard and read it back.";
     BACKUP_ADDED = "set.added": "How many bytes of a shard were read from Qdrant, and how many were new to the backup repository.";
     LOG_WAITS = "log.waits": "Why the write log is not being shipped or checked, has a corrupt object, or needs a new backup.";
     LOG_FOLDED = "log.folded": "Backups and the write log were folded into a new backup, for a restore.";
@@ -104,23 +104,23 @@ events! {
         content was rewritten. At info level, it means that a new password was added to the repository.";
     REPOSITORY_PRUNED = "set.pruned": "Pack files that no backup needs were deleted from the backup repository, or \
         marked for deletion.";
-    BACKUP_PART_FAILED = "set.part_failed": "This task failed to back up a shard.";
-    BACKUP_NOT_TAKEN = "set.not_taken": "This task is not taking part in a backup, or has stopped taking part.";
+    BACKUP_PART_FAILED = "set.part_failed": "This node failed to back up a shard.";
+    BACKUP_NOT_TAKEN = "set.not_taken": "This node is not taking part in a backup, or has stopped taking part.";
     BACKUP_WAITS = "set.waits": "A backup is waiting, for the given reason.";
     BACKUP_MADE = "set.made": "A backup has finished and is complete.";
     BACKUP_INCOMPLETE = "set.incomplete": "A backup has finished, but some collections in it are incomplete.";
     BACKUP_GIVEN_UP = "set.given_up": "A backup was abandoned.";
     BACKUP_MISSED = "set.missed": "One or more scheduled backups were missed.";
     FINAL_BACKUP = "set.last": "Client access is blocked and the final backup is starting.";
-    FINAL_BACKUP_WAITS = "set.last_waits": "The final backup of a multi-task cluster is waiting, for the given reason.";
-    FINAL_BACKUP_ABSENT = "set.last_absent": "The final backup proceeds without some peers, so it misses any writes that only they have.";
-    FINAL_BACKUP_MADE = "set.last_made": "The final backup of a multi-task cluster has finished.";
+    FINAL_BACKUP_WAITS = "set.last_waits": "The final backup of a multi-node cluster is waiting, for the given reason.";
+    FINAL_BACKUP_ABSENT = "set.last_absent": "The final backup proceeds without some nodes, so it misses any writes that only they have.";
+    FINAL_BACKUP_MADE = "set.last_made": "The final backup of a multi-node cluster has finished.";
     FINAL_BACKUP_SKIPPED = "set.last_skipped": "The whole cluster is shutting down without a final backup.";
     FINAL_BACKUP_TIGHT = "set.last_tight": "The final backup will probably not finish within the stop timeout. Increase stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often.";
-    FINAL_BACKUP_FAILED = "set.last_failed": "The final backup failed. Without the write log, writes since the latest backup are lost with this task's disk.";
+    FINAL_BACKUP_FAILED = "set.last_failed": "The final backup failed. Without the write log, writes since the latest backup are lost with this node's disk.";
     ENDED = "generation.ended": "The final backup contains every acknowledged write. The next task restores it without waiting.";
     ENDED_UNSAID = "generation.ended_unsaid": "The final backup has finished, but no clean shutdown was recorded. The next task waits for the loss timeout.";
-    RESTORE_BEGUN = "restore.begun": "Disaster recovery has started. No task becomes ready until the backup is restored.";
+    RESTORE_BEGUN = "restore.begun": "Disaster recovery has started. No node becomes ready until the backup is restored.";
     RESTORE_SKIPPED = "restore.skipped": "A restore skipped something, such as a newer backup, for the given reason.";
     RESTORE_WAITS = "restore.waits": "The restore is waiting, for the given reason.";
     RESTORE_CLEARED = "restore.cleared": "A restore deleted a partly restored collection, or an empty one that had the name of an alias in the backup.";
@@ -128,14 +128,14 @@ events! {
     RESTORE_COUNTS = "restore.counts": "A restored shard's point count differs from the count at the time of the backup.";
     RESTORE_FAILED = "restore.failed": "A backup could not be restored.";
     RESTORE_ACCEPTED = "restore.accepted": "An operator accepted the loss of the data that could not be restored.";
-    RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery; or the controller restores lost shards.";
+    RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery; or the leader restores lost shards.";
     RESTORE_REPLACED = "restore.replaced": "A collection was deleted and replaced by a restored one, as requested.";
     RESTORE_DONE = "restore.done": "A manual restore, or that of lost shards, has finished.";
     RESTORE_UNDONE = "restore.undone": "A manual restore failed or was cancelled, and was rolled back.";
     RESTORE_FINISHED = "restore.finished": "Disaster recovery has finished, and the cluster can serve.";
-    BACKUP_LENT = "set.lent": "This task served a backup file to a Qdrant that is restoring it.";
-    BACKUP_NOT_LENT = "set.not_lent": "This task failed to serve a backup file.";
-    VERIFICATION_BEGUN = "proof.begun": "A backup verification has started. Includes the files and the task that verifies them.";
+    BACKUP_LENT = "set.lent": "This node served a backup file to a Qdrant that is restoring it.";
+    BACKUP_NOT_LENT = "set.not_lent": "This node failed to serve a backup file.";
+    VERIFICATION_BEGUN = "proof.begun": "A backup verification has started. Includes the files and the node that verifies them.";
     VERIFICATION_DONE = "proof.done": "A backup verification has finished. Includes the level and the number of files that passed.";
     VERIFICATION_FAILED = "proof.failed": "A backup file failed verification, so the backup no longer counts as good.";
     VERIFICATION_WAITS = "proof.waits": "Backup verification is waiting. The message gives the reason.";
@@ -146,7 +146,7 @@ events! {
     CANARY_WELL = "canary.well": "The canary passed on every node again.";
     STOPPING = "stopping": "The task is shutting down: after a signal, because its Qdrant is hung, or to be replaced.";
     HANDED_OVER = "handover.done": "A stopping task has left the cluster, which no longer needs any of its data.";
-    HANDOVER_SHORT = "handover.short": "A task is stopping without having left the cluster. The listed shards are now under-replicated.";
+    HANDOVER_SHORT = "handover.short": "A node is stopping without having left the cluster. The listed shards are now under-replicated.";
     STOPPED = "stopped": "The task is exiting. Includes the exit code.";
 }
 

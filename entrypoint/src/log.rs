@@ -3,6 +3,7 @@
 //! A blocked log driver must not stall the reconcile loop, or ECS would consider the task unhealthy. Lines therefore
 //! go through a bounded queue to a dedicated thread. If the queue is full, they are dropped and counted.
 
+pub(crate) mod node_names;
 pub(crate) mod printable;
 pub(crate) mod recent_events;
 pub(crate) mod recent_output;

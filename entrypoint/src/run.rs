@@ -178,7 +178,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     ours.detect_build().await;
     let between = tls.as_ref().and_then(Tls::control_port_client_config);
     let observer = Observer::new(&config, identity.address, ours.client(), between);
-    let observer = observer.context("cannot set up peer discovery")?;
+    let observer = observer.context("cannot set up node discovery")?;
     announce(&config, &identity, &store_records);
     let at = SocketAddr::new(config.bind, config.control_port);
     let listener = control_port::bind(at)

@@ -152,7 +152,7 @@ fn an_unreadable_disk_raises_an_alarm_but_does_not_stop_the_task() {
             .get("/v1/status")
             .unwrap()
             .1
-            .contains("cannot read this task's disk")
+            .contains("cannot read this node's disk")
     );
     assert_eq!(task.stop(), Some(7), "Qdrant's own exit code");
 }

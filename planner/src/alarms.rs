@@ -4,6 +4,7 @@
 //! and the status page are all generated from this list. A name is never reused with another meaning.
 
 pub mod conditions;
+pub(crate) mod headline;
 pub mod stalls;
 
 use core::fmt;
@@ -82,8 +83,8 @@ alarms! {
         "Reads and writes on the shard fail. Its data may return when its nodes do.",
         "Check the tasks that held a replica. Do not stop them: their disks may hold the last replica.";
     AddressOccupied = "address_occupied", Warning,
-        "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica.",
-        "Qdrant does not let a peer join at the address of a peer that still holds replicas.",
+        "For two minutes, a new node has had the same IP address as a dead node that held a shard's only replica.",
+        "Qdrant does not let a node join at the address of a node that still holds replicas.",
         "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
         "Raft cannot commit: a majority of the voters is not reachable.",
@@ -94,36 +95,36 @@ alarms! {
         "The cluster recovers within seconds. The latest changes to collections, aliases and indexes may be missing.",
         "Check that the collections and aliases match what your applications created.";
     QuorumRecoveryStuck = "quorum_recovery_stuck", Critical,
-        "Quorum recovery has stalled: a task is waiting for a generation that has not formed.",
-        "The task keeps its data but does not serve it.",
-        "Restore access to the store and to the task named in the alarm message.";
+        "Quorum recovery has stalled: a node is waiting for a generation that has not formed.",
+        "The node keeps its data but does not serve it.",
+        "Restore access to the store and to the node named in the alarm message.";
     ClusterLost = "cluster_lost", Critical,
         "All members were lost, and a new cluster is replacing them.",
         "The last seconds of writes are lost, or without the write log all since the latest backup. Without a backup, all data is lost.",
         "Follow the restore on the status page, then find out what stopped all tasks at once.";
     RestoreWaits = "restore_waits", Critical,
         "The cluster was lost and backups exist, but the restore needs an operator.",
-        "No task is ready.",
-        "The alarm message gives the cause. Choose a backup on the status page or with `entrypoint restore --backup ID`, or put `identity.json` back into the store.";
+        "No node is ready.",
+        "Choose a backup on the status page or with `entrypoint restore --backup ID`, unless the alarm message names a missing file.";
     RestoreFails = "restore_fails", Critical,
         "A restore is stuck or has failed.",
-        "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable.",
-        "Follow the alarm message in the status of the task that raises it.";
+        "During disaster recovery no node is ready. During a manual restore the collections being restored are unavailable.",
+        "Follow the instructions in the alarm message.";
     DataForeign = "data_foreign", Critical,
         "The storage directory holds Qdrant data that this service did not write.",
-        "The task does not start Qdrant and leaves the data untouched.",
+        "The node does not start Qdrant and leaves the data untouched.",
         "Mount an empty volume, or move the data away.";
     StoreForeign = "store_foreign", Critical,
         "The store belongs to another service, stack or cluster.",
-        "The task does not use the store for records or backups.",
-        "Give each service its own store with ENTRYPOINT_STORE.";
+        "The node does not use the store for records or backups.",
+        "Deploy each stack with its own store: FileSystemId, BucketName or ENTRYPOINT_STORE.";
     ClustersContradict = "clusters_contradict", Critical,
         "Possible split brain: nodes disagree with each other or with the store about the cluster generation.",
-        "The task takes no action and leaves all data untouched.",
+        "The node takes no action and leaves all data untouched.",
         "Run `entrypoint rescue list`, and stop the wrong cluster's tasks.";
     NodeUnreadable = "node_unreadable", Warning,
         "A known address responds, but not with a valid node report.",
-        "New tasks wait, because a live member may be at that address.",
+        "New nodes wait, because a live member may be at that address.",
         "Check whether the API key changed, or whether another service now uses the address.";
     DataFenced = "data_fenced", Warning,
         "This node was removed from the cluster, but its disk still holds collections.",
@@ -131,23 +132,23 @@ alarms! {
         "Leave the task running while replicas are missing elsewhere. It quarantines its data automatically once the cluster is fully replicated.";
     DataCannotRun = "data_cannot_run", Critical,
         "Qdrant cannot start or serve with the data on this disk.",
-        "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere.",
+        "The data is kept. The node restarts empty once each of its shards has an Active replica elsewhere.",
         "Run `entrypoint rescue list`. If several tasks fail, do not replace them.";
     FoundingFails = "founding_fails", Warning,
-        "This task failed to bootstrap a new cluster.",
-        "Other tasks try next.",
+        "This node failed to bootstrap a new cluster.",
+        "Other nodes try next.",
         "Check Qdrant's log, DNS and the store.";
     NotAMember = "not_a_member", Warning,
-        "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT.",
-        "The task serves no replicas and no clients, and no other alarm explains why.",
-        "Check `reason` in `entrypoint status`.";
+        "This node has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT.",
+        "The node serves no replicas and no clients, and no other alarm explains why.",
+        "Check `reason` in `entrypoint status --all`.";
     QuarantineBlocks = "quarantine_blocks", Critical,
-        "The cluster is lost, and this task holds quarantined data.",
+        "The cluster is lost, and this node holds quarantined data.",
         "No new cluster is formed, because the quarantined data may be all that is left.",
         "Run `entrypoint rescue download TASK`, then stop the task.";
     DiskUnreadable = "disk_unreadable", Warning,
-        "This task cannot read its own disk.",
-        "The entrypoint takes no action on this task. Qdrant keeps running.",
+        "This node cannot read its own disk.",
+        "The entrypoint takes no action on this node. Qdrant keeps running.",
         "Make sure that the task's shards have replicas elsewhere, then stop the task.";
     DiskFull = "disk_full", Critical,
         "Less than 512 MiB, or 2 %, of the disk is free.",
@@ -174,9 +175,9 @@ alarms! {
         "Qdrant restarts and reloads its data. Its replicas are unavailable until then.",
         "Give the task more memory.";
     KeyRefused = "key_refused", Critical,
-        "This task's Qdrant rejects the entrypoint's API key.",
-        "The task is not ready and cannot be repaired.",
-        "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new tasks of a \
+        "This node's Qdrant rejects the entrypoint's API key.",
+        "The node is not ready and cannot be repaired.",
+        "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new nodes of a \
          rolling update raise this alarm, the TLS setting was changed (docs/configuration.md).";
     QdrantRestarts = "qdrant_restarts", Critical,
         "Qdrant is in a crash loop: it has exited five times in a row.",
@@ -195,21 +196,21 @@ alarms! {
         "Reads return different results depending on the node.",
         "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`.";
     RepairBlind = "repair_blind", Critical,
-        "The controller has been unable to read the cluster state for two minutes.",
-        "No repairs run and no task can join.",
+        "The leader has been unable to read the cluster state for two minutes.",
+        "No repairs run and no node can join.",
         "Run `entrypoint plan` to see what cannot be read.";
     RepairFails = "repair_fails", Critical,
         "Qdrant has rejected the same repair six times in a row.",
         "Missing replicas are not replaced.",
         "The `heal.failed` log events contain Qdrant's response.";
     RepairStuck = "repair_stuck", Critical,
-        "A replica fits on no task, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT.",
+        "A replica fits on no node, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT.",
         "Missing replicas are not replaced, or a deployment is stalled.",
         "Run `entrypoint plan` to see what the repair is waiting for.";
     BackupOverdue = "backup_overdue", Critical,
         "The newest recoverable state is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes.",
         "If the cluster is lost now, all writes since that state are lost.",
-        "Check the status page, or `backups` in `entrypoint status` on the leader, to see what blocks the backup.";
+        "Check the status page to see what blocks the backup.";
     BackupsNeedAttention = "backups_need_attention", Critical,
         "Backups are failing or degraded.",
         "The alarm message states what is at risk.",
@@ -220,12 +221,12 @@ alarms! {
         "Check the store. The next backup writes all data again.";
     StoreFails = "store_fails", Warning,
         "The store cannot be read or written.",
-        "The cluster keeps running, but no backups are made and no new cluster can be formed.",
+        "The cluster keeps running, but backups and the write log stop, and no new cluster can be formed.",
         "Check the file system or bucket: mount target, permissions and free space.";
     StoreUnrecorded = "store_unrecorded", Critical,
         "The store was wiped while the cluster was running and now holds a conflicting generation record.",
         "After a total loss, this cluster could not be distinguished from another one.",
-        "Delete the store's `generations` directory. The members recreate their records.";
+        "Move `generations` out of the store, on EFS with `deploy/run_in_store.py`. The nodes recreate their records.";
     CanaryFails = "canary_fails", Critical,
         "The canary check (create, write, read, search, delete) has failed twice in a row.",
         "Clients probably see the same errors.",

@@ -64,9 +64,9 @@ pub enum CanarySkipReason {
     /// A backup is being restored.
     #[display("a backup is being restored")]
     Restoring,
-    #[display("the controller is paused (run `entrypoint resume` to continue)")]
+    #[display("repairs and backups are paused (run `entrypoint resume` to continue)")]
     ControllerPaused,
-    #[display("this task is being stopped")]
+    #[display("this node is being stopped")]
     Stopping,
     /// A node is unreachable, and creating a collection would block on it.
     #[display("not all nodes are reachable")]

@@ -174,19 +174,22 @@ pub enum Action {
 }
 
 /// Why data is quarantined. Quarantine deletes nothing, but the task starts over as an empty node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, Hash)]
 pub enum QuarantineReason {
     /// A newer generation has replaced the one that this disk's data belongs to.
+    #[display("generation {newer} supersedes it")]
     GenerationSuperseded {
         /// The generation that replaced this disk's.
         newer: GenerationId,
     },
     /// This peer was removed, and every shard is fully replicated without it.
+    #[display("the leader at {leader} reports that the cluster is complete without it")]
     PeerRemoved {
         /// The address of the leader that reports the cluster as fully replicated without this peer.
         leader: IpAddr,
     },
     /// Qdrant cannot run with the data, and the controller permits the quarantine.
+    #[display("the leader at {leader} permits it")]
     PermittedByController {
         /// The address of the leader whose cluster metadata holds the permission.
         leader: IpAddr,
@@ -194,19 +197,22 @@ pub enum QuarantineReason {
 }
 
 /// Why a disk is wiped.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, Hash)]
 pub enum DiscardReason {
     /// The claim was abandoned, so no data on this disk was ever served.
+    #[display("the claim to generation {generation} was abandoned")]
     ClaimAbandoned {
         /// The abandoned claim.
         generation: GenerationId,
     },
     /// Another task claimed the same generation number first.
+    #[display("the claim to generation {generation} lost to another")]
     LostClaimRace {
         /// The generation that this task tried to claim.
         generation: GenerationId,
     },
     /// The disk holds no collections, and its Qdrant must not run again.
+    #[display("the disk holds no collections")]
     NoCollections,
 }
 
@@ -237,22 +243,22 @@ pub enum NotReady {
 impl fmt::Display for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotMember => f.write_str("this task is not a member of the cluster"),
-            Self::QdrantNotReady => f.write_str("Qdrant on this task is not ready"),
+            Self::NotMember => f.write_str("this node is not a member of the cluster"),
+            Self::QdrantNotReady => f.write_str("Qdrant on this node is not ready"),
             Self::HealthUnconfirmed => f.write_str(
-                "this task has not yet confirmed that its Qdrant is healthy and has the same replica states as the \
+                "this node has not yet confirmed that its Qdrant is healthy and has the same replica states as the \
                  leader",
             ),
-            Self::Learner => f.write_str("Qdrant on this task is not a Raft voter yet"),
+            Self::Learner => f.write_str("Qdrant on this node is not a Raft voter yet"),
             Self::NotAdmitted(grant) => {
-                f.write_str("this task is waiting for the controller's permission to serve")?;
+                f.write_str("this node is waiting for the leader's permission to serve")?;
                 message_with_admitted_task(f, grant.as_ref())
             }
             Self::BelowInitialSize { members, desired } => {
                 write!(f, "the cluster is still forming: it has {members} of {desired} members")
             }
             Self::QdrantHung => f.write_str(
-                "Qdrant on this task is hung, and all its shards have replicas on other tasks",
+                "Qdrant on this node is hung, and all its shards have replicas on other nodes",
             ),
             Self::Restoring => f.write_str(
                 "restoring: the backups are not yet fully restored into this cluster",

@@ -50,7 +50,7 @@ pub fn may_delete_local_data(
     match reason {
         DiscardReason::NoCollections => {
             if label.membership_stage == Stage::Founding {
-                return refuse("the outcome of this task's claim is unknown");
+                return refuse("the outcome of this node's claim is unknown");
             }
             if disk.has_collections {
                 return refuse("the disk holds collections");
@@ -77,12 +77,12 @@ pub fn may_delete_local_data(
                 (_, None) => refuse("the claim is not in the store"),
                 (DiscardReason::LostClaimRace { .. }, Some(entry)) => {
                     if entry.claim.token == generation.claim_token {
-                        return refuse("the claim belongs to this task");
+                        return refuse("the claim belongs to this node");
                     }
                     Ok(())
                 }
                 (_, Some(entry)) if entry.claim.token != generation.claim_token => {
-                    refuse("the claim belongs to another task")
+                    refuse("the claim belongs to another node")
                 }
                 // Any outcome other than this claim's own `formed` ends the claim. Either it was abandoned, or a
                 // delayed write, sent before the store was wiped, recorded another claim's outcome.
@@ -115,20 +115,20 @@ pub fn may_quarantine(
     }
     let label = label_of(disk)?;
     if label.membership_stage == Stage::Founding {
-        return refuse("the outcome of this task's claim is unknown");
+        return refuse("the outcome of this node's claim is unknown");
     }
     let newer = match reason {
         QuarantineReason::GenerationSuperseded { newer } => newer,
         QuarantineReason::PeerRemoved { .. } => {
             return match authorised_by {
                 Some(_) => Ok(()),
-                None => refuse("no leader confirms that the cluster is complete without this peer"),
+                None => refuse("no leader confirms that the cluster is complete without this node"),
             };
         }
         QuarantineReason::PermittedByController { .. } => {
             return match authorised_by {
                 Some(_) => Ok(()),
-                None => refuse("the controller does not permit the quarantine"),
+                None => refuse("the leader does not permit the quarantine"),
             };
         }
     };
@@ -173,7 +173,7 @@ pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result
         Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
     if store.identity.as_ref().map(|identity| &identity.store_id) != Some(&label.store_id) {
-        return refuse("the store is not the one in which this task made its claim");
+        return refuse("the store is not the one in which this node made its claim");
     }
     let Some((claim, previous)) = label.claimed_generation() else {
         return refuse("the data label records no claim");
@@ -182,7 +182,7 @@ pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result
         .current_cluster_identity()
         .map(|formed| &formed.generation);
     if formed != previous {
-        return refuse("this task's claim is not based on the highest formed generation");
+        return refuse("this node's claim is not based on the highest formed generation");
     }
     match store.open_claim() {
         Some((number, entry))
@@ -190,7 +190,7 @@ pub fn may_form_generation(label: &DataLabel, store: &Observed<Store>) -> Result
         {
             Ok(())
         }
-        _ => refuse("the pending claim in the store is not this task's"),
+        _ => refuse("the pending claim in the store is not this node's"),
     }
 }
 
@@ -228,7 +228,7 @@ pub fn may_record_clean_shutdown(
         || label.pending_rejoin.is_some()
         || label.stopped_for_recovery_claim.is_some();
     if label.membership_stage != Stage::Member || busy {
-        return refuse("this task is not a full member, or is taking part in a quorum recovery");
+        return refuse("this node is not a full member, or is taking part in a quorum recovery");
     }
     if label.has_unfinished_restore {
         return refuse("cannot confirm that the restore has finished");
@@ -237,7 +237,7 @@ pub fn may_record_clean_shutdown(
         return refuse("Qdrant reported a different peer id than the one on this disk");
     }
     if alone.raft_peers != BTreeSet::from([alone.local_peer]) {
-        return refuse("the local Qdrant lists other peers");
+        return refuse("the local Qdrant lists other nodes");
     }
     // A removed peer also lists no other peers, so the peer list alone proves nothing.
     if !alone.is_leader || !alone.can_commit {
@@ -270,11 +270,11 @@ pub fn may_record_clean_shutdown(
         .map(|formed| &formed.generation)
         != Some(&label.generation)
     {
-        return refuse("this task's generation is not the highest formed one");
+        return refuse("this node's generation is not the highest formed one");
     }
     if let Some((number, open)) = store.open_claim() {
         return refuse(format!(
-            "task {} has claimed generation {number}",
+            "node {} has claimed generation {number}",
             open.claim.task
         ));
     }
@@ -310,7 +310,7 @@ pub fn may_reinit_as_sole_voter(
         .peer_id
         .is_none_or(|us| !mark.survivors.contains_key(&us))
     {
-        return refuse("this task's claim does not list the peer on this disk");
+        return refuse("this node's claim does not list the peer ID on this disk");
     }
     may_form_generation(label, store)
 }
@@ -351,7 +351,7 @@ pub fn may_rejoin(
         .peer_id
         .is_none_or(|us| !formed.quorum_loss_survivors.contains(&us))
     {
-        return refuse("the generation does not list the peer on this disk as a survivor");
+        return refuse("the generation does not list the peer ID on this disk as a survivor");
     }
     match proven {
         Some(proven) if *proven == formed.generation => Ok(()),
@@ -396,7 +396,7 @@ pub fn may_clear_recovery_claim(disk: &Disk, store: &Observed<Store>) -> Result<
         {
             Ok(())
         }
-        _ => refuse("this task's claim may still succeed"),
+        _ => refuse("this node's claim may still succeed"),
     }
 }
 

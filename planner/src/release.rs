@@ -29,7 +29,7 @@ pub fn oldest_qdrant_version<'a>(
 ) -> Result<String, Obstacle> {
     let mut oldest: Option<&str> = None;
     for (task, runs) in tasks {
-        let unknown = || format!("task {} does not report its Qdrant version", task.0);
+        let unknown = || format!("node {} does not report its Qdrant version", task.0);
         let runs = runs.ok_or_else(unknown)?;
         let older = match oldest {
             None => is_older_version(Some(runs), Some(runs)).map(|_| true),
@@ -39,6 +39,6 @@ pub fn oldest_qdrant_version<'a>(
             oldest = Some(runs);
         }
     }
-    let none = || "no task reports its Qdrant version".into();
+    let none = || "no node reports its Qdrant version".into();
     oldest.map(str::to_owned).ok_or_else(none)
 }

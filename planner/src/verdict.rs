@@ -4,6 +4,7 @@ use core::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use crate::alarms::headline::capitalized;
 use crate::alarms::{ActiveAlarm, AlarmName, Severity};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::view::{ClusterView, Pause};
@@ -69,6 +70,7 @@ pub struct Verdict {
 pub struct ClusterAlarm {
     pub name: AlarmName,
     pub tasks: Vec<TaskId>,
+    pub headline: String,
     pub message: String,
 }
 
@@ -87,18 +89,25 @@ pub fn cluster_alarms(
         let mut own = own.iter().filter(|it| it.name == name).peekable();
         if own.peek().is_none() && !tasks.is_empty() {
             let names: Vec<_> = tasks.iter().map(|it| it.0.as_str()).collect();
-            let message = format!("On task {}: {}", names.join(", "), entry.condition);
+            let message = format!("On node {}: {}", names.join(", "), entry.condition);
             all.push(ClusterAlarm {
                 name,
                 tasks,
+                headline: name.headline().to_owned(),
                 message,
             });
             continue;
         }
-        all.extend(own.map(|it| ClusterAlarm {
-            name,
-            tasks: [task].into_iter().chain(&tasks).cloned().collect(),
-            message: it.message.replace("this task", &format!("task {task}")),
+        all.extend(own.map(|it| {
+            ClusterAlarm {
+                name,
+                tasks: [task].into_iter().chain(&tasks).cloned().collect(),
+                headline: it.headline(),
+                message: it
+                    .message
+                    .replace("this node", &format!("node {task}"))
+                    .replace("this task", &format!("task {task}")),
+            }
         }));
     }
     // A lost cluster is the cause of whatever else is critical then, and the other alarm has the way out.
@@ -137,13 +146,11 @@ pub struct Cluster<'a> {
 
 impl Verdict {
     fn new(state: State, title: &str, detail: &str, action: Option<&str>) -> Self {
-        let mut rest = detail.trim_end_matches('.').chars();
-        let first = rest.next().into_iter().flat_map(char::to_uppercase);
         Self {
             state,
             level: state.level(),
             title: title.to_owned(),
-            detail: first.chain(rest).chain(['.']).collect(),
+            detail: capitalized(detail.trim_end_matches('.')) + ".",
             action: action.map(str::to_owned),
         }
     }
@@ -170,7 +177,11 @@ pub fn decide(situation: &Situation<'_>) -> Verdict {
         .ok()
         .and_then(|it| it.view.paused.as_ref());
     if let Some(pause) = pause.filter(|_| verdict.state != State::Paused) {
-        verdict.detail = format!("{} The controller is {}.", verdict.detail, paused(pause));
+        verdict.detail = format!(
+            "{} Repairs and backups are {}.",
+            verdict.detail,
+            paused(pause)
+        );
     }
     verdict
 }
@@ -187,7 +198,7 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
     if let Some(why) = waits.map(|it| it.message.as_str()).or(awaited) {
         let action =
             "Choose a backup on the status page, or with `entrypoint restore --backup ID`.";
-        let title = "The cluster is not serving: disaster recovery waits for an operator";
+        let title = AlarmName::RestoreWaits.headline();
         return Some(Verdict::new(State::NeedsDecision, title, why, Some(action)));
     }
     if let (Some(why), Err(_)) = (situation.outage, situation.cluster) {
@@ -195,28 +206,36 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
             Some(alarm) => alarm.name.entry().operator_action,
             None => "None, unless the recovery is blocked. Do not stop the remaining tasks.",
         };
-        let title = "Writes fail: the cluster has lost its quorum";
+        let title = AlarmName::QuorumLost.headline();
         return Some(Verdict::new(State::Unavailable, title, why, Some(action)));
     }
     let recovery = situation.restore.filter(|_| !situation.is_any_task_ready);
-    match (first, recovery) {
-        (Some(alarm), _) if alarm.name != AlarmName::ClusterLost || recovery.is_none() => {
-            let verdict = of_alarm(State::Alarm, "Critical alarm", alarm, critical.len());
-            return Some(verdict);
-        }
-        (_, Some(progress)) => {
-            let title = "The cluster is not serving: disaster recovery is in progress";
-            let action = "Wait. The tasks become ready when every collection is restored.";
-            let detail = restored(progress);
-            return Some(Verdict::new(
-                State::Recovering,
-                title,
-                &detail,
-                Some(action),
-            ));
-        }
-        _ => {}
+    // These alarms say themselves that requests fail. Any other may be old, and must not hide an outage.
+    let names_outage = first.is_some_and(|it| {
+        matches!(
+            it.name,
+            AlarmName::ShardLost
+                | AlarmName::ShardUnavailable
+                | AlarmName::QuorumLost
+                | AlarmName::ClusterLost
+        )
+    });
+    if recovery.is_none()
+        && !names_outage
+        && let Some(verdict) = unavailable_shards(situation)
+    {
+        return Some(verdict);
     }
+    if let Some(alarm) = first.filter(|it| it.name != AlarmName::ClusterLost || recovery.is_none())
+    {
+        return Some(of_alarm(State::Alarm, alarm, critical.len() - 1));
+    }
+    let title = "The cluster is not serving: disaster recovery is in progress";
+    let action = "Wait. The nodes become ready when every collection is restored.";
+    recovery.map(|it| Verdict::new(State::Recovering, title, &restored(it), Some(action)))
+}
+
+fn unavailable_shards(situation: &Situation<'_>) -> Option<Verdict> {
     let report = situation.cluster.ok()?.report;
     let (first, count) = (
         report.unavailable_shards.first()?,
@@ -237,7 +256,7 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
 fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
     let view = cluster.view;
     if !situation.is_any_task_ready {
-        return forming("no task is ready yet");
+        return forming("no node is ready yet");
     }
     match view.first_read_error() {
         Some((Some(name), why)) => {
@@ -248,7 +267,8 @@ fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
         }
         None => {}
     }
-    let resume = Some("Resume the controller on the status page, or with `entrypoint resume`.");
+    let resume =
+        Some("Resume repairs and backups on the status page, or with `entrypoint resume`.");
     let defects = defects(cluster, situation.restore.is_some()).join(", ");
     if !defects.is_empty() {
         let stalled = "The cluster is degraded, and is not being repaired";
@@ -268,11 +288,20 @@ fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
         return Verdict::new(state, title, &defects, action);
     }
     if let Some(pause) = &view.paused {
-        let detail = format!("no repairs or backups run while it is {}", paused(pause));
-        return Verdict::new(State::Paused, "The controller is paused", &detail, resume);
+        let detail = format!("they were {}", paused(pause));
+        return Verdict::new(
+            State::Paused,
+            "Repairs and backups are paused",
+            &detail,
+            resume,
+        );
     }
-    if let Some(alarm) = situation.alarms.first() {
-        return of_alarm(State::Warning, "Warning", alarm, situation.alarms.len());
+    // This alarm outlasts the repair by an iteration.
+    let is_outdated =
+        |name| name == AlarmName::CopiesMissing && cluster.under_replicated_shards == 0;
+    let mut warnings = situation.alarms.iter().filter(|it| !is_outdated(it.name));
+    if let Some(alarm) = warnings.next() {
+        return of_alarm(State::Warning, alarm, warnings.count());
     }
     if let Some(progress) = situation.restore {
         let detail = restored(progress);
@@ -280,8 +309,8 @@ fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
     }
     if let Some(order) = &view.service.admission_and_drain.drain {
         let detail = match order.is_drained {
-            true => format!("task {} is empty, and waits to be stopped", order.task),
-            false => format!("the replicas of task {} move to other nodes", order.task),
+            true => format!("node {} is empty, and waits to be stopped", order.task),
+            false => format!("the replicas of node {} move to other nodes", order.task),
         };
         return Verdict::new(State::Draining, "A node is being drained", &detail, None);
     }
@@ -317,17 +346,21 @@ fn defects(cluster: &Cluster<'_>, is_restoring: bool) -> Vec<String> {
     all
 }
 
-fn of_alarm(state: State, kind: &str, alarm: &ClusterAlarm, count: usize) -> Verdict {
+fn of_alarm(state: State, alarm: &ClusterAlarm, others: usize) -> Verdict {
     let entry = alarm.name.entry();
-    let mut title = format!("{kind}: {}", entry.name.replace('_', " "));
-    if count > 1 {
-        title = format!("{title}, and {} more", count - 1);
+    let mut title = alarm.headline.clone();
+    if others > 0 {
+        title = format!(
+            "{title} (and {})",
+            count_of(others, "more alarm", "more alarms")
+        );
     }
     Verdict::new(state, &title, &alarm.message, Some(entry.operator_action))
 }
 
 fn forming(why: &str) -> Verdict {
-    let action = "None, unless it lasts. `reason` in `entrypoint status` is what a task waits for.";
+    let action =
+        "None, unless it lasts. `reason` in `entrypoint status --all` is what a node waits for.";
     Verdict::new(State::Forming, "The cluster is forming", why, Some(action))
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn store_and_generation(
     };
     Ok((
         store.context("the cluster's identity has not been read from the store yet")?,
-        generation.context("this task is not a member of a cluster generation")?,
+        generation.context("this node is not a member of a cluster generation")?,
     ))
 }
 

@@ -108,7 +108,7 @@ impl FinalBackup {
             .with_context(|| format!("backup {backup}"))?;
         ensure!(
             begun == CreateOutcome::OursStored,
-            "backup {backup} was already started by another task"
+            "backup {backup} was already started by another node"
         );
         self.shared_state
             .send_modify(|shared_state| shared_state.set_running_backup(Some(backup)));
@@ -157,7 +157,7 @@ impl FinalBackup {
             .await?;
         ensure!(
             created == CreateOutcome::OursStored,
-            "another task has already written a different manifest"
+            "another node has already written a different manifest"
         );
         Ok(manifest)
     }

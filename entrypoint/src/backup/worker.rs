@@ -153,7 +153,7 @@ impl BackupWorker {
                     // The leader has already warned of the abort.
                     tracing::info!(
                         event = events::BACKUP_NOT_TAKEN,
-                        "Backup {}: this task is not uploading its shards: the backup was aborted",
+                        "Backup {}: this node is not uploading its shards: the backup was aborted",
                         call.backup
                     );
                     return Ok(());
@@ -388,6 +388,6 @@ impl BackupWorker {
 fn log_not_uploading(backup: BackupId, why: &str) {
     tracing::warn!(
         event = events::BACKUP_NOT_TAKEN,
-        "Backup {backup}: this task is not uploading its shards: {why}"
+        "Backup {backup}: this node is not uploading its shards: {why}"
     );
 }

@@ -124,7 +124,7 @@ impl Canary {
                 *due = canary.next(false);
             }
         });
-        outcome.await.ok().context("this task is shutting down")?
+        outcome.await.ok().context("this node is shutting down")?
     }
 
     /// Returns when the next step is due. `clean` means that no leftover collection exists.

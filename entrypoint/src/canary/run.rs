@@ -14,6 +14,7 @@ use qdrant_api::{
 use serde_json::json;
 
 use super::{Outcome, Step, StepName, leftovers};
+use crate::log::node_names::with_node_names;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 use crate::qdrant::other_qdrant::rest_client_for_peer;
 
@@ -67,7 +68,7 @@ async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
         let written = match through {
             Some(Ok(node)) => write(node, name).await,
             Some(Err(why)) => Err(anyhow!("{why:#}")),
-            None => Err(anyhow!("Qdrant lists no peers")),
+            None => Err(anyhow!("Qdrant lists no nodes")),
         };
         steps.push(step(StepName::Write, began, written.err()));
         for (what, request) in [(StepName::Read, false), (StepName::Search, true)] {
@@ -78,7 +79,9 @@ async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
                     (Ok(node), false) => read(node, name).await,
                     (Ok(node), true) => search(node, name).await,
                 };
-                answer.err().map(|why| why.context(format!("node {peer}")))
+                answer
+                    .err()
+                    .map(|why| why.context(with_node_names(format!("peer {peer}"))))
             });
             let problems = join_all(requested).await.into_iter().flatten();
             steps.push(step(what, began, problems));

@@ -12,6 +12,8 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
+use crate::log::node_names::with_node_names;
+
 /// The buffer holds `LINES` lines of up to about `LONGEST` bytes each, roughly 256 KiB in total.
 const LINES: usize = 256;
 const LONGEST: usize = 1000;
@@ -77,7 +79,7 @@ impl<S: Subscriber> Layer<S> for RecentEventsLayer {
             at: Timestamp::now(),
             level: event.metadata().level().to_string(),
             event: name,
-            text: fields.message + &fields.rest,
+            text: with_node_names(fields.message + &fields.rest),
         });
     }
 }

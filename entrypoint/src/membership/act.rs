@@ -292,7 +292,7 @@ impl ActionRunner<'_> {
                 self.record_membership(&formed)
             }
             Some(_) => Err(ActError::PreconditionFailed(
-                "another task has already decided the claim's outcome",
+                "another node has already decided the claim's outcome",
             )),
         }
     }
@@ -304,7 +304,7 @@ impl ActionRunner<'_> {
         tracing::info!(
             event = events::JOINED,
             generation = formed.generation.number,
-            "This task is now a member of generation {}",
+            "This node is now a member of generation {}",
             formed.generation.number
         );
         Ok(())
@@ -377,7 +377,7 @@ impl ActionRunner<'_> {
             .map_err(ActError::SafetyCheckFailed)?;
         self.disk.discard_qdrant_data()?;
         self.qdrant.reset_for_new_peer();
-        tracing::info!(event = events::DISCARDED, ground = ?ground, "Deleted Qdrant's local files, which held no collections");
+        tracing::info!(event = events::DISCARDED, %ground, "Deleted Qdrant's local files, which held no collections");
         Ok(())
     }
 
@@ -409,8 +409,8 @@ impl ActionRunner<'_> {
         tracing::warn!(
             event = events::QUARANTINED,
             generation = old.number,
-            ?ground,
-            "Quarantined this task's data: it stays on disk but is no longer served"
+            %ground,
+            "Quarantined this node's data: it stays on disk but is no longer served"
         );
         Ok(())
     }

@@ -58,7 +58,7 @@ impl ActionRunner<'_> {
             survivors = ?mark.survivors.values().map(|task| &task.0).collect::<Vec<_>>(),
             missing = ?mark.unreachable_peers.iter().map(|peer| peer.0).collect::<Vec<_>>(),
             commit = mark.commit_index_before_reset,
-            "Quorum is lost; claiming a new generation for the surviving peers"
+            "Quorum is lost; claiming a new generation for the surviving nodes"
         );
         self.write_claim(DataLabel {
             recovery_claim: Some(mark),
@@ -107,7 +107,7 @@ impl ActionRunner<'_> {
                 event = events::RECOVERY_RESTS,
                 generation = held.claimed_generation.number,
                 claimant = held.claimant.0,
-                "Stopping Qdrant while another task leads quorum recovery"
+                "Stopping Qdrant while another node leads quorum recovery"
             );
         }
         if self.qdrant.running_process().is_some() {

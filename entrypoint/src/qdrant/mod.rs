@@ -294,7 +294,7 @@ impl Qdrant {
         }
         let why = self.key_rejected.as_ref()?;
         Some(format!(
-            "the local Qdrant rejects this task's API key ({why}); check for a key that only Qdrant reads, such as in its config file. `entrypoint check-config` prints the entrypoint's settings"
+            "the local Qdrant rejects this node's API key ({why}); check for a key that only Qdrant reads, such as in its config file. `entrypoint check-config` prints the entrypoint's settings"
         ))
     }
 

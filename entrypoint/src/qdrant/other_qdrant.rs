@@ -47,7 +47,7 @@ pub(crate) fn internal_client_for_peer(
 ) -> Result<Client> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
     let base = uri
-        .context("the peer's address is unknown")?
+        .context("the node's address is unknown")?
         .parse::<BaseUrl>();
     Ok(client.at(base?))
 }
@@ -59,5 +59,5 @@ pub(crate) fn internal_client_for_peer(
 pub(crate) fn host_of_peer(info: &ClusterInfo, peer: PeerId) -> Result<IpAddr> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
     uri.and_then(ip_of_peer_uri)
-        .context("the peer's address is unknown")
+        .context("the node's address is unknown")
 }

@@ -70,7 +70,7 @@ impl Suspension {
         inner.wakes += 1;
         self.stop(
             &inner,
-            "this task was frozen, and its peer may have been removed in the meantime",
+            "this node was frozen, and its peer may have been removed in the meantime",
         );
     }
 

@@ -23,7 +23,7 @@ async fn a_rejected_api_key_raises_an_alarm_until_it_is_no_longer_rejected() {
     let view = qdrant.query_state(false, None).await;
     assert!(matches!(&view, QdrantProcess::Running(Observed::Unknown(why)) if why.contains("401")));
     let alarm = qdrant.tls_or_api_key_alarm().unwrap();
-    assert!(alarm.contains("rejects this task's API key"), "{alarm}");
+    assert!(alarm.contains("rejects this node's API key"), "{alarm}");
     server.abort();
     assert!(server.await.unwrap_err().is_cancelled());
     qdrant.query_state(false, None).await;

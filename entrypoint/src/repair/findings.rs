@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch as channel;
 
 use crate::events;
+use crate::log::node_names::with_node_names;
 use crate::runtime::status::SharedState;
 
 /// For each shard, a description of how its replicas differ.
@@ -116,7 +117,7 @@ impl ComparisonFindings {
         }
         let lines = |all: &Differences| -> Vec<String> {
             all.iter()
-                .map(|(shard, text)| format!("{shard}: {text}"))
+                .map(|(shard, text)| format!("{shard}: {}", with_node_names(text)))
                 .collect()
         };
         let (suspect, diverged) = (lines(&current.suspect), lines(&diverged));

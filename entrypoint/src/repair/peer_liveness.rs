@@ -177,7 +177,7 @@ fn observe_peer(
             }),
             (Dns::Failed(why), _) => Observed::Unknown(why.clone()),
             _ => Observed::Unknown(
-                "DNS discovery is not configured, or the peer has no address".to_owned(),
+                "DNS discovery is not configured, or the node has no address".to_owned(),
             ),
         },
         address_taken,
@@ -201,10 +201,10 @@ fn probe_result(
     };
     let unclear = |why| both(ProbeResult::FailedLocally, why);
     let Some(address) = address else {
-        return unclear("Qdrant does not list an address for the peer yet");
+        return unclear("Qdrant does not list an address for the node yet");
     };
     match observation.probes.get(&address) {
-        None => unclear("the peer was not probed"),
+        None => unclear("the node was not probed"),
         Some(Probe::FailedLocally(why)) => unclear(why),
         Some(Probe::Inconclusive(why)) => both(ProbeResult::UnusableResponse, why),
         Some(Probe::Unreachable) => (

@@ -388,7 +388,7 @@ fn active_replicas(
 
 /// Requests a task's sizes; `None` if its image is too old to measure them.
 async fn request(prober: &Prober, expected_peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
-    let host = ip_of_peer_uri(uri).context("the peer's address is unknown")?;
+    let host = ip_of_peer_uri(uri).context("the node's address is unknown")?;
     let body = serde_json::to_vec(&SizesRequest { expected_peer })?;
     let response = prober.post(host, local_sizes::ROUTE, body, REQUEST_TIMEOUT);
     let response = response.await?;

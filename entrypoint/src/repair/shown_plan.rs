@@ -7,11 +7,12 @@ use planner::repair::wait_reason::WaitReason;
 use serde_json::{Value, json};
 
 use crate::config::RepairMode;
+use crate::log::node_names::with_node_names;
 use crate::runtime::status::Status;
 
 /// The plan output after this task's term as leader. Released versions return this object in `/v1/status`, not `null`.
 pub(crate) fn after_leadership_lost() -> Value {
-    json!({ "steward": false, "why": "this task is no longer the Raft leader" })
+    json!({ "steward": false, "why": "this node is no longer the Raft leader" })
 }
 
 /// The plan output of a follower, which names the leader. `None` unless another peer is known to be the leader.
@@ -23,7 +24,7 @@ pub(crate) fn when_not_leader(status: &Status) -> Option<Value> {
     let peer = status.peers.iter().find(|peer| peer.id == leader);
     let at = peer.map_or_else(String::new, |peer| format!(" at {}", peer.uri));
     let why = format!("only the Raft leader plans repairs, and the leader is peer {leader}{at}");
-    Some(json!({ "steward": false, "why": why }))
+    Some(json!({ "steward": false, "why": with_node_names(why) }))
 }
 
 /// The plan output of a controller that cannot observe the cluster.
@@ -54,9 +55,9 @@ pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode)
     json!({
         "steward": true,
         "dry_run": mode == RepairMode::DryRun,
-        "actions": plan.actions.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "withheld": plan.blocked_action.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
-        "waiting_on": reasons_to_wait(plan).map(ToString::to_string).collect::<Vec<_>>(),
+        "actions": plan.actions.iter().map(with_node_names).collect::<Vec<_>>(),
+        "withheld": plan.blocked_action.as_ref().map(|(planned, why)| with_node_names(format!("{planned}: {why}"))),
+        "waiting_on": reasons_to_wait(plan).map(with_node_names).collect::<Vec<_>>(),
         "peers": {
             "alive": report.alive_peers,
             "hung": report.hung_peers,
@@ -92,7 +93,7 @@ pub(crate) fn log_summary(plan: &RepairPlan) -> String {
         (None, None) => "nothing to do".to_owned(),
     };
     format!(
-        "Repair plan: {next}; {} peers alive, {} dead; {} of {} shards complete",
+        "Repair plan: {next}; {} nodes alive, {} dead; {} of {} shards complete",
         report.alive_peers, report.dead_peers, report.shards_with_desired_replicas, report.shards
     )
 }

@@ -154,7 +154,7 @@ impl StaleRecordRemover {
         if let Err(why) = may_remove_record(self.loss_timeout, task, evidence) {
             self.keep(
                 task,
-                format!("Keeping the member record of task {task}: {why}"),
+                format!("Keeping the member record of node {task}: {why}"),
             );
             return;
         }
@@ -163,13 +163,13 @@ impl StaleRecordRemover {
                 event = events::MEMBER_FORGOTTEN,
                 task = task.to_string(),
                 address = %record.address,
-                "Removed the member record of task {task}: no heartbeat for {} s, and not a Raft peer",
+                "Removed the member record of node {task}: no heartbeat for {} s, and not a Raft peer",
                 still.as_secs()
             ),
             Err(error) => self.keep(
                 task,
                 format!(
-                    "Failed to remove the member record of task {task}: {}",
+                    "Failed to remove the member record of node {task}: {}",
                     error_chain(&error)
                 ),
             ),

@@ -35,7 +35,7 @@ impl UserSnapshotRecoveries {
             let qdrant = match ip_of_peer_uri(&state.uri) {
                 _ if *peer == view.local_peer => Ok(client.clone()),
                 Some(host) => other_qdrant::rest_client_at(client, host),
-                None => Err(anyhow::anyhow!("the peer's address is unknown")),
+                None => Err(anyhow::anyhow!("the node's address is unknown")),
             };
             let running = async { anyhow::Ok(qdrant?.snapshot_recoveries().await?) };
             (*peer, running.await)

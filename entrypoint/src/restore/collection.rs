@@ -360,7 +360,7 @@ impl CollectionRestore<'_> {
                     before = Some((now, observed_at));
                     "its replicas keep moving".to_owned()
                 }
-                Ok(_) => "the controller is moving replicas, or has no repair plan yet".to_owned(),
+                Ok(_) => "the leader is moving replicas, or has no repair plan yet".to_owned(),
                 Err(failed) => failed.into_message(),
             };
             if last_move.elapsed() > PLACEMENT_TIMEOUT {

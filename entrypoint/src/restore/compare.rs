@@ -36,7 +36,7 @@ impl CollectionRestore<'_> {
                 // The next step resumes the collection once repair has replaced or moved the replicas.
                 Ok(view) if self.has_other_holders(&view, holders) => {
                     return Err(StepError::Transient(format!(
-                        "the replicas of {name} have moved, or a peer that holds one is dead"
+                        "the replicas of {name} have moved, or a node that holds one is dead"
                     )));
                 }
                 Ok(view) => {

@@ -26,6 +26,7 @@ use super::sources::RestoreSources;
 use crate::backup::check_files::check;
 use crate::backup::{BackupStore, cluster_view};
 use crate::config::Secret;
+use crate::log::node_names::with_node_names;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
 use crate::qdrant::probe_commit;
@@ -165,7 +166,7 @@ impl RestoreContext {
         }
         if !now.leads_itself() {
             return Err(StepError::Transient(
-                "another task is the Raft leader".to_owned(),
+                "another node is the Raft leader".to_owned(),
             ));
         }
         match RecordAtStepStart::read(&self.client, before.key)
@@ -380,6 +381,7 @@ impl RestoreContext {
             Some(notice) => format!("{notice}; {what}"),
             None => what.to_owned(),
         };
+        let what = with_node_names(what);
         self.shared_state.send_if_modified(|shared_state| {
             let changed = shared_state.status.restore.activity != what;
             shared_state.status.restore.activity = what;

@@ -131,7 +131,7 @@ impl CollectionRestore<'_> {
             false => {
                 return Err(self.mark_not_resumable(
                     uuid,
-                    "a task that holds one of the replicas runs an older entrypoint \
+                    "a node that holds one of the replicas runs an older entrypoint \
                 version",
                 ));
             }
@@ -220,7 +220,7 @@ impl CollectionRestore<'_> {
         let _slot = slots
             .acquire()
             .await
-            .context("an earlier request to this peer failed")?;
+            .context("an earlier request to this node failed")?;
         let order = LoadReplicaCommand {
             controller_term: self.record_at_step_start.term,
             collection: self.source.target_name.clone(),
@@ -290,7 +290,7 @@ impl RestoreContext {
                 Some(load) => return Ok(load.state),
                 None => {
                     return Err(anyhow!(
-                        "the task does not report a restore status for {}",
+                        "the node does not report a restore status for {}",
                         order.file_url_path
                     )
                     .into());

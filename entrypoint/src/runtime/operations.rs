@@ -93,7 +93,7 @@ async fn reason(
             .then(|| "nothing is changed, because ENTRYPOINT_REPAIR is dry-run".to_owned()),
         Condition::Pause => pause::read(client).await?.map(|pause| {
             format!(
-                "the controller is paused by {}: {}; `entrypoint resume` ends that",
+                "repairs and backups are paused by {}: {}; `entrypoint resume` ends that",
                 pause.requested_by, pause.reason
             )
         }),

@@ -211,7 +211,7 @@ pub enum StoreError {
         path: String,
     },
     /// S3 rejected the request or was unreachable.
-    #[error("store: cannot {op} {path}; is S3 reachable from this task?")]
+    #[error("store: cannot {op} {path}; is S3 reachable from this node?")]
     S3RequestFailed {
         /// The operation that failed.
         op: Op,
@@ -313,7 +313,7 @@ pub enum StoreError {
     #[error("store: {0}")]
     ResticRepository(Box<repository::Error>),
     /// A store I/O thread could not be started.
-    #[error("store: cannot start a thread; the task may be out of memory or process IDs")]
+    #[error("store: cannot start a thread; the node may be out of memory or process IDs")]
     ThreadSpawnFailed {
         /// The underlying OS error.
         source: io::Error,

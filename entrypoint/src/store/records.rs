@@ -45,7 +45,7 @@ pub(crate) enum StoreRecordError {
     ListedButNotFound(String),
     /// The record is corrupt or has a format that this version cannot read.
     #[error(
-        "{key} {why}; decisions that depend on the store are on hold until you repair or remove this record manually"
+        "{key} {why}; decisions that depend on the store are on hold until you repair or remove this record (docs/runbook.md#change-files-in-the-store)"
     )]
     InvalidRecord { key: String, why: String },
     #[error("cannot encode {0} as JSON")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use planner::alarms::{ActiveAlarm, Severity};
-use planner::decision::{Action, Decision, NotReady, QuarantineReason, Reason};
+use planner::decision::{Action, Decision, NotReady, Reason};
 use planner::observation::{Dns, Observation, Probe, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::ClaimOutcome;
@@ -70,24 +70,11 @@ fn action(action: &Action) -> String {
         Action::RequestRaftSnapshot => "request a Raft snapshot".to_owned(),
         Action::KillQdrant => "kill Qdrant".to_owned(),
         Action::DeleteLocalData(_) => "delete Qdrant's local files".to_owned(),
-        Action::Quarantine(QuarantineReason::GenerationSuperseded { newer }) => {
-            format!(
-                "quarantine the local data, which is superseded by generation {}",
-                newer.number
-            )
-        }
         Action::StopForQuorumRecovery(held) => format!(
-            "stop Qdrant while task {} claims generation {}",
+            "stop Qdrant while node {} claims generation {}",
             held.claimant, held.claimed_generation.number
         ),
-        Action::Quarantine(QuarantineReason::PermittedByController { leader }) => {
-            format!("quarantine the local data, as permitted by the controller at {leader}")
-        }
-        Action::Quarantine(QuarantineReason::PeerRemoved { leader }) => {
-            format!(
-                "quarantine the local data, because {leader} reports that the cluster is complete without it"
-            )
-        }
+        Action::Quarantine(why) => format!("quarantine the local data, because {why}"),
     }
 }
 
@@ -230,7 +217,7 @@ impl DecisionLog {
         }
         self.alarms = alarms;
         if decided.ready.is_ok() && !self.ready {
-            tracing::info!(event = events::READY, "Task is ready for traffic");
+            tracing::info!(event = events::READY, "Node is ready for traffic");
             self.ready = true;
         }
         if let Observed::Known(_) = observation.store {
@@ -273,7 +260,7 @@ impl DecisionLog {
             }
             None => {
                 if self.store.remove(what).is_some() {
-                    tracing::info!(event = events::STORE_BACK, "This task can {what} again");
+                    tracing::info!(event = events::STORE_BACK, "This node can {what} again");
                 }
             }
         }

@@ -211,7 +211,7 @@ impl Task {
     /// this process keep running: if the task exited, ECS would delete the disk.
     fn report_unreadable_disk(&mut self, error: &DiskError) {
         let why = crate::log::error_chain(error);
-        let alarm = format!("cannot read this task's disk: {why}");
+        let alarm = format!("cannot read this node's disk: {why}");
         if self.shared_state.borrow().status.alarm_texts.first() != Some(&alarm) {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
@@ -226,7 +226,7 @@ impl Task {
             // Clear the Raft role: Qdrant is not observed while the disk is unreadable, so other tasks cannot trust it.
             (shared_state.status.is_voter, shared_state.status.raft_role) = (None, None);
             shared_state.set_fully_replicated(false);
-            shared_state.status.phase_reason = "cannot read this task's disk".to_owned();
+            shared_state.status.phase_reason = "cannot read this node's disk".to_owned();
             shared_state.status.active_alarms =
                 vec![ActiveAlarm::new(AlarmName::DiskUnreadable, &alarm)];
             shared_state.status.alarm_texts = vec![alarm];

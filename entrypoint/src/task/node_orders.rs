@@ -14,7 +14,7 @@ use crate::log::error_chain;
 /// How long Qdrant may take to close its shards. The reconcile loop waits for it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const REPLACED: &str =
-    "this task is drained, and stops to be replaced on an operator's order";
+    "this node is drained, and stops to be replaced on an operator's order";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -39,7 +39,7 @@ impl Task {
         self.shared_state
             .send_modify(|shared_state| shared_state.status.details.wants_replacement = is_wanted);
         Ok(match is_wanted {
-            true => "asks the controller to drain it, and then stops",
+            true => "asks the leader to drain it, and then stops",
             false => "no longer asks to be replaced",
         })
     }

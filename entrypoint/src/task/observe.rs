@@ -276,7 +276,7 @@ impl Observer {
             (true, Some(_)) => metadata::ADMISSION_AND_DRAIN
                 .read_or_default(&qdrant)
                 .await
-                .map_err(|why| log_failure("controller's permissions", why)),
+                .map_err(|why| log_failure("leader's permissions", why)),
             _ => Err(()),
         };
         (cluster_identity, orders.ok())

@@ -17,8 +17,9 @@ use planner::shutdown::protection::{DesiredProtection, NoProtectionReason, desir
 use qdrant_api::ClusterInfo;
 
 use super::Task;
+use crate::log::node_names::{self, with_node_names};
 use crate::platform::aws::keep_protected::ProtectionKeeper;
-use crate::platform::aws::service_poller::ServicePoller as WantedByEcs;
+use crate::platform::aws::service_poller::ServicePoller;
 use crate::platform::vitals::DirectoryRole;
 use crate::repair::service_view::node_reports;
 use crate::runtime::status::{Peer, Raft, Status};
@@ -36,7 +37,7 @@ impl Task {
             .map(|alarm| ActiveAlarm::new(alarm.name(), alarm))
             .collect();
         let settings = &self.settings;
-        let desired = self.service_poller.as_ref().and_then(WantedByEcs::latest);
+        let desired = self.service_poller.as_ref().and_then(ServicePoller::latest);
         let desired_state = desired_protection(
             &settings.task,
             &settings.service,
@@ -98,6 +99,9 @@ impl Task {
         );
         let replicas = self.qdrant.local_replica_count();
         alarms.extend(crate::task::alarms::resource_alarms(status, replicas));
+        for alarm in &mut alarms {
+            alarm.message = with_node_names(&alarm.message);
+        }
         keep_messages_stable(&status.active_alarms, alarms)
     }
 
@@ -108,16 +112,17 @@ impl Task {
         record: &serde_json::Value,
         alarms: Vec<ActiveAlarm>,
     ) {
+        self.remember_node_names(observation);
         let protection = self.protection.as_ref().map(ProtectionKeeper::protection);
         if let Some(desired) = &self.service_poller {
             let leads = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_leader);
             desired.set_leader(leads);
         }
-        let desired = self.service_poller.as_ref().and_then(WantedByEcs::latest);
+        let desired = self.service_poller.as_ref().and_then(ServicePoller::latest);
         let undecided = self
             .service_poller
             .as_ref()
-            .and_then(WantedByEcs::count_if_revision_unknown);
+            .and_then(ServicePoller::count_if_revision_unknown);
         // During shutdown, keep the phase, reason and readiness that the shutdown code has set.
         let stopping = self.is_stopping;
         let info = self.qdrant.last_cluster_info();
@@ -233,7 +238,7 @@ impl Task {
                 status.observations.is_admitted_but_cannot_serve = refuses_traffic;
                 status.ready = decision.ready.is_ok() && !refuses_traffic;
                 status.ready_reason = match &decision.ready {
-                    Ok(()) if refuses_traffic => "Qdrant on this task cannot serve".to_owned(),
+                    Ok(()) if refuses_traffic => "Qdrant on this node cannot serve".to_owned(),
                     Ok(()) => "ready".to_owned(),
                     Err(why) => why.to_string(),
                 };
@@ -281,6 +286,20 @@ impl Task {
             status.qdrant_process = child;
             status.decision.clone_from(record);
         });
+    }
+
+    fn remember_node_names(&self, observation: &Observation) {
+        let records = observation.store.known().into_iter();
+        let records = records.flat_map(|store| &store.heartbeat_records);
+        let recorded = records.map(|(task, record)| (record.peer_id, task));
+        let reports = node_reports(observation, &self.settings.service);
+        let reported = reports.map(|report| (report.peer_id, &report.task));
+        let own = (observation.disk.peer_id, &self.settings.task);
+        for (peer, task) in recorded.chain(reported).chain([own]) {
+            if let Some(peer) = peer {
+                node_names::remember(peer, task);
+            }
+        }
     }
 
     /// Returns the oldest Qdrant version among the reachable members, including this task.

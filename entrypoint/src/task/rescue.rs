@@ -89,7 +89,7 @@ impl Task {
                 if let Some(effect) = applied {
                     tracing::warn!(
                         event = events::RESCUED,
-                        "On an operator's order to {remedy}, this task {effect}"
+                        "On an operator's order to {remedy}, this node {effect}"
                     );
                     self.rescue = None;
                     self.membership.allow_restart_after_rescue();
@@ -102,7 +102,7 @@ impl Task {
                 if let Ok(effect) = outcome {
                     tracing::info!(
                         event = events::NODE_ORDERED,
-                        "On an operator's order, this task {effect}"
+                        "On an operator's order, this node {effect}"
                     );
                 }
                 let is_applied = outcome.is_ok();

@@ -19,7 +19,7 @@ use planner::verify::plan::{
 };
 use planner::verify::scheduler::{
     AssignmentState, VerificationSelector, VerificationState, VerificationStep, assignment_state,
-    bytes_to_verify, failure_alarm, retry_delay, timeout,
+    bytes_to_verify, describe, failure_alarm, retry_delay, timeout,
 };
 use planner::verify::suspects::SuspectBackups;
 use planner::verify::test_restores::TestRestoreHistory;
@@ -208,7 +208,7 @@ impl VerificationScheduler {
             if let Some(AwaitedTestRestore { backup, .. }) = awaited {
                 bail!(
                     "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
-                     without a result, or no task has enough free disk and memory for it"
+                     without a result, or no node has enough free disk and memory for it"
                 );
             }
             self.idle_since = Instant::now();
@@ -255,7 +255,8 @@ impl VerificationScheduler {
             &last,
             self.read_failures.peers_to_avoid(),
         );
-        let peer = peer.map_err(|why| anyhow!("{verification} is postponed: {why:#}"))?;
+        let described = describe(backups, &verification);
+        let peer = peer.map_err(|why| anyhow!("{described} is postponed: {why:#}"))?;
         let order = VerificationAssignment {
             verification,
             peer,
@@ -265,8 +266,7 @@ impl VerificationScheduler {
             event = events::VERIFICATION_BEGUN,
             peer = peer.0,
             bytes,
-            "Started verification: {}",
-            order.verification
+            "Started verification: {described}"
         );
         self.assignment = Some(Assignment {
             order,
@@ -293,7 +293,7 @@ impl VerificationScheduler {
         };
         let Some(details) = details else {
             return self
-                .abandon("the assigned task is stopping or dead", true)
+                .abandon("the assigned node is stopping or dead", true)
                 .await;
         };
         let answer = details.verification.own_assignment_progress.as_ref();
@@ -332,7 +332,7 @@ impl VerificationScheduler {
             }
             AssignmentState::Failed(why) => self.abandon(why, false).await,
             AssignmentState::NotStartedInTime => {
-                let why = "the assigned task did not start the verification";
+                let why = "the assigned node did not start the verification";
                 self.abandon(why, true).await
             }
         }
@@ -357,6 +357,7 @@ impl VerificationScheduler {
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
+        let work = describe(&self.backups.verifiable(), &work);
         Err(anyhow!("{work} ended without a result: {why:#}"))
     }
 

@@ -202,7 +202,7 @@ impl VerificationWorker {
         let capacity = capacity::max_test_restore_file_bytes(&self.scratch_folder)?;
         if file.bytes > capacity {
             bail!(
-                "the shard has {} bytes, but this task can test-restore at most {capacity}",
+                "the shard has {} bytes, but this node can test-restore at most {capacity}",
                 file.bytes
             );
         }
@@ -406,7 +406,7 @@ impl VerificationWorker {
                 let why = why.as_deref().unwrap_or_default();
                 tracing::info!(
                     event = events::VERIFICATION_SCRATCH,
-                    "This task cannot run test restores: {why}"
+                    "This node cannot run test restores: {why}"
                 );
             }
             last_logged = why;

@@ -18,15 +18,20 @@ const RECOVERY_POINT: Duration = Duration::from_secs(900);
 pub fn node_unreachable(id: PeerId, peer: &Peer) -> Option<ActiveAlarm> {
     let (what, lasted) = match &peer.liveness {
         Liveness::Alive => return None,
-        Liveness::Hung { lasted } => ("its task is reachable, but Qdrant is not serving", *lasted),
+        Liveness::Hung { lasted } => (
+            "its entrypoint is reachable, but Qdrant is not serving",
+            *lasted,
+        ),
         Liveness::SuspectedDead { lasted, .. } => ("unreachable", *lasted),
         Liveness::Dead { .. } => ("unreachable", Duration::MAX),
     };
     (lasted >= GRACE_PERIOD && !peer.details.is_stopping).then(|| {
         let zone = peer.zone.as_ref().map_or("an unknown zone", |zone| &zone.0);
-        let task = peer.task.as_ref().map(|task| format!(", task {task}"));
-        let (uri, task) = (&peer.uri, task.unwrap_or_default());
-        let text = format!("node {id} in {zone} ({uri}{task}): {what}");
+        let name = match &peer.task {
+            Some(task) => format!("node {task}"),
+            None => format!("peer {id}"),
+        };
+        let text = format!("{name} in {zone} ({}): {what}", peer.uri);
         ActiveAlarm::new(AlarmName::NodeSilent, text)
     })
 }

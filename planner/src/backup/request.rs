@@ -124,7 +124,7 @@ pub enum RequestWaitReason {
     #[display("{_0}")]
     BackupsOnHold(HoldReason),
     /// The backup ID would be in the future, because another task's clock is or was ahead.
-    #[display("the backup ID {_0} is in the future according to this task's clock")]
+    #[display("the backup ID {_0} is in the future according to this node's clock")]
     BackupIdInFuture(BackupId),
 }
 
@@ -136,7 +136,7 @@ pub enum RequestDropReason {
         age: Duration,
     },
     /// The request is dated so far in the future that one of the two clocks must be wrong.
-    #[display("the request is dated {} s ahead of this task's clock: one of the two clocks is wrong", by.as_secs())]
+    #[display("the request is dated {} s ahead of this node's clock: one of the two clocks is wrong", by.as_secs())]
     DatedInFuture {
         /// How far the request's time is ahead of this task's clock.
         by: Duration,

@@ -322,12 +322,15 @@ impl fmt::Display for ClockError {
         match self {
             Self::BehindNewestBackup { newest, .. } => write!(
                 f,
-                "the newest backup, {newest}, is dated later than this task's clock, so no scheduled backup runs until \
-                 then; correct the clock or, if that backup has the wrong date, delete its directory"
+                "a backup is dated in the future: \
+                 the newest backup, {newest}, is dated later than this node's clock, so no scheduled backup runs until \
+                 then; correct the clock or, if that backup has the wrong date, move sets/{newest} out of the store \
+                 (docs/runbook.md#change-files-in-the-store)"
             ),
             Self::FarAheadOfNewestBackup { newest, .. } => write!(
                 f,
-                "the newest backup, {newest}, is more than a day older than this task's clock: \
+                "the system clock may be wrong: \
+                 the newest backup, {newest}, is more than a day older than this node's clock; \
                  if the service was running during that time, check the system clock"
             ),
         }

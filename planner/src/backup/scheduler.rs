@@ -132,7 +132,8 @@ fn vanished_collections(backups: &[CatalogedBackup]) -> Option<String> {
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
+            "a collection has vanished from the backups: \
+             earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
              will not restore a newer backup automatically until you restore the data with \
              `entrypoint restore --collection NAME` or accept its loss with `entrypoint restore --accept-loss`",
             names.join(", ")

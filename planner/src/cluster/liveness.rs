@@ -55,7 +55,7 @@ pub enum DeathEvidence {
     HeartbeatStopped,
     #[display("it is no longer in DNS")]
     NotInDns,
-    #[display("another task has taken over its address")]
+    #[display("another node has taken over its address")]
     AddressTakenByOtherTask,
 }
 
@@ -64,7 +64,7 @@ pub enum DeathEvidence {
 pub enum DeathUnconfirmedReason {
     #[display("ENTRYPOINT_DEAD_TIMEOUT has not expired yet")]
     DeadTimeoutNotReached,
-    #[display("this task could not probe it: {_0}")]
+    #[display("this node could not probe it: {_0}")]
     ProbeFailedLocally(String),
     /// Something responds at the peer's address, but the response is not usable.
     #[display("its address returns an unexpected response: {_0}")]

@@ -167,14 +167,14 @@ impl fmt::Display for Alarm {
                 )
             }
             Self::RemovedWithData => f.write_str(
-                "this peer was removed from the cluster while its disk holds collections; the data is kept and Qdrant stays stopped; stop the task when you no longer need the data",
+                "this node was removed from the cluster while its disk holds collections; the data is kept and Qdrant stays stopped; stop the task when you no longer need the data",
             ),
             Self::ClaimFailedWithData => f.write_str(
                 "this task's claim to bootstrap a cluster was lost or abandoned, but its disk holds collections that a client created by connecting directly; the data is kept and Qdrant stays stopped; save the data if you need it, then stop the task",
             ),
             Self::NodeReportUnreadable(what) => write!(
                 f,
-                "an address responds without a valid node report ({what}), so this task waits; check whether the API key changed or another service uses the address"
+                "an address responds without a valid node report ({what}), so this node waits; check whether the API key changed or another service uses the address"
             ),
             Self::QuorumLost {
                 generation,
@@ -192,9 +192,9 @@ impl fmt::Display for Alarm {
             } => {
                 write!(f, "generation {lost} has lost quorum")?;
                 if *missing > 0 {
-                    write!(f, " ({missing} peers are dead)")?;
+                    write!(f, " ({missing} nodes are dead)")?;
                 }
-                f.write_str("; recovering with the data of the surviving tasks:")?;
+                f.write_str("; recovering with the data of the surviving nodes:")?;
                 survivors
                     .iter()
                     .try_for_each(|task| write!(f, " {task}"))?;
@@ -206,37 +206,37 @@ impl fmt::Display for Alarm {
             ),
             Self::StoppedForQuorumRecovery { task, number, why } => write!(
                 f,
-                "Qdrant is stopped because task {task} claimed generation {number} and the outcome is unknown ({why}); \
-                 restore access to the store and to that task; if the claim is no longer in any store, that generation \
+                "Qdrant is stopped because node {task} claimed generation {number} and the outcome is unknown ({why}); \
+                 restore access to the store and to that node; if the claim is no longer in any store, that generation \
                  can never be formed, and `entrypoint rescue release` ends the wait"
             ),
             Self::RejoinAwaitsLeader { generation, why } => write!(
                 f,
-                "this task must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or restore from a backup"
+                "this node must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or restore from a backup"
             ),
             Self::GenerationRecordsLost(generation) => write!(
                 f,
-                "the store was wiped while generation {generation} was running and now holds a conflicting record; delete the store's generations directory, and the members will recreate their records"
+                "the store was wiped while generation {generation} was running and now holds a conflicting record; move generations/ out of the store (docs/runbook.md#change-files-in-the-store), and the nodes will recreate their records"
             ),
             Self::QuarantineBlocksBootstrap => f.write_str(
                 "no new cluster can be bootstrapped while this task holds quarantined data; save it with `entrypoint rescue download`, then stop the task",
             ),
             Self::QdrantCannotRunWithData(what) => write!(
                 f,
-                "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the controller confirms that each of its shards has an Active replica on a live peer; if several tasks report this, do not stop them: `entrypoint rescue list` shows what they fail on"
+                "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the leader confirms that each of its shards has an Active replica on a live node; if several tasks report this, do not stop them: `entrypoint rescue list` shows what they fail on"
             ),
             Self::QdrantNotServing(fault) => write!(
                 f,
-                "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the entrypoint \
+                "Qdrant on this node is not serving: {fault}. Its replicas count as unavailable until the entrypoint \
                  has repaired Qdrant"
             ),
             Self::BootstrapFails(what) => write!(
                 f,
-                "this task failed to bootstrap a new cluster ({what}) and abandoned its claim so that other tasks can try; check Qdrant's log, DNS and the store"
+                "this node failed to bootstrap a new cluster ({what}) and abandoned its claim so that other nodes can try; check Qdrant's log, DNS and the store"
             ),
             Self::NotAMember { lasted, reason } => write!(
                 f,
-                "this task has not been a member of a working cluster for {:.0} s: {reason}",
+                "this node has not been a member of a working cluster for {:.0} s: {reason}",
                 lasted.as_secs_f64()
             ),
             Self::DiskGenerationNotAncestor(what) => write!(

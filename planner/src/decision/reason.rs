@@ -112,7 +112,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MayBootstrap => {
-                f.write_str("bootstrapping: no cluster has existed yet, and all discovered tasks are empty")
+                f.write_str("bootstrapping: no cluster has existed yet, and all discovered nodes are empty")
             }
             Self::MayBootstrapAfterTotalLoss(lost) => {
                 write!(
@@ -137,7 +137,7 @@ impl fmt::Display for Reason {
                  used in a new generation"
             ),
             Self::DnsNotSettled(what) => write!(f, "waiting for DNS to settle: {what}"),
-            Self::OtherTaskMayHoldData(address, what) => write!(f, "the task at {address} may hold data: {what}"),
+            Self::OtherTaskMayHoldData(address, what) => write!(f, "the node at {address} may hold data: {what}"),
             Self::NodeReportUnreadable(address, what) => {
                 write!(
                     f,
@@ -149,16 +149,16 @@ impl fmt::Display for Reason {
             Self::BackoffAfterFailedClaim(why) => {
                 write!(
                     f,
-                    "this task's claim failed ({why}); letting other tasks try first"
+                    "this node's claim failed ({why}); letting other nodes try first"
                 )
             }
             Self::BootstrapInProgress(task, number) => {
-                write!(f, "task {task} is bringing up generation {number}")
+                write!(f, "node {task} is bringing up generation {number}")
             }
             Self::ClaimLeaseExpired(task, number) => {
                 write!(
                     f,
-                    "task {task} has stopped renewing its claim to generation {number}"
+                    "node {task} has stopped renewing its claim to generation {number}"
                 )
             }
             Self::NoMemberReachable {
@@ -182,11 +182,11 @@ impl fmt::Display for Reason {
             Self::QdrantRestartBackoff(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
             Self::JoiningThroughMember(address) => write!(f, "joining through the member at {address}"),
             Self::NotAdmitted(grant) => {
-                f.write_str("this task is waiting for the controller's permission to join")?;
+                f.write_str("this node is waiting for the leader's permission to join")?;
                 message_with_admitted_task(f, grant.as_ref())
             }
             Self::AdmissionUnreadable => {
-                f.write_str("cannot determine whether the controller permits this task to join")
+                f.write_str("cannot determine whether the leader permits this node to join")
             }
             Self::NoLeader => f.write_str("members are reachable, but there is no leader yet"),
             Self::Learner => f.write_str("Qdrant has joined but is not a voter yet"),
@@ -198,36 +198,36 @@ impl fmt::Display for Reason {
             }
             Self::StoreConfirmsClaimFormed => f.write_str("the generation is formed"),
             Self::GenerationRecordsLost => f.write_str("the store has lost the records of this generation"),
-            Self::ClaimAbandoned => f.write_str("this task's claim was abandoned"),
+            Self::ClaimAbandoned => f.write_str("this node's claim was abandoned"),
             Self::OwnGenerationRunning(task, number) => {
                 write!(
                     f,
-                    "task {task} has claimed generation {number} while the current generation is still running"
+                    "node {task} has claimed generation {number} while the current generation is still running"
                 )
             }
-            Self::LostClaimRace => f.write_str("another task has claimed this generation"),
-            Self::ClaimNotInStore => f.write_str("this task's claim is not in the store yet"),
-            Self::ClaimNoLongerAllowed(what) => write!(f, "this task's claim is no longer allowed: {what}"),
-            Self::GenerationSuperseded(newer) => write!(f, "generation {newer} has superseded this task's generation"),
+            Self::LostClaimRace => f.write_str("another node has claimed this generation"),
+            Self::ClaimNotInStore => f.write_str("this node's claim is not in the store yet"),
+            Self::ClaimNoLongerAllowed(what) => write!(f, "this node's claim is no longer allowed: {what}"),
+            Self::GenerationSuperseded(newer) => write!(f, "generation {newer} has superseded this node's generation"),
             Self::MembershipUnverified(what) => {
                 write!(
                     f,
                     "cannot confirm that the local data belongs to the current cluster: {what}"
                 )
             }
-            Self::RemovedFromCluster(what) => write!(f, "this peer is no longer part of the cluster: {what}"),
+            Self::RemovedFromCluster(what) => write!(f, "this node is no longer part of the cluster: {what}"),
             Self::ConsensusStopped => {
                 f.write_str("Qdrant's consensus thread has stopped; check Qdrant's log for the cause")
             }
             Self::NoQuorumAndNoData => {
-                f.write_str("Raft cannot commit, and this task holds no collections")
+                f.write_str("Raft cannot commit, and this node holds no collections")
             }
             Self::MayClaimQuorumRecovery => f.write_str(
-                "quorum is lost, and this task is the survivor with the highest commit index",
+                "quorum is lost, and this node is the survivor with the highest commit index",
             ),
             Self::StoppedForQuorumRecovery(task, number) => write!(
                 f,
-                "task {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until that \
+                "node {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until that \
                  generation is formed or the claim is abandoned"
             ),
             Self::SurvivorsNotStoppedYet(tasks) => {
@@ -235,7 +235,7 @@ impl fmt::Display for Reason {
                 tasks.iter().try_for_each(|task| write!(f, " {task}"))
             }
             Self::OtherSurvivorRejoinsFirst(task) => {
-                write!(f, "waiting for surviving task {task} to rejoin first")
+                write!(f, "waiting for surviving node {task} to rejoin first")
             }
             Self::NextGenerationUnreachable(generation) => write!(
                 f,
@@ -244,11 +244,11 @@ impl fmt::Display for Reason {
             Self::QuarantineNotPermitted(why, grant) => {
                 write!(
                     f,
-                    "Qdrant cannot run with the data on this disk ({why}); waiting for the controller's permission to quarantine it"
+                    "Qdrant cannot run with the data on this disk ({why}); waiting for the leader's permission to quarantine it"
                 )?;
                 message_with_admitted_task(f, grant.as_ref())
             }
-            Self::QuarantinePermitted => f.write_str("the controller permits this task to quarantine its data"),
+            Self::QuarantinePermitted => f.write_str("the leader permits this node to quarantine its data"),
             Self::SeeAlarm => f.write_str("see the alarm"),
         }
     }
@@ -260,7 +260,7 @@ pub(super) fn message_with_admitted_task(
     grant: Option<&Admission>,
 ) -> fmt::Result {
     match grant {
-        Some(grant) => write!(f, "; currently task {} may {}", grant.task.0, grant.kind),
+        Some(grant) => write!(f, "; currently node {} may {}", grant.task.0, grant.kind),
         None => Ok(()),
     }
 }

@@ -75,7 +75,7 @@ fn blocking_reason(
             listed.then(|| format!("{address} belongs to service {:?}", report.service))
         }
         Some(Probe::Reported { report, .. }) => (!report_yields(report, formed))
-            .then(|| format!("{address}: task {} is {:?}", report.task, report.state)),
+            .then(|| format!("{address}: node {} is {}", report.task, report.state)),
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn all_permit_claim(
             && in_dns
             && !store.heartbeat_records.contains_key(&report.task)
         {
-            let why = format!("task {} has no heartbeat in the store yet", report.task);
+            let why = format!("node {} has no heartbeat in the store yet", report.task);
             return Err((*address, why));
         }
     }

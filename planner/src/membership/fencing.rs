@@ -70,7 +70,7 @@ pub(crate) fn fence_if_superseded(
             }
             _ => {
                 let what = format!(
-                    "a peer has generation {}, which is not a successor of {ours}",
+                    "a node has generation {}, which is not a successor of {ours}",
                     higher.generation
                 );
                 fence(observation, Alarm::DiskGenerationNotAncestor(what))
@@ -79,7 +79,7 @@ pub(crate) fn fence_if_superseded(
     }
     if higher.generation.number == ours.number && higher.generation != *ours {
         let what = format!(
-            "a peer has generation {}, but this disk has {ours}",
+            "a node has generation {}, but this disk has {ours}",
             higher.generation
         );
         return Some(fence(observation, Alarm::DiskGenerationNotAncestor(what)));

@@ -332,7 +332,7 @@ impl RecentDnsResponses {
         }
         if self.stable < settings.dns_settle_time {
             return Err(format!(
-                "no complete DNS response lists this task's address; stable for {:.1} of {} s",
+                "no complete DNS response lists this node's address; stable for {:.1} of {} s",
                 self.stable.as_secs_f64(),
                 settings.dns_settle_time.as_secs_f64()
             )

@@ -63,7 +63,7 @@ pub(crate) fn join_target<'a>(
             && identity.store_id != best.store_id
         {
             return JoinTarget::ClusterIdentityConflict(Alarm::ClusterIdentityConflict(format!(
-                "the store belongs to cluster {}, but a peer of cluster {} is reachable",
+                "the store belongs to cluster {}, but a node of cluster {} is reachable",
                 identity.store_id, best.store_id
             )));
         }
@@ -76,7 +76,7 @@ pub(crate) fn join_target<'a>(
             {
                 return JoinTarget::ClusterIdentityConflict(Alarm::ClusterIdentityConflict(
                     format!(
-                        "the store has generation {}, but a peer reports {}",
+                        "the store has generation {}, but a node reports {}",
                         formed.generation, best.generation
                     ),
                 ));

@@ -109,21 +109,21 @@ pub fn select_target_tasks<'a>(
         };
         return Err(Refused(match remedy {
             Remedy::SetCollectionAside(name) if is_set_aside(name) => {
-                "it is already set aside, and no reachable task reports that its Qdrant keeps failing".to_owned()
+                "it is already set aside, and no reachable node reports that its Qdrant keeps failing".to_owned()
             }
             Remedy::SetCollectionAside(_) => {
-                "no reachable task reports that its Qdrant keeps failing; if it has only begun to crash, retry in a minute"
+                "no reachable node reports that its Qdrant keeps failing; if it has only begun to crash, retry in a minute"
                     .to_owned()
             }
-            Remedy::LoadSetAsideCollection(name) => format!("no reachable task has set {:?} aside", name.0),
+            Remedy::LoadSetAsideCollection(name) => format!("no reachable node has set {:?} aside", name.0),
             Remedy::QuarantineCollection(name) => {
-                format!("no reachable task keeps failing to load {:?}", name.0)
+                format!("no reachable node keeps failing to load {:?}", name.0)
             }
             Remedy::SkipRaftEntry(id) => {
-                format!("no reachable task keeps failing on Raft entry {}", id.index)
+                format!("no reachable node keeps failing on Raft entry {}", id.index)
             }
             Remedy::StopWaitingForLostClaim(task) => {
-                format!("task {task} is unreachable, or is not waiting for a quorum recovery")
+                format!("node {task} is unreachable, or is not waiting for a quorum recovery")
             }
         }));
     };
@@ -173,7 +173,7 @@ pub fn may_stop_waiting_for_claim(
     };
     if store.next_generation_number() > number {
         return refuse(format!(
-            "the store has a claim for generation {number} or later, so the task continues by itself"
+            "the store has a claim for generation {number} or later, so the node continues by itself"
         ));
     }
     let is_newer = |of: &Option<GenerationId>| of.as_ref().is_some_and(|it| it.number >= number);
@@ -184,10 +184,10 @@ pub fn may_stop_waiting_for_claim(
         is_newer(&report.generation) || recovery.open_claim.is_some() || recovery.raft_was_reset
     });
     if let Some(task) = running.map(|it| &it.task).or_else(|| recorded.next()) {
-        return refuse(format!("task {task} runs or claims generation {number}"));
+        return refuse(format!("node {task} runs or claims generation {number}"));
     }
     let Dns::Resolved(listed) = &observation.dns else {
-        return refuse("DNS does not say which tasks exist".to_owned());
+        return refuse("DNS does not say which nodes exist".to_owned());
     };
     let alive = observation
         .probes
@@ -199,7 +199,7 @@ pub fn may_stop_waiting_for_claim(
     });
     match unknown {
         Some(at) => refuse(format!(
-            "the task at {at} returns no node report, and may run generation {number}"
+            "the node at {at} returns no node report, and may run generation {number}"
         )),
         None => Ok(()),
     }

@@ -146,7 +146,7 @@ fn is_gone(silence: Duration, task: &TaskId, seen: DeadTaskEvidence<'_>) -> Resu
         .map(|formed| &formed.generation)
         != Some(&cluster_identity.generation)
     {
-        return refuse("the store's highest formed generation is not this task's".to_owned());
+        return refuse("the store's highest formed generation is not this node's".to_owned());
     }
     match store.heartbeat_records.get(task) {
         Some(record) if record == seen.heartbeat_record => {}

@@ -12,7 +12,7 @@ use crate::settings::Settings;
 
 /// Why this task's view of the store may be stale.
 pub(crate) const OWN_HEARTBEAT_UNSEEN: &str =
-    "the store does not show this task's latest heartbeat yet";
+    "the store does not show this node's latest heartbeat yet";
 
 /// Adds `step` to a timer, capped at `limit` so that equivalent states compare equal in the model checker.
 pub(crate) fn advance_capped(sum: Duration, step: Duration, limit: Duration) -> Duration {
@@ -108,11 +108,11 @@ impl UnreachableTimer {
             .iter()
             .find(|(task, heartbeat)| self.heartbeats.get(*task) != Some(*heartbeat));
         let hindrance = match (step, moved) {
-            (None, _) => Some("this task was paused".to_owned()),
+            (None, _) => Some("this node was paused".to_owned()),
             _ if watched.watched != self.watched => {
                 Some("the loss timeout has just started".to_owned())
             }
-            (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
+            (_, Some((task, _))) => Some(format!("node {task} is still writing heartbeats")),
             _ if !watched.own_heartbeat_seen => Some(OWN_HEARTBEAT_UNSEEN.to_owned()),
             _ => watched.other_sign_of_life,
         };

@@ -295,20 +295,38 @@ pub struct RecoveryClaim {
 }
 
 /// A task's self-reported state, in `members/<task>.json` and in `/v1/hello`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    derive_more::Display,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// The task holds no Qdrant data of any generation.
+    #[display("empty")]
     Empty,
     /// The task has claimed a generation that is not formed yet.
+    #[display("claiming")]
     Claiming,
     /// The task is joining a formed generation for the first time.
+    #[display("joining")]
     Joining,
     /// The task belongs to a formed generation.
+    #[display("a member")]
     Member,
     /// The task's generation can no longer commit, and the task holds no collections.
+    #[display("stuck")]
     Stuck,
     /// The task holds data but is not serving it, because it is fenced, blocked or waiting.
+    #[display("holding data that it does not serve")]
     HoldsData,
 }
 

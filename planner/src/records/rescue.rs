@@ -94,7 +94,7 @@ pub enum Remedy {
     #[display("skip Raft entry {}", _0.index)]
     SkipRaftEntry(RaftEntryId),
     /// Let this task stop waiting for a quorum recovery whose claim the store has lost.
-    #[display("release task {_0}")]
+    #[display("release node {_0}")]
     #[serde(rename = "release")]
     StopWaitingForLostClaim(TaskId),
 }

@@ -279,16 +279,16 @@ impl fmt::Display for RepairAction {
             Self::MoveReplica { shard, from, to } => {
                 write!(f, "move {shard} from peer {from} to {to}")
             }
-            Self::Admit(grant) => write!(f, "allow task {} to {}", grant.task.0, grant.kind),
+            Self::Admit(grant) => write!(f, "allow node {} to {}", grant.task.0, grant.kind),
             Self::WithdrawAdmission(grant) => {
                 write!(
                     f,
-                    "clear the permission for task {} to {}",
+                    "clear the permission for node {} to {}",
                     grant.task.0, grant.kind
                 )
             }
             Self::Drain(leaving) => {
-                write!(f, "drain task {}, peer {}", leaving.task.0, leaving.peer)
+                write!(f, "drain node {}", leaving.task.0)
             }
             Self::LetEcsStop(leaving) => {
                 write!(f, "allow ECS to stop task {}", leaving.task.0)
@@ -297,7 +297,7 @@ impl fmt::Display for RepairAction {
                 write!(f, "re-enable task protection for task {}", leaving.task.0)
             }
             Self::EndDrain(leaving) => {
-                write!(f, "clear the drain request for task {}", leaving.task.0)
+                write!(f, "clear the drain request for node {}", leaving.task.0)
             }
             Self::RaiseReplicationFactor { collection, factor } => {
                 write!(
@@ -312,15 +312,15 @@ impl fmt::Display for RepairAction {
 impl fmt::Display for RepairReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SourceDead => f.write_str("the source peer is dead"),
-            Self::TargetDead => f.write_str("the target peer is dead"),
-            Self::TargetStopping => f.write_str("the target peer is shutting down"),
+            Self::SourceDead => f.write_str("the source node is dead"),
+            Self::TargetDead => f.write_str("the target node is dead"),
+            Self::TargetStopping => f.write_str("the target node is shutting down"),
             Self::TargetRunsOlderQdrant => f.write_str("the target runs an older Qdrant version than the source"),
             Self::TransferStalled(lasted) => write!(f, "no progress for {} s", lasted.as_secs()),
-            Self::ReplicaOnDeadPeer => f.write_str("the peer is dead and the shard has another Active replica"),
-            Self::PeerDead => f.write_str("the peer is dead"),
-            Self::PeerOutsideRaft => f.write_str("quorum recovery excluded the peer"),
-            Self::ShardsPermanentlyLost => f.write_str("the peer has stopped, or did not return in time"),
+            Self::ReplicaOnDeadPeer => f.write_str("the node is dead and the shard has another Active replica"),
+            Self::PeerDead => f.write_str("the node is dead"),
+            Self::PeerOutsideRaft => f.write_str("quorum recovery excluded the node"),
+            Self::ShardsPermanentlyLost => f.write_str("the node has stopped, or did not return in time"),
             Self::OneLivingReplica => f.write_str("only one healthy replica is left"),
             Self::TooFewReplicas { present, desired } => write!(f, "{present} of {desired} replicas"),
             Self::ReplicaStaysInactive(lasted) if *lasted == Duration::MAX => {
@@ -336,8 +336,8 @@ impl fmt::Display for RepairReason {
             Self::ExtraReplica => {
                 f.write_str("an unreachable replica came back after it was replaced, so the shard has an extra one")
             }
-            Self::Draining => f.write_str("the peer is being drained"),
-            Self::Stopping => f.write_str("the task is shutting down"),
+            Self::Draining => f.write_str("the node is being drained"),
+            Self::Stopping => f.write_str("the node is shutting down"),
             Self::SpreadOverZones { from, to } => {
                 write!(f, "zone {from} has more replicas of the shard than zone {to}")
             }
@@ -348,12 +348,12 @@ impl fmt::Display for RepairReason {
             Self::BalanceDiskUsage => write!(f, "rebalancing: the source uses more disk space than the target"),
             Self::ReplicationFactorTooLow(factor) => write!(f, "currently {factor}"),
             Self::JoinKeepsQuorum { settled, listed } => {
-                write!(f, "{settled} of {listed} peers hold data or are ready")
+                write!(f, "{settled} of {listed} nodes hold data or are ready")
             }
-            Self::FullyReplicated { ready } => write!(f, "{ready} tasks are ready and no replica is missing"),
+            Self::FullyReplicated { ready } => write!(f, "{ready} nodes are ready and no replica is missing"),
             Self::ReplicatedAsFarAsPossible { ready } => write!(
                 f,
-                "{ready} tasks are ready and the missing replicas cannot be replaced now"
+                "{ready} nodes are ready and the missing replicas cannot be replaced now"
             ),
             Self::QdrantCannotRunWithData(why) => write!(
                 f,
@@ -361,19 +361,19 @@ impl fmt::Display for RepairReason {
             ),
             Self::TaskMustDrain(why) => write!(f, "{why}"),
             Self::DrainNoLongerNeeded => f.write_str("the drain is no longer needed"),
-            Self::PeerUnreachable => f.write_str("the task is unresponsive and cannot be drained"),
-            Self::DrainedTaskHasReplicas => f.write_str("the drained task has received new replicas"),
-            Self::Drained => f.write_str("the task has no replicas left"),
+            Self::PeerUnreachable => f.write_str("the node is unresponsive and cannot be drained"),
+            Self::DrainedTaskHasReplicas => f.write_str("the drained node has received new replicas"),
+            Self::Drained => f.write_str("the node has no replicas left"),
             Self::NotStoppedByEcs(lasted) => {
                 write!(f, "ECS has not stopped the drained task in {} s", lasted.as_secs())
             }
-            Self::AdmissionUsed => f.write_str("the task has used the permission"),
-            Self::AdmissionObsolete => f.write_str("the permission no longer applies to the task"),
+            Self::AdmissionUsed => f.write_str("the node has used the permission"),
+            Self::AdmissionObsolete => f.write_str("the permission no longer applies to the node"),
             Self::TaskNotSeen(lasted) => {
-                write!(f, "the task has not been seen for {} s", lasted.as_secs())
+                write!(f, "the node has not been seen for {} s", lasted.as_secs())
             }
             Self::AdmissionTimedOut(lasted) => {
-                write!(f, "the task has not used the permission in {} s", lasted.as_secs())
+                write!(f, "the node has not used the permission in {} s", lasted.as_secs())
             }
         }
     }

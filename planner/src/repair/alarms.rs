@@ -40,12 +40,12 @@ pub enum AlarmSubject {
     #[display("the collection list")]
     CollectionList,
     /// A task that must be drained for a deployment or a scale-in.
-    #[display("task draining")]
+    #[display("node draining")]
     TaskToDrain,
-    #[display("the readiness of new tasks")]
+    #[display("the readiness of new nodes")]
     TasksAwaitingReadiness,
     /// The permissions that the controller grants to tasks.
-    #[display("task admission")]
+    #[display("node admission")]
     AdmissionAndDrain,
     #[display("the transfer of {shard} from peer {from} to {to}")]
     Transfer {
@@ -63,7 +63,7 @@ pub enum AlarmSubject {
 pub enum RepairAlarm {
     /// The controller cannot read the cluster state, so it does nothing.
     #[display(
-        "the controller cannot read the cluster state, so repairs and task admission have stopped: run `entrypoint plan` for the reason"
+        "the leader cannot read the cluster state, so repairs and node admission have stopped: run `entrypoint plan` for the reason"
     )]
     ClusterUnreadable,
     /// The shard is recorded as lost; only a restore brings its data back.
@@ -71,7 +71,7 @@ pub enum RepairAlarm {
     ShardLost(ShardRef),
     /// No live peer has an Active replica of the shard.
     #[display(
-        "shard {_0} has no Active replica on a reachable peer: check the tasks that held its replicas"
+        "shard {_0} has no Active replica on a reachable node: check the tasks that held its replicas"
     )]
     ShardUnavailable(ShardRef),
     /// A new task has the address of a dead peer that held a shard's last replica, and so cannot join.
@@ -83,10 +83,12 @@ pub enum RepairAlarm {
     #[display("{_0}: deploy tasks with a larger disk or more memory, or delete data")]
     NoCapacity(CapacityShortage),
     /// The repair of this subject has been blocked for too long.
-    #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
+    #[display("the leader is making no progress on {_0}: run `entrypoint plan` for the reason")]
     BlockedTooLong(AlarmSubject),
     /// The controller's requests to Qdrant for this subject keep failing.
-    #[display("controller actions for {_0} keep failing: search the leader's log for heal.failed")]
+    #[display(
+        "the leader's actions for {_0} keep failing: search the leader's log for heal.failed"
+    )]
     RequestsKeepFailing(AlarmSubject),
 }
 

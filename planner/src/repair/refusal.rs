@@ -158,7 +158,7 @@ impl fmt::Display for Refusal {
                 write!(f, "cannot tell whether Raft is committing entries: {why}")
             }
             Self::PeerStatusTooOld(age) => {
-                write!(f, "the peer status is stale ({} ms old)", age.as_millis())
+                write!(f, "the node status is stale ({} ms old)", age.as_millis())
             }
             Self::CollectionUnreadable(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
@@ -186,7 +186,7 @@ impl fmt::Display for Refusal {
             Self::LastReplica(shard) => {
                 write!(
                     f,
-                    "shard {shard} has no other Active replica on a reachable peer"
+                    "shard {shard} has no other Active replica on a reachable node"
                 )
             }
             Self::ReplicaMayReturn(shard, peer) => {
@@ -260,7 +260,7 @@ impl fmt::Display for Refusal {
                 write!(f, "zone {zone} already has enough replicas of the shard")
             }
             Self::WorsensZoneSpread(None) => {
-                f.write_str("the zone of the source or target peer is unknown")
+                f.write_str("the zone of the source or target node is unknown")
             }
             Self::TransferHealthy => f.write_str("the transfer is healthy and making progress"),
             Self::AdmissionAndDrainUnreadable(why) => write!(
@@ -271,13 +271,13 @@ impl fmt::Display for Refusal {
             Self::AdmissionOutstanding(grant) => {
                 write!(
                     f,
-                    "task {} has permission to {}; other tasks wait their turn",
+                    "node {} has permission to {}; other nodes wait their turn",
                     grant.task.0, grant.kind
                 )
             }
-            Self::OtherTaskDraining(task) => write!(f, "task {} is being drained", task.0),
-            Self::NoReasonToDrain => f.write_str("there is no reason to drain the task"),
-            Self::NotAMember(task) => write!(f, "task {task} is not a live member of the cluster"),
+            Self::OtherTaskDraining(task) => write!(f, "node {} is being drained", task.0),
+            Self::NoReasonToDrain => f.write_str("there is no reason to drain the node"),
+            Self::NotAMember(task) => write!(f, "node {task} is not a live member of the cluster"),
             Self::TasksNotReady { ready, desired } => {
                 write!(f, "only {ready} of {desired} tasks are ready")
             }
@@ -285,11 +285,11 @@ impl fmt::Display for Refusal {
                 "too few tasks would remain for the replicas; force a new deployment, which starts the new task first",
             ),
             Self::TargetsLackTaskProtection => {
-                f.write_str("no peer that could take the replica has ECS task protection")
+                f.write_str("no node that could take the replica has ECS task protection")
             }
             Self::NoAdmissionToWithdraw => f.write_str("that permission is not currently granted"),
             Self::NotAwaitingAdmission(task) => {
-                write!(f, "task {} is not waiting for that permission", task.0)
+                write!(f, "node {} is not waiting for that permission", task.0)
             }
             Self::UnreachablePeerStillInRaft(peer) => {
                 write!(
@@ -299,7 +299,7 @@ impl fmt::Display for Refusal {
             }
             Self::JoinWouldRiskQuorum { settled, listed } => write!(
                 f,
-                "only {settled} of {listed} peers hold data or are ready, so adding another would put the quorum at risk"
+                "only {settled} of {listed} nodes hold data or are ready, so adding another would put the quorum at risk"
             ),
             Self::EcsWouldStopTaskOnceReady(task) => write!(
                 f,

@@ -204,9 +204,9 @@ impl fmt::Display for WaitReason {
                 write!(f, "; the data will be declared lost in {} s", left.as_secs())
             }
             Self::NoSource(shard) => {
-                write!(f, "shard {shard} has no Active replica on a reachable peer")
+                write!(f, "shard {shard} has no Active replica on a reachable node")
             }
-            Self::NoTarget(shard) => write!(f, "no peer can take another replica of {shard}"),
+            Self::NoTarget(shard) => write!(f, "no node can take another replica of {shard}"),
             Self::NoCapacity(shortage) => shortage.fmt(f),
             Self::MovesAwaitUnresponsivePeer(peer) => {
                 write!(f, "rebalancing waits until peer {peer} responds or is removed")
@@ -226,13 +226,13 @@ impl fmt::Display for WaitReason {
             ),
             Self::BackupRunning => f.write_str("rebalancing waits until the running backup has ended"),
             Self::DisasterRecovery => f.write_str("rebalancing waits until disaster recovery has ended"),
-            Self::AdmissionAndDrainUnreadable(why) => write!(f, "new tasks are not admitted because the admission and drain state \
+            Self::AdmissionAndDrainUnreadable(why) => write!(f, "new nodes are not admitted because the admission and drain state \
                 cannot be read from the cluster metadata: {why}"),
             Self::AdmissionOutstanding(grant) => {
-                write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
+                write!(f, "node {} has permission to {}; other nodes wait their turn", grant.task.0, grant.kind)
             }
             Self::ReadinessAwaitsReplication { what, left } => {
-                f.write_str("new tasks cannot become ready yet: ")?;
+                f.write_str("new nodes cannot become ready yet: ")?;
                 match what {
                     MissingReplicas::UnderReplicatedShard(shard) => write!(f, "shard {shard} is under-replicated")?,
                     MissingReplicas::CollectionUnreadable(Some(name)) => write!(f, "collection {name} could not be read")?,
@@ -247,7 +247,7 @@ impl fmt::Display for WaitReason {
                 )
             }
             Self::SurplusTaskToStop(Some(task)) => {
-                write!(f, "rebalancing waits until drained task {} has stopped", task.0)
+                write!(f, "rebalancing waits until drained node {} has stopped", task.0)
             }
             Self::SurplusTaskToStop(None) => {
                 f.write_str("rebalancing waits until the service has scaled in to its desired count")

@@ -61,7 +61,7 @@ pub fn check_capacity(
     };
     let missing = DisplayBytes(u64::try_from(-left).unwrap_or(u64::MAX));
     Err(Refusal::Conflict(format!(
-        "the restore does not fit: a task gets {} from backup {} and is {missing} of disk space short, including a reserve of 5 %; delete data first, or use larger disks",
+        "the restore does not fit: a node gets {} from backup {} and is {missing} of disk space short, including a reserve of 5 %; delete data first, or use larger disks",
         DisplayBytes(added),
         job.backup
     )))

@@ -27,7 +27,7 @@ use crate::repair::shortage::DisplayBytes;
 use crate::time::Utc;
 
 /// The owner of a restore that no operator has requested.
-pub const OWNER: &str = "the controller";
+pub const OWNER: &str = "the leader";
 /// How many rounds each source gets. A replay can kill its task, so each counts when it begins.
 const ROUNDS: u32 = 2;
 
@@ -201,7 +201,7 @@ pub fn choose_targets(
         });
         let (peer, replicas, room) = best.ok_or_else(|| {
             format!(
-                "no task has {} of free disk space for shard {lost}",
+                "no node has {} of free disk space for shard {lost}",
                 DisplayBytes(bytes)
             )
         })?;

@@ -18,7 +18,7 @@ use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 pub fn ensure_supported_by_all_tasks(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
         Err(Refusal::Conflict(format!(
-            "task {task} runs a version that does not support --from; retry when the rolling update has finished"
+            "node {task} runs a version that does not support --from; retry when the rolling update has finished"
         )))
     })
 }

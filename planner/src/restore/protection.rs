@@ -106,7 +106,7 @@ pub fn check_peers_respond(view: &ClusterView) -> Result<(), Obstacle> {
     match peers.find(|(_, it)| it.liveness != Liveness::Alive && !it.liveness.is_dead()) {
         Some((id, peer)) => Err(format!(
             "--keep-name needs every node to respond, and {} is {}",
-            (peer.task.as_ref()).map_or(format!("peer {id}"), |task| format!("task {task}")),
+            (peer.task.as_ref()).map_or(format!("peer {id}"), |task| format!("node {task}")),
             peer.liveness
         )
         .into()),

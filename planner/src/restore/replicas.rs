@@ -62,7 +62,7 @@ pub fn may_resume_collection(
     reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
 ) -> Result<(), Obstacle> {
     if reports.values().all(SnapshotLoadsByShard::is_empty) {
-        return Err("no task has started loading the collection".into());
+        return Err("no node has started loading the collection".into());
     }
     for (shard, load) in reports.values().flatten() {
         if files.get(shard) != Some(&load.snapshot_url_path) {

@@ -38,7 +38,7 @@ pub fn collections_to_back_up(
     };
     if let Some(name) = broken.iter().find(may_come_back) {
         return Err(format!(
-            "{name} cannot be backed up while the tasks with one of its shards do not answer; --no-backup skips that"
+            "{name} cannot be backed up while the nodes with one of its shards do not answer; --no-backup skips that"
         )
         .into());
     }

@@ -50,7 +50,7 @@ pub enum FinalBackupMode {
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NoFinalBackup {
     /// The cluster continues without this task, or this task runs no peer.
-    #[display("no data is lost when this task stops")]
+    #[display("no data is lost when this node stops")]
     ClusterContinues,
     /// Qdrant is not running, and no other peer holds its data.
     #[display(
@@ -59,7 +59,7 @@ pub enum NoFinalBackup {
     QdrantNotRunning,
     #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
     BackupsDisabled,
-    #[display("the controller is paused")]
+    #[display("backups are paused")]
     ControllerPaused,
     /// The restore into this generation is not known to have finished.
     #[display("a restore is unfinished, so its source backup is still the latest")]
@@ -71,7 +71,7 @@ pub enum NoFinalBackup {
     NoCollections,
     /// Another peer holds a replica, or was about to receive one.
     #[display(
-        "peer {_1} also has a replica of {_0}, and may have accepted writes that this task does not have"
+        "peer {_1} also has a replica of {_0}, and may have accepted writes that this node does not have"
     )]
     ReplicasElsewhere(ShardRef, PeerId),
     /// The stop timeout is used up.

@@ -79,17 +79,17 @@ pub enum HandOverFailure {
 impl fmt::Display for HandOverFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotARunningMember => f.write_str("this task is not a member of the cluster"),
-            Self::NoOtherPeer => f.write_str("this is the only peer"),
+            Self::NotARunningMember => f.write_str("this node is not a member of the cluster"),
+            Self::NoOtherPeer => f.write_str("this is the only node"),
             Self::NoPeerReachable => f.write_str("no other member is reachable"),
             Self::AllStopping => f.write_str("every other member is being stopped too"),
             Self::NoConsensus => f.write_str("the cluster has no leader or cannot commit"),
-            Self::ControllerPaused => f.write_str("the controller is paused or in dry-run mode"),
+            Self::ControllerPaused => f.write_str("repairs are paused or in dry-run mode"),
             Self::CollectionsNotMovedInTime => {
-                f.write_str("shards whose only replica is on this task were not moved within half of the stop timeout")
+                f.write_str("shards whose only replica is on this node were not moved within half of the stop timeout")
             }
             Self::SoleReplicasNotMoving(shards) => {
-                write!(f, "these shards have their only replica on this task and are not being moved:")?;
+                write!(f, "these shards have their only replica on this node and are not being moved:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
         }

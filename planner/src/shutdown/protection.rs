@@ -38,10 +38,10 @@ pub enum NoProtectionReason {
 impl fmt::Display for DesiredProtection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Protect(ProtectionReason::HoldsPeerData) => "this task holds cluster data",
-            Self::Protect(ProtectionReason::QuarantinedData) => "this task holds quarantined data",
-            Self::Unprotect(NoProtectionReason::EmptyDisk) => "this task holds no data",
-            Self::Unprotect(NoProtectionReason::Drained) => "the controller has drained this task",
+            Self::Protect(ProtectionReason::HoldsPeerData) => "this node holds cluster data",
+            Self::Protect(ProtectionReason::QuarantinedData) => "this node holds quarantined data",
+            Self::Unprotect(NoProtectionReason::EmptyDisk) => "this node holds no data",
+            Self::Unprotect(NoProtectionReason::Drained) => "the leader has drained this node",
             Self::Unprotect(NoProtectionReason::DesiredCountIsZero) => {
                 "the service's desired count is zero"
             }

@@ -388,7 +388,7 @@ pub fn choose_verifier(
         None => eligible.min_by_key(|(at, id)| (failed == Some(*id), core::cmp::Reverse(*at), *id)),
     };
     let chosen = chosen.map(|(_, id)| id);
-    chosen.ok_or_else(|| "no eligible task is idle and has enough free disk and memory".to_owned())
+    chosen.ok_or_else(|| "no eligible node is idle and has enough free disk and memory".to_owned())
 }
 
 fn is_draining(view: &ClusterView, peer: PeerId) -> bool {

@@ -158,7 +158,7 @@ pub fn assignment_state(
         Some(VerificationProgress::Inconclusive(why)) => AssignmentState::Failed(why),
         Some(VerificationProgress::Working) if age <= timeout(bytes) => AssignmentState::Running,
         Some(VerificationProgress::Working) => AssignmentState::Failed("timed out"),
-        None if was_running => AssignmentState::Failed("the assigned task has restarted"),
+        None if was_running => AssignmentState::Failed("the assigned node has restarted"),
         None if age > START_TIMEOUT => AssignmentState::NotStartedInTime,
         None => AssignmentState::Pending,
     }
@@ -175,6 +175,22 @@ pub fn bytes_to_verify(backups: &[VerifiableBackup], work: &Verification) -> u64
         }
     });
     of.map(|file| file.bytes).sum()
+}
+
+/// Describes a verification with its collection's name, if `backups` has it, instead of the directory's.
+pub fn describe(backups: &[VerifiableBackup], verification: &Verification) -> String {
+    if let Verification::TestRestore {
+        backup,
+        index,
+        shard,
+    } = verification
+        && let Some(found) = backups.iter().find(|it| it.backup == *backup)
+        && let Some(file) = found.files.iter().find(|it| it.collection_index == *index)
+    {
+        let name = &file.collection_name;
+        return format!("test restore of shard {shard} of collection {name} from backup {backup}");
+    }
+    verification.to_string()
 }
 
 /// Returns the alarm text if the newest checked backup failed verification.

@@ -12,13 +12,13 @@ use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 use crate::verify::plan::VerifiableBackup;
 
-const SUSPECT: &str = "pack files in the backup repository are missing or corrupt (restic/doubted/ in the store lists \
-    them), and the backups are being read again to determine which are affected; restore the pack files to \
-    restic/data/ from a copy of the store, then delete their entries in restic/doubted/";
-const CORRUPT: &str = "backups cannot be restored because data in the backup repository is missing or corrupt \
-    (`proofs.bad` in `entrypoint status --json` on the leader lists them); restore the pack files listed in \
-    restic/doubted/ to restic/data/ from a copy of the store and delete their entries in restic/doubted/, or delete \
-    the directories of those backups in sets/";
+const SUSPECT: &str = "some backups may be corrupt: pack files in the backup repository are missing or corrupt \
+    (restic/doubted/ in the store lists them), and the backups are being read again to determine which are affected; \
+    the alarm clears if none is";
+const CORRUPT: &str = "some backups cannot be restored: data in the backup repository is missing or corrupt \
+    (`entrypoint backup list` marks them); run `entrypoint backup create`, which may repair them; otherwise move their \
+    directories in sets/ out of the store once you no longer need their other collections \
+    (docs/runbook.md#change-files-in-the-store)";
 
 /// The verification records of a backup, identified by the level and time in their file names.
 type RecordNames = BTreeSet<(VerificationLevel, Utc)>;

@@ -145,8 +145,8 @@ impl TestRestoreHistory {
             names.push(format!("and {} more", overdue.len() - NAMED));
         }
         Some(format!(
-            "test restores are overdue for {}, so their backups are only checked by hash; a task other \
-             than the leader needs {} GiB of free disk and at least {} MiB of free memory; if the tasks \
+            "some backups are only checked by hash: test restores are overdue for {}; a node other \
+             than the leader needs {} GiB of free disk and at least {} MiB of free memory; if the nodes \
              have that, `proof.waits` in the log shows why test restores fail or wait",
             names.join(", "),
             disk.div_ceil(1 << 30),

@@ -92,7 +92,7 @@ fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
     assert!(matches!(request(None).validate(), Err(Refusal::Invalid(_))));
     assert_eq!(ensure_supported_by_all_tasks(None), Ok(()));
     let outdated = ensure_supported_by_all_tasks(Some(&"7977f9".into())).unwrap_err();
-    assert!(outdated.message().contains("task 7977f9"), "{outdated:?}");
+    assert!(outdated.message().contains("node 7977f9"), "{outdated:?}");
     let cluster = || Some(source().store_id);
     assert_eq!(
         validate_source_store(URL, cluster(), "file:///efs"),

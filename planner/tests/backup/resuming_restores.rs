@@ -66,7 +66,7 @@ fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_r
         (
             &[],
             BTreeMap::from([(PeerId(1), SnapshotLoadsByShard::new())]),
-            Some("no task has started loading"),
+            Some("no node has started loading"),
         ),
         (
             &[],

@@ -265,7 +265,7 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
             .clock_error
             .unwrap()
             .to_string()
-            .contains("delete its directory")
+            .contains("out of the store")
     );
     // An operator has deleted the backup with the wrong date.
     let tick = clock.tick(&input("2026-02-28T09:30:00Z", Some("20260228T090000Z")));

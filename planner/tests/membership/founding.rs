@@ -34,7 +34,7 @@ fn a_possibly_truncated_dns_response_must_settle() {
     scene.listed(2..=8);
     waits(
         &scene.rounds(6),
-        "no complete DNS response lists this task's address",
+        "no complete DNS response lists this node's address",
     );
     acts(&scene.wait(SETTLE), &FIRST);
     let mut seven = Scene::empty();
@@ -140,15 +140,15 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
     for (what, there) in [
         ("listed in DNS but unreachable", Probe::Unreachable),
         (
-            "Joining",
+            "is joining",
             probe(report(2, NodeState::Joining, Some(id(1, "x"))), None),
         ),
         (
-            "Member",
+            "is a member",
             probe(report(2, NodeState::Member, Some(id(1, "x"))), None),
         ),
         (
-            "HoldsData",
+            "holding data that it does not serve",
             probe(report(2, NodeState::HoldsData, None), None),
         ),
         ("may hold data", quarantined),
@@ -174,7 +174,7 @@ fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
     blind.store().own_heartbeat_seen = false;
     waits(
         &blind.wait(LOSS_TIMEOUT * 2),
-        "this task's latest heartbeat",
+        "this node's latest heartbeat",
     );
 }
 
@@ -233,7 +233,7 @@ fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
     scene.store().generations.insert(1, there);
     scene.listed([]);
     let decision = scene.rounds(5);
-    waits(&decision, "letting other tasks try first");
+    waits(&decision, "letting other nodes try first");
     assert!(alarmed(&decision, |a| matches!(
         a,
         Alarm::BootstrapFails(_)

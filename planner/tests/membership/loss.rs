@@ -113,7 +113,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 DNS responses");
     assert_eq!(
         scene.memory.total_loss_timer.reset_reason(),
-        Some("this task was paused")
+        Some("this node was paused")
     );
     waits(&scene.rounds(COMPLETE - 2), "is reachable (no activity");
     assert!(claims(&scene.round()));

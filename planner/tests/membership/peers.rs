@@ -68,7 +68,7 @@ fn a_member_without_a_cluster_identity_blocks_both_join_and_bootstrap() {
                 cluster_identity,
             ),
         );
-        waits(&scene.wait(LOSS_TIMEOUT * 2), "Member");
+        waits(&scene.wait(LOSS_TIMEOUT * 2), "is a member");
     }
 }
 

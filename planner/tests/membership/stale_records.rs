@@ -222,7 +222,7 @@ fn another_clusters_store_and_newer_generations_are_left_alone() {
         store.identity = None;
         case.store = Observed::Known(store);
     });
-    refused("highest formed generation is not this task's", |case| {
+    refused("highest formed generation is not this node's", |case| {
         case.cluster_identity = Observed::Known(Some(ClusterIdentity {
             generation: generation(2),
             ..formed()

@@ -156,7 +156,7 @@ fn a_survivor_with_stale_data_rejoins_last() {
     let formed = with_behind(3, [1]);
     scene.record_formed(&formed);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
-    waits(&scene.round(), "surviving task task-2 to rejoin first");
+    waits(&scene.round(), "surviving node task-2 to rejoin first");
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
@@ -410,7 +410,7 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
         report.state = NodeState::HoldsData;
         report.details.commit_index = Some(10);
         report.details.recovery.cannot_claim_reason =
-            Some("this peer is not a member of the generation".to_owned());
+            Some("this node is not a member of the generation".to_owned());
     });
     let claim = (0..COMPLETE + 6)
         .map(|_| scene.round())
@@ -535,7 +535,7 @@ fn after_raft_is_reset_a_returning_majority_is_joined_empty_only_with_permission
     let decision = scene.rounds(3);
     waits(
         &decision,
-        "waiting for the controller's permission to quarantine it",
+        "waiting for the leader's permission to quarantine it",
     );
     assert_eq!(
         (decision.phase, decision.reported_state),
@@ -594,7 +594,7 @@ fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
     acts(&decision, &Action::Wait);
     assert!(alarmed(
         &decision,
-        |a| matches!(a, Alarm::DiskGenerationNotAncestor(what) if what.contains("does not list the peer on this disk as a survivor"))
+        |a| matches!(a, Alarm::DiskGenerationNotAncestor(what) if what.contains("does not list the peer ID on this disk as a survivor"))
     ));
     let mut mark = claimant(false);
     let label = mark.seen.disk.label.as_mut().unwrap();

@@ -56,7 +56,7 @@ async fn until_all_agree(world: &World, since: f64) -> Result<(), Failure> {
     for task in world.ecs.running() {
         while let Err(why) = command(&task, &["status", "--check"]).await {
             let shown = command(&task, &["status"]).await?;
-            if shown.contains("Warning: disk high\n") {
+            if shown.contains("ATTENTION A node is low on disk space\n") {
                 break;
             }
             if tokio::time::Instant::now() > deadline {

@@ -26,6 +26,7 @@ pub(crate) use self::cluster::{ShownCluster, ShownCollection};
 pub(crate) use self::disks::TaskDisk;
 pub(crate) use self::links::{Link, console_links};
 pub(crate) use self::nodes::Node;
+use crate::log::node_names::with_node_names;
 use crate::log::recent_events::{self, LoggedEvent};
 use crate::platform::discovery::ip_of_peer_uri;
 use crate::runtime::status::{BackupSummary, Outcome, Status};
@@ -92,6 +93,9 @@ pub(crate) struct ShownAlarm {
     /// `critical` or `warning`.
     #[schema(value_type = String)]
     pub severity: Severity,
+    /// The alarm as one sentence.
+    #[serde(default)]
+    pub title: String,
     pub text: String,
     pub meaning: String,
     pub action: String,
@@ -107,6 +111,7 @@ impl From<ClusterAlarm> for ShownAlarm {
         Self {
             name: entry.name.to_owned(),
             severity: entry.severity,
+            title: alarm.headline,
             text: alarm.message,
             meaning: entry.impact.to_owned(),
             action: entry.operator_action.to_owned(),
@@ -197,8 +202,8 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
             kept: status.backups.summary.clone(),
             making: status.backups.running,
             recoverable_until: status.recoverable_until(),
-            says: status.backups.wait_reason.clone(),
-            verification: status.verification.wait_reason.clone(),
+            says: with_node_names(&status.backups.wait_reason),
+            verification: with_node_names(&status.verification.wait_reason),
             proofs: status.verification.time_since_verified.clone(),
         },
         restore: status.restore.activity.clone(),

@@ -7,6 +7,7 @@ use planner::records::{NodeDetails, NodeResources, NodeState};
 use serde::{Deserialize, Serialize};
 
 use super::entry_of;
+use crate::log::node_names::with_node_names;
 use crate::runtime::status::Status;
 
 /// A task as shown on the status page.
@@ -126,7 +127,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
                     "outside"
                 }
                 .to_owned(),
-                state_text: format!("{state:?}").to_lowercase(),
+                state_text: state.to_string(),
                 ready: of_task.is_admitted_to_serve,
                 ..details(of_task)
             });
@@ -160,7 +161,7 @@ fn listed(id: PeerId, peer: &Peer, leader: Option<PeerId>, leaving: bool) -> Nod
             Liveness::Dead { .. } => "dead",
         }
         .to_owned(),
-        state_text: peer.liveness.to_string(),
+        state_text: with_node_names(&peer.liveness),
         ready: peer.details.is_admitted_to_serve && peer.liveness == Liveness::Alive,
         is_leader: leader == Some(id),
         draining: leaving || peer.details.is_stopping,

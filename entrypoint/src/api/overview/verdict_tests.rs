@@ -108,6 +108,12 @@ impl Cluster {
         self
     }
 
+    fn lose_quorum(&mut self) -> &mut Self {
+        self.follower.details.outage = Some("quorum recovery begins in 200 s".to_owned());
+        self.unobserved("no leader")
+            .follower_alarm(AlarmName::QuorumLost)
+    }
+
     fn shard_unavailable(&mut self) -> &mut Self {
         self.seen().report.unavailable_shards.push(ShardRef {
             collection: "notes".into(),
@@ -129,7 +135,7 @@ type Change = fn(&mut Cluster) -> &mut Cluster;
 
 /// Each state of a cluster, with its verdict's state and the exit code.
 #[rustfmt::skip]
-const STATES: [(&str, Change, &str, u8); 24] = [
+const STATES: [(&str, Change, &str, u8); 27] = [
     ("healthy", |it| it, "healthy", 0),
     ("empty", |it| { it.seen().report.shards = 0; it }, "healthy", 0),
     ("a task is drained", |it| {
@@ -139,7 +145,7 @@ const STATES: [(&str, Change, &str, u8); 24] = [
         it
     }, "draining", 0),
     ("a manual restore", |it| { it.seen().replica_counts.under_replicated = 1; it.restore() }, "restoring", 0),
-    ("the leader's disk is high", |it| it.alarm(AlarmName::DiskHigh, "this task's disk is at 80 %"), "warning", 1),
+    ("the leader's disk is high", |it| it.alarm(AlarmName::DiskHigh, "this node's disk is at 80 %"), "warning", 1),
     ("a follower's memory is high", |it| it.follower_alarm(AlarmName::MemoryHigh), "warning", 1),
     ("paused", Cluster::pause, "paused", 1),
     ("a node is lost", Cluster::lose_node, "repairing", 1),
@@ -168,6 +174,11 @@ const STATES: [(&str, Change, &str, u8); 24] = [
         it.restore().alarm(AlarmName::RestoreFails, "it is stuck").alarm(AlarmName::ShardLost, "shard notes/1 is lost")
     }, "alarm", 2),
     ("quorum is lost", |it| it.unobserved("no leader").alarm(AlarmName::QuorumLost, "1 of 3 respond"), "alarm", 2),
+    ("writes fail until quorum recovery", Cluster::lose_quorum, "unavailable", 2),
+    ("a shard is unavailable under an older alarm", |it| {
+        it.alarm(AlarmName::BackupsNeedAttention, "backups cannot run: wrong password").shard_unavailable()
+    }, "unavailable", 2),
+    ("a repair has just ended", |it| it.alarm(AlarmName::CopiesMissing, "too few replicas"), "healthy", 0),
     ("disaster recovery", |it| it.unready().restore().alarm(AlarmName::ClusterLost, "all are lost"), "recovering", 2),
     ("the recovery needs a decision", |it| {
         it.leader.restore.operator_wait_reason = Some("the newest backup is unreadable".to_owned());
@@ -233,5 +244,36 @@ fn a_follower_that_cannot_reach_the_leader_shows_the_alarms_that_it_knows() {
     };
     assert_eq!(title(&mut cluster), "Cluster status unavailable");
     cluster.leader.details.resources.alarms = vec!["shard_lost".to_owned()];
-    assert_eq!(title(&mut cluster), "Critical alarm: shard lost");
+    assert_eq!(title(&mut cluster), "A shard has lost all its replicas");
+}
+
+#[test]
+fn without_a_quorum_every_node_says_that_writes_fail_and_when_the_recovery_begins() {
+    let mut cluster = Cluster::new();
+    cluster.lose_quorum().exchange_reports();
+    for node in [&cluster.leader, &cluster.follower] {
+        let verdict = node.own_verdict(None);
+        assert_eq!(
+            verdict.title,
+            "Writes fail: the cluster has lost its quorum"
+        );
+        assert_eq!(verdict.detail, "Quorum recovery begins in 200 s.");
+        assert!(verdict.action.unwrap().contains("Do not stop"));
+    }
+}
+
+#[test]
+fn the_headline_names_what_is_wrong_with_the_backups() {
+    let mut cluster = Cluster::new();
+    cluster.alarm(
+        AlarmName::BackupsNeedAttention,
+        "backups cannot run: wrong password",
+    );
+    cluster.alarm(AlarmName::JobStalled, "the next backup is due");
+    let overview = build_overview(&cluster.leader, None);
+    assert_eq!(overview.alarms[0].title, "Backups cannot run");
+    assert_eq!(
+        overview.verdict.unwrap().title,
+        "Backups cannot run (and 1 more alarm)"
+    );
 }

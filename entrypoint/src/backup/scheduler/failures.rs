@@ -39,7 +39,7 @@ impl Failures {
         self.alarm = again.next().map(|first| {
             let (all, first) = (1 + again.count(), describe_why_incomplete(first));
             format!(
-                "{all} collection(s) were incomplete in two consecutive backups, including {first}"
+                "backups are incomplete: {all} collection(s) were incomplete in two consecutive backups, including {first}"
             )
         });
         self.last_incomplete = incomplete.map(|it| it.name.clone()).collect();

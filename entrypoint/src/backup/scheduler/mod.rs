@@ -56,8 +56,8 @@ const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
 /// The alarm text for a final backup that is likely to time out. The text is constant, because any change to it would
 /// count as a new alarm.
-const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish within the stop timeout, based on how \
-                     long recent backups took: if all tasks are stopped, only the write log has the writes since the newest backup. \
+const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not finish within the stop timeout: \
+                     recent backups took too long. If all tasks are stopped, only the write log has the writes since the newest backup. \
                      Raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
 #[derive(Clone, Debug)]

@@ -184,7 +184,7 @@ impl FoldBuilder {
         }
         store.create_restic_snapshot(manifest, &settings).await?;
         if store.create_record(manifest).await? != CreateOutcome::OursStored {
-            bail!("another task has written backup {backup} at the same time");
+            bail!("another node has written backup {backup} at the same time");
         }
         let files = manifest.collections.iter().flat_map(|it| &it.files);
         let reached = files.map(|it| it.started).min().unwrap_or(manifest.started);

@@ -63,7 +63,7 @@ pub fn planner_probe_without_identity(probe: Probe) -> Seen {
             orders: None,
         },
         Probe::Unauthorized { status } => Seen::Inconclusive(format!(
-            "it rejects this task's API key with HTTP {status} (was the key changed?)"
+            "it rejects this node's API key with HTTP {status} (was the key changed?)"
         )),
         Probe::Malformed(what) => Seen::Inconclusive(what),
         Probe::OnlyQdrantPortOpen { port } => Seen::Inconclusive(format!(

@@ -232,7 +232,7 @@ fn absolute(text: &str) -> Result<Name, DiscoveryError> {
     };
     if text.trim_end_matches('.').parse::<IpAddr>().is_ok() {
         return Err(refuse(
-            "it is an IP address; use the DNS name under which the tasks are registered".into(),
+            "it is an IP address; use the DNS name under which the nodes are registered".into(),
         ));
     }
     let mut name = Name::from_ascii(text).map_err(|error| refuse(error.to_string()))?;

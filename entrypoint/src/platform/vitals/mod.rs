@@ -118,17 +118,17 @@ impl Sampler {
             raise(
                 usage.full,
                 AlarmName::DiskFull,
-                "this task's disk is almost full, and Qdrant rejects writes; delete data or increase the disk size",
+                "this node's disk is almost full, and Qdrant rejects writes; delete data or increase the disk size",
             );
             raise(
                 usage.is_usage_high && !usage.full,
                 AlarmName::DiskHigh,
-                "this task's disk usage has reached 80 %; increase the disk size",
+                "this node's disk usage has reached 80 %; increase the disk size",
             );
             raise(
                 usage.fills_soon && !usage.full,
                 AlarmName::DiskFillsSoon,
-                "this task's disk will be full within hours at the last hour's growth rate",
+                "this node's disk will be full within hours at the last hour's growth rate",
             );
         }
         let memory = vitals.memory.as_ref().and_then(unreclaimable);
@@ -142,7 +142,7 @@ impl Sampler {
             high || many_mappings,
             AlarmName::MemoryHigh,
             match high {
-                true => "this task's memory usage has reached 80 %; increase its memory",
+                true => "this node's memory usage has reached 80 %; increase its memory",
                 false => {
                     "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows; use fewer collections or shards"
                 }
@@ -151,7 +151,7 @@ impl Sampler {
         raise(
             soon,
             AlarmName::MemoryFillsSoon,
-            "this task will run out of memory within hours at the last hour's growth rate",
+            "this node will run out of memory within hours at the last hour's growth rate",
         );
         raise(
             self.was_killed(vitals.oom_kills),

@@ -96,7 +96,7 @@ impl ShardComparisonLoops {
             );
         }
         let shards = self.verifier.replicated_shards();
-        self.supervise(&shards.ok_or("the controller cannot read all collections")?);
+        self.supervise(&shards.ok_or("the leader cannot read all collections")?);
         Ok(())
     }
 

@@ -151,7 +151,7 @@ impl PageReader {
     /// The replicas that count as one witness, according to the controller's latest view.
     pub(crate) fn witnesses(&self) -> Result<ReplicaCopyLineage> {
         let cluster = self.comparer.cluster();
-        let cluster = cluster.context("this task is no longer the leader")?;
+        let cluster = cluster.context("this node is no longer the leader")?;
         Ok(content::witness_groups(
             &cluster.view,
             &self.shard,
@@ -183,7 +183,7 @@ impl PageReader {
 
     /// A client for the internal port of a replica's peer.
     pub(crate) fn internal_client(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
-        let uri = replicas.get(&peer).context("the peer holds no replica")?;
+        let uri = replicas.get(&peer).context("the node holds no replica")?;
         Ok(self.comparer.client.at(uri.parse()?))
     }
 

@@ -186,7 +186,7 @@ async fn mark(reader: &PageReader, target: PeerId) -> Result<()> {
     };
     let mut shared_state = findings.shared_state.subscribe();
     let waited = tokio::time::timeout(MARK_TIMEOUT, shared_state.wait_for(is_marked)).await;
-    drop(waited.context("the controller has not marked the replica as incomplete")??);
+    drop(waited.context("the leader has not marked the replica as incomplete")??);
     Ok(())
 }
 

@@ -39,7 +39,7 @@ pub(crate) enum ClusterReadError {
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     /// The reconcile loop has not updated the leader context recently.
-    #[error("peer information is stale ({0:?} old)")]
+    #[error("node information is stale ({0:?} old)")]
     StaleLeaderContext(Duration),
     #[error("the local Qdrant is not the Raft leader")]
     NotLeader,

@@ -89,7 +89,7 @@ pub struct BackupStatus {
     #[serde(default)]
     #[serde(rename = "kept")]
     pub summary: Option<BackupSummary>,
-    /// The text of the `backups_need_attention` alarm.
+    /// The text of the `backups_need_attention` alarm. Each cause has the form `headline: details`.
     #[serde(skip)]
     pub alarm: Option<String>,
     /// The number of scheduled backups that were missed, over all of this task's terms as leader.

@@ -146,7 +146,7 @@ pub struct Status {
 }
 
 fn unseen() -> Observed<String> {
-    Observed::Unknown("not included in a remote task's status".to_owned())
+    Observed::Unknown("not included in a remote node's status".to_owned())
 }
 
 impl Status {
@@ -174,7 +174,7 @@ impl Status {
             zone: None,
             details: NodeDetails::default(),
             phase: "starting".to_owned(),
-            phase_reason: "the task is still starting".to_owned(),
+            phase_reason: "the node is still starting".to_owned(),
             phase_since: Timestamp::now(),
             generation: None,
             // Assume that the disk holds data until it has been inspected.
@@ -185,7 +185,7 @@ impl Status {
             is_voter: None,
             peers: Vec::new(),
             ready: false,
-            ready_reason: "the task is still starting".to_owned(),
+            ready_reason: "the node is still starting".to_owned(),
             is_membership_verified: false,
             alarm_texts: Vec::new(),
             active_alarms: Vec::new(),
@@ -193,7 +193,7 @@ impl Status {
             observations: Default::default(),
             lost_log_lines: 0,
             reachable_peers: Default::default(),
-            oldest_qdrant_version: Observed::Unknown("the task is still starting".to_owned()),
+            oldest_qdrant_version: Observed::Unknown("the node is still starting".to_owned()),
             member_with_old_entrypoint: None,
             restore_support: RestoreSupport::default(),
             closed_to_clients_at: None,

@@ -24,7 +24,7 @@ impl Status {
         let why_unknown = match unreadable.and_then(|it| it.as_str()) {
             Some(why) => why,
             None if !is_any_task_ready => &self.phase_reason,
-            None if leader.is_none() => "the task that responds knows of no leader",
+            None if leader.is_none() => "the node that responds knows of no leader",
             None => why_not_the_leaders.unwrap_or("the leader has not read the cluster yet"),
         };
         let cluster = self.controller.cluster.as_deref().map(|seen| Cluster {

@@ -267,7 +267,7 @@ impl Task {
         match existing? {
             None => Ok(()),
             Some(other) => Err(anyhow!(
-                "task {} has already ended this generation",
+                "node {} has already ended this generation",
                 other.task
             )),
         }
@@ -319,7 +319,7 @@ async fn confirm_sole_voter(client: &Client) -> Result<IsolatedRaftStatus> {
     let info = loop {
         let info = wait_for_qdrant(client).await?;
         if info.peers.len() != 1 {
-            bail!("Qdrant lists {} peers instead of one", info.peers.len());
+            bail!("Qdrant lists {} nodes instead of one", info.peers.len());
         }
         if info.leads_itself() && info.raft.is_voter {
             break info;

@@ -102,7 +102,7 @@ impl Task {
             Ok(Outcome::Left) => {
                 tracing::info!(
                     event = events::FINAL_BACKUP_WAITS,
-                    "The only other peer is dead and every shard has a local replica; making the final backup alone"
+                    "The only other node is dead and every shard has a local replica; making the final backup alone"
                 );
                 let alone = self
                     .make_final_backup_alone(began, label, interval, FinalBackupMode::Alone)
@@ -122,7 +122,7 @@ impl Task {
                 replicas_handed_over = true;
                 tracing::info!(
                     event = events::HANDED_OVER,
-                    "Handover complete; this peer has left Raft"
+                    "Handover complete; this node has left Raft"
                 );
             }
             Ok(Outcome::GoesOn(peer)) => tracing::info!(
@@ -180,7 +180,7 @@ impl Task {
             }
             let observed = self.observe_while_stopping().await;
             let own = self.ourselves();
-            let (observed, collections) = observed.context("cannot read this task's disk")?;
+            let (observed, collections) = observed.context("cannot read this node's disk")?;
             let verdict = together.decide(
                 &self.settings,
                 &observed.observation,
@@ -345,7 +345,7 @@ fn log_absent(party: &Participants) {
         tracing::warn!(
             event = events::FINAL_BACKUP_ABSENT,
             peers = absent.join(", "),
-            "Making the final backup without these peers; it will miss writes that only they acknowledged, or that they acknowledge from now on"
+            "Making the final backup without these nodes; it will miss writes that only they acknowledged, or that they acknowledge from now on"
         );
     }
 }

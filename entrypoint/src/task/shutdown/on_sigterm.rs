@@ -115,7 +115,7 @@ impl Task {
                 .min(self.config.probe_timeout);
             if let Ok(Err(error)) = timeout(left, self.store_records.remove_own_record()).await {
                 tracing::debug!(
-                    "Failed to remove this task's member record: {}",
+                    "Failed to remove this node's member record: {}",
                     crate::log::error_chain(&error)
                 );
             }
@@ -185,7 +185,7 @@ impl Task {
                     tracing::info!(
                         event = events::HANDED_OVER,
                         took_ms = took,
-                        "Handover complete; this peer has left Raft"
+                        "Handover complete; this node has left Raft"
                     );
                     return HandOverResult {
                         // A suspended Qdrant serves no clients, so there is no reason to delay stopping it.
@@ -306,7 +306,7 @@ impl Task {
             tracing::error!(
                 event = events::FINAL_BACKUP_FAILED,
                 shards,
-                "This task is stopping while it holds the only replica of shard {shard}; restore the shard from the \
+                "This node is stopping while it holds the only replica of shard {shard}; restore the shard from the \
                  newest backup"
             );
         }

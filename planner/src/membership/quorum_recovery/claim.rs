@@ -35,7 +35,7 @@ pub(crate) fn decide(
         .is_none_or(|us| !mark.survivors.contains_key(&us))
     {
         let what = format!(
-            "this task's claim to generation {} does not list the peer on this disk",
+            "this node's claim to generation {} does not list the peer ID on this disk",
             mark.claimed_generation
         );
         return fence(observation, Alarm::DiskGenerationNotAncestor(what));
@@ -256,7 +256,7 @@ fn after_failed_claim(
             return rejoin::rejoin(settings, memory, observation, formed);
         }
         let why = format!(
-            "this task has left generation {}, which is still running",
+            "this node has left generation {}, which is still running",
             mark.previous_generation
         );
         return quarantine::quarantine_or_request_permission(

@@ -75,12 +75,12 @@ pub(crate) fn why_we_cannot_claim(
     }
     if let Some(gave_up) = &memory.last_failed_claim {
         return Some(format!(
-            "this task's previous claim failed: {}",
+            "this node's previous claim failed: {}",
             gave_up.reason
         ));
     }
     if label.membership_stage != Stage::Member {
-        return Some("this peer is not a member of the generation".to_owned());
+        return Some("this node is not a member of the generation".to_owned());
     }
     SurvivorView::of(settings, observation)
         .err()
@@ -95,7 +95,7 @@ pub(crate) fn may_claim(
     label: &DataLabel,
 ) -> Result<Action, Obstacle> {
     if !settings.auto_quorum_recovery {
-        let what = "ENTRYPOINT_QUORUM_RECOVERY=wait requires an operator: bring the missing tasks back, set it to auto, or restore from a backup";
+        let what = "ENTRYPOINT_QUORUM_RECOVERY=wait requires an operator: bring the missing nodes back, set it to auto, or restore from a backup";
         return Err(what.into());
     }
     if !is_quorum_lost(settings, memory, observation) {
@@ -104,13 +104,13 @@ pub(crate) fn may_claim(
     let store = decided_store(settings, observation, label)?;
     if let Some((number, open)) = store.open_claim() {
         let task = &open.claim.task;
-        return Err(format!("task {task} has claimed generation {number}").into());
+        return Err(format!("node {task} has claimed generation {number}").into());
     }
     // Back off after a failed claim, long enough for the others to stop deferring to this task (`most_advanced`).
     if let Some(gave_up) = &memory.last_failed_claim
         && gave_up.time_since_failure < settings.generation_loss_timeout + settings.claim_timeout
     {
-        return Err(format!("this task's previous claim failed: {}", gave_up.reason).into());
+        return Err(format!("this node's previous claim failed: {}", gave_up.reason).into());
     }
     let view = SurvivorView::of(settings, observation)?;
     let survivors = view.survivors(settings, observation);
@@ -302,12 +302,12 @@ fn no_survivor_commits(
     for (peer, report) in survivors {
         let task = &report.task;
         if report.details.is_stopping {
-            return Err(format!("task {task} is shutting down").into());
+            return Err(format!("node {task} is shutting down").into());
         }
         let waits =
             report.state == NodeState::HoldsData && !view.has_joined_generation(*peer, report);
         if !report.details.quorum_lost && !waits && !keeps_qdrant_stopped(report) {
-            return Err(format!("task {task} does not report a quorum loss").into());
+            return Err(format!("node {task} does not report a quorum loss").into());
         }
     }
     Ok(())
@@ -325,7 +325,7 @@ fn most_advanced(
     for (peer, report) in survivors {
         if view.has_joined_generation(*peer, report) && !report.details.quorum_lost {
             return Err(format!(
-                "task {} has stopped Qdrant without reporting a quorum loss",
+                "node {} has stopped Qdrant without reporting a quorum loss",
                 report.task
             )
             .into());
@@ -345,11 +345,11 @@ fn most_advanced(
             first.details.commit_index,
         ) {
             (Some(why), _) => format!(
-                "task {task} should claim first but cannot ({why}); waited for {:.0} s",
+                "node {task} should claim first but cannot ({why}); waited for {:.0} s",
                 memory.others_cannot_claim_for.as_secs_f64()
             ),
-            (None, None) => format!("task {task} does not report its commit index"),
-            (None, Some(_)) => format!("task {task} is ahead of this task and claims first"),
+            (None, None) => format!("node {task} does not report its commit index"),
+            (None, Some(_)) => format!("node {task} is ahead of this node and claims first"),
         },
     ))
 }
@@ -361,8 +361,8 @@ fn missing_peers_timed_out(settings: &Settings, memory: &MembershipState) -> Res
     let lasted = memory.quorum_loss_timer.unreachable_for().as_secs_f64();
     Err(Obstacle::from(
         match memory.quorum_loss_timer.reset_reason() {
-            Some(what) => format!("the missing peers may still be alive: {what}"),
-            None => format!("the missing peers have been unreachable for only {lasted:.0} s"),
+            Some(what) => format!("the missing nodes may still be alive: {what}"),
+            None => format!("the missing nodes have been unreachable for only {lasted:.0} s"),
         },
     ))
 }

@@ -126,11 +126,11 @@ fn find_sign_of_life(
                     report.peer_id.is_some_and(|peer| named.contains_key(&peer))
                 };
                 let back = view.survivors_in_own_claim.is_some_and(|n| !named(n));
-                back.then(|| format!("{address}: task {} has come back", report.task))
+                back.then(|| format!("{address}: node {} has come back", report.task))
             }
             Some(Probe::Reported { report, .. }) => {
                 (!yields_to_survivors(report.state, report.generation.as_ref(), view))
-                    .then(|| format!("{address}: task {} is {:?}", report.task, report.state))
+                    .then(|| format!("{address}: node {} is {}", report.task, report.state))
             }
         }
     };

@@ -62,7 +62,7 @@ pub(crate) fn decide(
     if !is_survivor(&formed, observation) {
         // Fence instead of retrying, because every attempt would fail the same way.
         let what = format!(
-            "generation {} does not list the peer on this disk as a survivor",
+            "generation {} does not list the peer ID on this disk as a survivor",
             formed.generation
         );
         return fence(observation, Alarm::DiskGenerationNotAncestor(what));

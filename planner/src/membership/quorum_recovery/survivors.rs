@@ -46,7 +46,7 @@ impl<'a> SurvivorView<'a> {
             observation.disk.label.as_ref().filter(member),
             observation.disk.peer_id,
         ) else {
-            return Err("this task is not a member".into());
+            return Err("this node is not a member".into());
         };
         if let Some(formed) = generation_to_rejoin(settings, observation, label) {
             return Self::outside(observation, label, local_peer, formed);

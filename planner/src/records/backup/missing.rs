@@ -101,7 +101,7 @@ impl fmt::Display for MissingReason {
                 f.write_str("the collection was changed during the backup")
             }
             Self::UnexpectedShards => f.write_str("Qdrant did not list the expected shards"),
-            Self::NoEligibleSourceReplica => f.write_str("no available peer had an Active replica"),
+            Self::NoEligibleSourceReplica => f.write_str("no available node had an Active replica"),
             Self::NoUploadResult { peer } => write!(f, "peer {peer} did not deliver the snapshot"),
             Self::SnapshotFailed { peer, why } => {
                 write!(f, "peer {peer} could not take the snapshot: {why}")
