@@ -146,7 +146,7 @@ def test_a_wrong_delete_is_undone_to_the_second(cluster: Cluster, page: Page) ->
     dialog.get_by_role("textbox", name="Time", exact=True).fill(f"{moment:%a %b %d %H:%M:%S} UTC {moment:%Y}")
     dialog.get_by_label("Your name").fill(OPERATOR)
     dialog.get_by_role("radio", name="Under its own name").check()
-    expect(dialog.locator("#plan")).to_contain_text(re.compile(f"as of ({reached}|{second})".replace("T", " ")))
+    expect(dialog.locator("#plan")).to_contain_text(re.compile(f"writes after ({reached}|{second})Z are lost"))
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("notes")
     _screenshots(page, "restore-to-a-time")
     _button(dialog, "Replace").click()

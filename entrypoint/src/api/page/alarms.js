@@ -5,10 +5,7 @@
  * The alarm that the verdict is about. It is shown as part of the verdict.
  * @param {Overview} overview
  */
-const headlineAlarm = ({ alarms, verdict }) =>
-  alarms.find(({ name, title }) =>
-    verdict?.state === 'needs_decision' ? name === 'restore_waits' : title && verdict?.title.startsWith(title),
-  );
+const headlineAlarm = ({ alarms, verdict }) => alarms.find(({ title }) => title && verdict?.title.startsWith(title));
 
 /** @param {string} action */
 const actionLine = (action) => para(el('strong', null, 'Action: '), words(action));

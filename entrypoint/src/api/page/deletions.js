@@ -50,8 +50,7 @@ function deletionsView(name, search) {
     el('ul', { class: 'deletions', 'aria-label': `Deletions in ${name}` }, shown.map(item)),
     div(
       'row',
-      oldest &&
-        soft(`${all.length ? plural(all.length, 'deletion') : 'No deletions'} found since ${utcText(oldest.since)}.`),
+      oldest && soft(`${all.length ? 'Searched back to' : 'No deletions found since'} ${utcText(oldest.since)}.`),
       shown.length < all.length
         ? button('Show all deletions', showAll)
         : oldest?.cut_short && !running && !problem && button('Search earlier', proceed),

@@ -76,7 +76,7 @@ function pauseAction() {
       verb: 'Pause',
       async run(owner) {
         const response = await request('POST', 'pause', { owner, reason: reason.value, seconds: Number(length.value) });
-        showResult('warn', 'Repairs and backups paused', `The leader is ${(await response.text()).trim()}.`);
+        showResult('warn', 'Repairs and backups paused', `They are ${(await response.text()).trim()}.`);
       },
     }),
   };

@@ -60,13 +60,10 @@ function restoreSubject({ by, set, pieces, lost_shards }, until) {
  * @param {Partial<Restores>} progress
  * @returns {Operation}
  */
-function restoreOperation(job, { activity = '', bytes: count }) {
-  const [id, phase] = [`restore ${job.token}`, job.state];
-  // The job loses its time once the log is folded.
-  const until = job.until ?? findOperation(id)?.until;
-  const what = restoreSubject(job, until);
-  /** @type {Pick<Operation, 'id' | 'kind' | 'until'>} */
-  const base = { id, kind: 'restore', until };
+function restoreOperation(job, { activity = '', bytes: count, until = job.until }) {
+  const [what, phase] = [restoreSubject(job, until), job.state];
+  /** @type {Pick<Operation, 'id' | 'kind'>} */
+  const base = { id: `restore ${job.token}`, kind: 'restore' };
   if (phase === 'finished') return { ...base, tone: 'ok', title: 'Restore finished', lines: [`Restored ${what}`] };
   if (typeof phase === 'string') {
     return {
@@ -98,7 +95,7 @@ function cancelRestoreAction() {
     title: 'Cancel the restore',
     async plan() {
       /** @type {Restores} */
-      const { job } = await requestJson('GET', 'restores');
+      const { job, until } = await requestJson('GET', 'restores');
       if (!job || isOver(job)) throw new Error('No manual restore is running.');
       const naming = job.state === 'naming';
       const created = Object.keys(job.pieces).map((name) => [
@@ -111,7 +108,7 @@ function cancelRestoreAction() {
         : 'The live collections stay as they are.';
       return {
         does: [
-          `This stops the restore of ${restoreSubject(job, restoreOperation(job, {}).until)}`,
+          `This stops the restore of ${restoreSubject(job, until)}`,
           naming
             ? 'It is in its last step, and stops only if that is stuck. One that it replaces may already be deleted.'
             : live,

@@ -288,6 +288,8 @@ interface VerificationLine {
 interface Restores {
   everything: Recovery | null;
   job: RestoreJob | null;
+  /** The time that `job` was asked for. The job itself loses it once the log is folded. */
+  until?: string;
   needs_decision?: string | null;
   activity?: string;
   bytes?: ByteCount | null;
@@ -404,8 +406,6 @@ interface Operation {
   tone: Tone;
   title: string;
   lines: string[];
-  /** The time that a restore was asked for. */
-  until?: string;
   running?: boolean;
   bytes?: ByteCount | null;
 }

@@ -63,7 +63,7 @@ async function aDeletionIsFoundAndUndone() {
   await click('Restore');
   await see('Restore in progress');
   assertEqual(sent.splice(0), [REQUEST]);
-  reportRestores({ job: job('a', 'nothing', 'finished') });
+  reportRestores({ job: job('a', 'nothing', 'finished'), until: BEFORE });
   await see('Restored notes into new to 2026-12-22 21:49:59 UTC');
 }
 
