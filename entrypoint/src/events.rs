@@ -167,7 +167,7 @@ mod tests {
     fn the_page_lists_every_event() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/events.md");
         let mut page = String::from(
-            "# Events\n\nThe entrypoint logs one JSON object per line to standard output. The `event` field has one of the values below, and the message gives the details and the reason. Event names are stable, so some use older terms: `set` is a backup, `proof` a verification, `steward` the controller, `heal` a repair and `requorum` quorum recovery.\n\n<!-- Generated from entrypoint/src/events.rs: UPDATE_DOCS=1 cargo test -p entrypoint --lib events -->\n\n| Event | Description |\n|---|---|\n",
+            "# Events\n\nThe entrypoint logs one JSON object per line to standard output. The `event` field has one of the values below, and the message gives the details and the reason. Event names are stable, so some use older terms: `set` is a backup, `proof` a verification, `steward` the leader, `heal` a repair and `requorum` quorum recovery.\n\n<!-- Generated from entrypoint/src/events.rs: UPDATE_DOCS=1 cargo test -p entrypoint --lib events -->\n\n| Event | Description |\n|---|---|\n",
         );
         for (name, meaning) in ALL {
             page.push_str(&format!("| `{name}` | {meaning} |\n"));

@@ -190,7 +190,7 @@ metrics! {
     REPAIR_LAST = "entrypoint_repair_last_seconds" Gauge Controller []
         "Duration of the last period of under-replication";
     PAUSED = "entrypoint_paused" Gauge Controller []
-        "1 while the controller is paused";
+        "1 while repairs and backups are paused";
     RESTORING = "entrypoint_restoring" Gauge Controller []
         "1 while a restore is running or waiting";
     RESTORE_COLLECTIONS = "entrypoint_restore_collections" Gauge Controller []

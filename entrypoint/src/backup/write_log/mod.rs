@@ -1,5 +1,5 @@
 //! The write log: every task ships what its replicas log to the store, and a restore folds that and a backup into a
-//! newer backup. `planner::backup::write_log` decides, and `docs/write-log.md` explains.
+//! newer backup. `planner::backup::write_log` decides, and gives the reasons.
 //!
 //! | module | responsibility |
 //! |---|---|
