@@ -64,14 +64,14 @@ impl ChangeLog {
         }
     }
 
-    /// Adds a change, unless the store belongs to another cluster than `ours`.
+    /// Adds a change, unless the store belongs to another cluster than `store_id`.
     pub(crate) async fn append(
         &self,
         change: &OperatorChange,
         task: TaskId,
-        ours: Option<StoreId>,
+        store_id: Option<StoreId>,
     ) -> Result<()> {
-        ensure_not_foreign(&self.store, task, ours).await?;
+        ensure_not_foreign(&self.store, task, store_id).await?;
         let (time, unique) = (change.at.as_nanosecond(), Uuid::new_v4().simple());
         let key = Key::new(format!("{DIRECTORY}/{time:020}-{unique}.json"))?;
         match self.store.put(&key, serde_json::to_vec(change)?).await? {
@@ -163,9 +163,9 @@ mod tests {
         let identity = r#"{"format":1,"store_id":"a","service":"vectors","stack":null}"#;
         std::fs::write(root.path().join("identity.json"), identity).unwrap();
         let log = open(root.path());
-        for (second, ours, is_written) in [(1, "a", true), (2, "b", false)] {
-            let ours = Some(ours.into());
-            let appended = log.append(&change(second), "t".into(), ours).await;
+        for (second, store_id, is_written) in [(1, "a", true), (2, "b", false)] {
+            let store_id = Some(store_id.into());
+            let appended = log.append(&change(second), "t".into(), store_id).await;
             assert_eq!(appended.is_ok(), is_written, "{appended:?}");
         }
         assert_eq!(log.latest().await.unwrap(), [change(1)]);

@@ -84,11 +84,11 @@ async fn follow(
         .await?;
     let (mut answer, mut buffer) = (answer.without_end(), Vec::new());
     loop {
-        let piece = tokio::time::timeout(IDLE_TIMEOUT, answer.piece()).await;
-        let Some(piece) = piece.context(CUT_OFF)?.context(CUT_OFF)? else {
+        let chunk = tokio::time::timeout(IDLE_TIMEOUT, answer.piece()).await;
+        let Some(chunk) = chunk.context(CUT_OFF)?.context(CUT_OFF)? else {
             return Ok(());
         };
-        for part in piece.split_inclusive(|byte| *byte == b'\n') {
+        for part in chunk.split_inclusive(|byte| *byte == b'\n') {
             buffer.extend_from_slice(part);
             ensure!(
                 buffer.len() <= MAX_RESPONSE_BYTES,

@@ -79,7 +79,7 @@ fn row(listed: &ListedCollection, live: Option<&ShownCollection>) -> [String; 7]
             _ => or_dash(listed.points),
         },
         or_dash(live.and_then(|it| it.bytes).map(size)),
-        or_dash(replicas.map(|(active, wanted)| format!("{active} of {wanted}"))),
+        or_dash(replicas.map(|(active, desired)| format!("{active} of {desired}"))),
         or_dash(last.map(|it| it.backup)),
         or_dash(last.and_then(|it| it.points)),
         listed.aliases.join(", "),

@@ -165,8 +165,8 @@ fn summary(overview: &Overview) -> Vec<[String; 2]> {
     let mut rows = Vec::new();
     let mut row = |name: &str, text: String| rows.push([name.to_owned(), text]);
     let shards = overview.cluster.as_ref().map(|it| {
-        let (all, active, wanted) = (it.shards.all, it.copies.active, it.copies.wanted);
-        format!("{all}, with {active} of {wanted} replicas active; see `entrypoint collections`")
+        let (all, active, desired) = (it.shards.all, it.copies.active, it.copies.wanted);
+        format!("{all}, with {active} of {desired} replicas active; see `entrypoint collections`")
     });
     row("shards", shards.unwrap_or_else(|| "unknown".to_owned()));
     let backups = &overview.backups;

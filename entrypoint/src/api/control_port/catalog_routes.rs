@@ -84,8 +84,8 @@ impl BackupPathParams {
 pub(super) async fn list(
     State(shared): State<Shared>,
 ) -> Result<Json<CatalogResponse>, CatalogErrorResponse> {
-    let ours = store_id(&shared)?;
-    Ok(Json(shared.backups.inventory.list(&ours).await?))
+    let store_id = store_id(&shared)?;
+    Ok(Json(shared.backups.inventory.list(&store_id).await?))
 }
 
 /// Lists the collections of a backup with their points and sizes.
@@ -99,8 +99,8 @@ pub(super) async fn details(
     State(shared): State<Shared>,
     Path(path): Path<BackupPathParams>,
 ) -> Result<Json<BackupDetails>, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
-    let mut details = shared.backups.inventory.details(&ours, backup).await?;
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
+    let mut details = shared.backups.inventory.details(&store_id, backup).await?;
     match live_names(&shared).await {
         Ok(live) => {
             let names: BTreeSet<_> = live.keys().chain(live.values().flatten()).collect();
@@ -135,9 +135,9 @@ pub(super) async fn download(
     Path(path): Path<BackupPathParams>,
     Query(DownloadQuery { collection, owner }): Query<DownloadQuery>,
 ) -> Result<Response, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
     let inventory = &shared.backups.inventory;
-    let (manifest, contents) = inventory.finished(&ours, backup).await?;
+    let (manifest, contents) = inventory.finished(&store_id, backup).await?;
     let export = Export::new(inventory.store(), &manifest, &contents, &collection)?;
     let what = format!("downloaded collection {collection:?} of backup {backup}");
     let owner = owner.as_deref().unwrap_or("unknown");
@@ -175,13 +175,13 @@ pub(super) async fn pin(
     Path(path): Path<BackupPathParams>,
     Json(PinRequest { owner, reason }): Json<PinRequest>,
 ) -> Result<Json<PinResult>, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
     let request = NewPin {
         backup,
         owner,
         reason,
     };
-    let done = pin_backup(shared.backups.inventory.store(), &ours, &request).await?;
+    let done = pin_backup(shared.backups.inventory.store(), &store_id, &request).await?;
     let what = format!("pinned backup {backup}: {}", request.reason);
     caller.record_change(&request.owner, &what).await;
     Ok(Json(PinResult {
@@ -212,16 +212,16 @@ pub(super) async fn unpin(
     Path(path): Path<BackupPathParams>,
     Query(query): Query<RemovalQuery>,
 ) -> Result<Json<PinResult>, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
     let inventory = &shared.backups.inventory;
     if query.dry_run == Some(true) {
-        let (would_delete, done) = inventory.dry_run_unpin(&ours, backup).await?;
+        let (would_delete, done) = inventory.dry_run_unpin(&store_id, backup).await?;
         return Ok(Json(PinResult {
             done,
             would_delete: Some(would_delete),
         }));
     }
-    let done = unpin_backup(inventory.store(), &ours, backup).await?;
+    let done = unpin_backup(inventory.store(), &store_id, backup).await?;
     let owner = query.owner.as_deref().unwrap_or("unknown");
     caller
         .record_change(owner, &format!("unpinned backup {backup}"))

@@ -69,7 +69,7 @@ impl RateLimiter {
 /// Reads the whole body, within the limits on its size and time.
 pub(super) async fn read_limited_body(request: Request) -> Result<Request<Bytes>, Refusal> {
     let (parts, body) = request.into_parts();
-    let (limit, mut pieces) = (MAX_BODY_KIB * 1024, body.into_data_stream());
+    let (limit, mut chunks) = (MAX_BODY_KIB * 1024, body.into_data_stream());
     let announced = parts.headers.get(CONTENT_LENGTH);
     let announced = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     let is_announced_too_large = announced.is_some_and(|length| length > limit);
@@ -81,12 +81,12 @@ pub(super) async fn read_limited_body(request: Request) -> Result<Request<Bytes>
     // Most clients read the response only after they have sent everything, and would see a broken pipe instead.
     let read = async {
         while received <= MAX_DISCARDED_BYTES {
-            let Some(piece) = pieces.try_next().await? else {
+            let Some(chunk) = chunks.try_next().await? else {
                 break;
             };
-            received += piece.len();
+            received += chunk.len();
             if received <= limit {
-                kept.extend_from_slice(&piece);
+                kept.extend_from_slice(&chunk);
             }
         }
         Ok::<_, axum::Error>(())

@@ -32,9 +32,9 @@ pub(super) async fn delete(
     Path(path): Path<BackupPathParams>,
     Query(query): Query<RemovalQuery>,
 ) -> Result<Json<PinResult>, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
     let store = shared.backups.inventory.store();
-    ensure_deletable(store, &shared.qdrant, &ours, backup).await?;
+    ensure_deletable(store, &shared.qdrant, &store_id, backup).await?;
     if query.dry_run == Some(true) {
         return Ok(Json(PinResult {
             done: format!("backup {backup} would be deleted"),
@@ -42,7 +42,7 @@ pub(super) async fn delete(
         }));
     }
     let task = shared.shared_state.borrow().status.task.clone();
-    mark_deleted(store, &ours, backup, &task, "deleted by an operator").await?;
+    mark_deleted(store, &store_id, backup, &task, "deleted by an operator").await?;
     let owner = query.owner.as_deref().unwrap_or("unknown");
     let what = format!("deleted backup {backup}");
     caller.record_change(owner, &what).await;
@@ -74,14 +74,14 @@ pub(super) async fn set_expiry(
     Path(path): Path<BackupPathParams>,
     Json(ExpiryRequest { owner, seconds }): Json<ExpiryRequest>,
 ) -> Result<Json<PinResult>, CatalogErrorResponse> {
-    let (backup, ours) = (path.id()?, store_id(&shared)?);
+    let (backup, store_id) = (path.id()?, store_id(&shared)?);
     if seconds.is_some_and(|seconds| !(1..=MAX_LIFETIME_SECONDS).contains(&seconds)) {
         let why = "an expiry must be between a second and 100 years from now".to_owned();
         return Err(anyhow::Error::from(RequestRejection::Invalid(why)).into());
     }
     let now = now_utc().context("system time is out of range")?;
     let at = seconds.map(|seconds| now.plus(Duration::from_secs(seconds)));
-    let done = expiry::set_expiry(shared.backups.inventory.store(), &ours, backup, at).await?;
+    let done = expiry::set_expiry(shared.backups.inventory.store(), &store_id, backup, at).await?;
     let what = format!("changed an expiry: {done}");
     caller.record_change(&owner, &what).await;
     Ok(Json(PinResult {

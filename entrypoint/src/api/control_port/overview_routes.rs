@@ -221,7 +221,7 @@ pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     ) {
         Some(peers) => Json(peers).into_response(),
         None => {
-            let why = "this task is not a cluster member at the moment; query another task\n";
+            let why = "this node is not a cluster member at the moment; query another node\n";
             (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
         }
     }
@@ -267,8 +267,8 @@ async fn run_canary(shared: &Shared, own: bool) -> Response {
 fn from_leader(answer: Result<(StatusCode, Value)>) -> Result<Value> {
     match answer {
         Ok((StatusCode::OK, value)) if !value.is_string() => Ok(value),
-        Ok((code, _)) => bail!("the leader task returned HTTP {code}"),
-        Err(why) => bail!("the leader task is unreachable: {why:#}"),
+        Ok((code, _)) => bail!("the leader returned HTTP {code}"),
+        Err(why) => bail!("the leader is unreachable: {why:#}"),
     }
 }
 
@@ -300,8 +300,8 @@ pub(super) async fn forward_to_leader(
         let request = request.body(Bytes::new()).map_err(Broken::Request)?;
         let mut answer = shared.wire.send(request, timeout).await?;
         let mut body = Vec::new();
-        while let Some(piece) = answer.piece().await? {
-            body.extend_from_slice(&piece);
+        while let Some(chunk) = answer.piece().await? {
+            body.extend_from_slice(&chunk);
         }
         Ok::<_, Broken>((answer.code(), body))
     };

@@ -325,7 +325,7 @@ async fn the_plan_of_a_follower_names_the_leader() {
     assert!(text.contains("peer 7 at http://127.0.0.1:6335"), "{text}");
     let (code, text) = get(format!("{base}/v1/plan?leader=true"), None).await;
     assert_eq!(code, 502);
-    assert!(text.contains("the leader task is unreachable"), "{text}");
+    assert!(text.contains("the leader is unreachable"), "{text}");
     // A leader that has not planned yet is not described as a follower.
     sender.send_modify(|shared_status| shared_status.status.peer_id = Some(leader));
     assert_eq!(get(format!("{base}/v1/plan"), None).await.1, "null");

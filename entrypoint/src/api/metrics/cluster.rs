@@ -50,8 +50,8 @@ pub(super) fn add_member_metrics(samples: &mut MetricSamples, status: &Status) {
     }
     samples.put(&m::NODES_SILENT, Some(hung + unsure + dead));
     let others = peers.values().filter(|peer| peer.voter).count();
-    let ours = usize::from(status.is_voter == Some(true));
-    samples.put(&m::VOTERS, Some(others + ours));
+    let own_vote = usize::from(status.is_voter == Some(true));
+    samples.put(&m::VOTERS, Some(others + own_vote));
 }
 
 /// Adds the shard and replica metrics from the controller's latest view of the cluster.

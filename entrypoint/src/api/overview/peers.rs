@@ -126,16 +126,16 @@ impl PeersFileUpdater {
 
 impl LeaderJob for PeersFileUpdater {
     async fn step(&mut self) -> NextStep {
-        let (peers, ours, task) = {
+        let (peers, store_id, task) = {
             let status = &self.shared_state.borrow().status;
             let peers =
                 known_endpoints(status, self.ports).filter(|_| status.controller.cluster.is_some());
             (peers, status.store_id.clone(), status.task.clone())
         };
-        if let (Some(peers), Some(ours)) = (peers, ours)
+        if let (Some(peers), Some(store_id)) = (peers, store_id)
             && self.written.as_ref() != Some(&peers)
         {
-            self.written = write_peers_file(&self.store, &task, &ours, &peers)
+            self.written = write_peers_file(&self.store, &task, &store_id, &peers)
                 .await
                 .ok()
                 .map(|()| peers);
@@ -148,14 +148,14 @@ impl LeaderJob for PeersFileUpdater {
 pub(super) async fn write_peers_file(
     store: &StoreHandle,
     task: &TaskId,
-    ours: &StoreId,
+    store_id: &StoreId,
     peers: &PeerEndpoints,
 ) -> anyhow::Result<()> {
     let found = StoreRecords::new(store.clone(), task.clone())
         .store_id()
         .await?;
     anyhow::ensure!(
-        found.as_ref() == Some(ours),
+        found.as_ref() == Some(store_id),
         "the store does not belong to this cluster"
     );
     match store

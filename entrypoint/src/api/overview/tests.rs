@@ -111,14 +111,16 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
     };
     let all = peers(&controller(1), ports).unwrap();
     let file = folder.path().join("peers.json");
-    let (task, ours) = (TaskId::from("t"), StoreId::from("ours"));
+    let (task, store_id) = (TaskId::from("t"), StoreId::from("ours"));
     assert!(
-        write_peers_file(&store, &task, &ours, &all).await.is_err(),
+        write_peers_file(&store, &task, &store_id, &all)
+            .await
+            .is_err(),
         "the store has no identity yet"
     );
     let mut store_records = StoreRecords::new(store.clone(), task.clone());
     store_records
-        .ensure_identity("vectors", None, ours.clone())
+        .ensure_identity("vectors", None, store_id.clone())
         .await
         .unwrap();
     let theirs = StoreId::from("theirs");
@@ -128,7 +130,9 @@ async fn the_peers_file_is_written_only_to_this_clusters_store() {
             .is_err()
     );
     assert!(!file.exists());
-    write_peers_file(&store, &task, &ours, &all).await.unwrap();
+    write_peers_file(&store, &task, &store_id, &all)
+        .await
+        .unwrap();
     let written: PeerEndpoints = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     assert_eq!(written, all);
 }

@@ -236,7 +236,7 @@ fn a_follower_that_cannot_reach_the_leader_shows_the_alarms_that_it_knows() {
     let mut cluster = Cluster::new();
     let title = |cluster: &mut Cluster| {
         cluster.exchange_reports();
-        let why = Some("the leader task is unreachable".to_owned());
+        let why = Some("the leader is unreachable".to_owned());
         build_overview(&cluster.follower, why)
             .verdict
             .unwrap()
