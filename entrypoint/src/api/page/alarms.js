@@ -33,19 +33,21 @@ function alarmRemedies({ name, tasks = [] }) {
 function drawAlarms(overview) {
   const inVerdict = !state.outage && headlineAlarm(overview);
   const others = overview.alarms.filter((alarm) => alarm !== inVerdict);
+  const isCritical = overview.verdict?.level === 'critical';
   /** @param {Alarm[]} alike */
   const card = (alike) => {
     const [alarm] = alike;
     return div(
       `card alarm ${alarm.severity === 'critical' ? 'bad' : 'warn'}`,
       alarm.title && el('h3', null, alarm.title),
-      para(words(alarm.meaning)),
+      // A warning's meaning, such as that writes continue, assumes that nothing worse has happened.
+      (!isCritical || alarm.severity === 'critical') && para(words(alarm.meaning)),
       alike.map(({ text }) => soft(words(text))),
       actionLine(alarm.action),
       alarmRemedies(alarm),
     );
   };
-  draw('alarms', [others, awaitingShardRestore(), state.access], () =>
+  draw('alarms', [others, isCritical, awaitingShardRestore(), state.access], () =>
     [...groupBy(others, ({ name, title }) => title || name).values()].map(card),
   );
 }

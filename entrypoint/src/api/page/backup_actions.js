@@ -6,10 +6,9 @@ function backUpAction() {
   return {
     title: 'Back up now',
     plan() {
-      const collections = state.overview && collectionsOf(state.overview);
       return {
         does: [
-          `The cluster backs up ${collections ? plural(collections.length, 'collection') : 'all collections'} and keeps serving.`,
+          'The cluster backs up all collections and keeps serving.',
           'A manual backup is kept until you delete it or set an expiry.',
         ],
         loses: [],
@@ -49,7 +48,9 @@ async function pollBackup({ id: route }) {
     state: 'running',
     line: `Cannot read the progress; retrying. ${messageOf(error)}`,
   }));
-  if (findOperation(route)?.running) showBackupProgress(route, progress);
+  if (!findOperation(route)?.running) return;
+  showBackupProgress(route, progress);
+  if (progress.state === 'finished') refreshAfterChange();
 }
 
 /**

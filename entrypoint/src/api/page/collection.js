@@ -97,7 +97,8 @@ function collectionHistory(collection, selection, now) {
   return [
     good &&
       div(
-        'effect warn row spaced',
+        // The last state of a deleted collection has more writes than this backup.
+        `effect row spaced ${collection.exists === false ? 'none' : 'warn'}`,
         para(
           `The last backup before a drop is from ${backupTime(good.backup)}. `,
           `It has ${pointsText(good.points)}, and ${good.drops_to?.toLocaleString('en')} were left afterwards.`,
@@ -119,15 +120,19 @@ function drawCollection({ now }) {
     const [collection] = list?.collections ?? [];
     const deleted = collection?.exists === false;
     const buttons = [
-      deleted && lastStateButton(name, 'Restore its last state'),
       actionButton('Restore to a time', () => restoreToTimeAction(name), `Restore ${name} to a time`),
       button('Close', () => selectCollection(null), { 'aria-label': `Close ${name}` }),
     ];
-    const facts =
-      collection && soft(deleted ? 'It is not in the cluster.' : `It has ${pointsText(collection.points)} now.`);
+    const facts = collection && !deleted && soft(`It has ${pointsText(collection.points)} now.`);
     return div(
       'part',
       div('row', el('h3', { class: 'large' }, name), facts, div('buttons end', buttons)),
+      deleted &&
+        div(
+          'effect warn row spaced',
+          para('It is not in the cluster.'),
+          div('end', lastStateButton(name, 'Restore its last state')),
+        ),
       el('h4', null, 'Deletions'),
       deletionsView(name, selection.deletions),
       el('h4', null, 'Backups'),

@@ -61,9 +61,11 @@ function restoreSubject({ by, set, pieces, lost_shards }, until) {
  * @returns {Operation}
  */
 function restoreOperation(job, { activity = '', bytes: count, until = job.until }) {
-  const [what, phase] = [restoreSubject(job, until), job.state];
-  /** @type {Pick<Operation, 'id' | 'kind'>} */
-  const base = { id: `restore ${job.token}`, kind: 'restore' };
+  const [id, phase] = [`restore ${job.token}`, job.state];
+  // A job that has ended no longer says that it restored only the lost shards.
+  const what = findOperation(id)?.what ?? restoreSubject(job, until);
+  /** @type {Pick<Operation, 'id' | 'kind' | 'what'>} */
+  const base = { id, kind: 'restore', what };
   if (phase === 'finished') return { ...base, tone: 'ok', title: 'Restore finished', lines: [`Restored ${what}`] };
   if (typeof phase === 'string') {
     return {

@@ -112,7 +112,7 @@ function timeField(value) {
  * @param {string} [collection]
  * @param {string} [when]
  */
-function restoreToTimeAction(collection, when = 'now') {
+function restoreToTimeAction(collection, when = state.overview ? utcText(state.overview.now) : '') {
   const live = state.overview && collectionsOf(state.overview)?.map(({ name }) => name);
   const listed = collectionSource.current().value?.collections ?? [];
   const names = [...new Set([...(live ?? []), ...listed.map(({ name }) => name)])];

@@ -406,6 +406,8 @@ interface Operation {
   tone: Tone;
   title: string;
   lines: string[];
+  /** What a restore restores, as it was first reported. */
+  what?: string;
   running?: boolean;
   bytes?: ByteCount | null;
 }

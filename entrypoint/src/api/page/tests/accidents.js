@@ -99,6 +99,14 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
     cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, shards: [{ id: 1, lost: true, copies: [] }] }] },
     alarms: [
       { name: 'shard_lost', severity: 'critical', title, text: 'shard notes/1', meaning: 'Reads fail.', action },
+      {
+        name: 'copies_missing',
+        severity: 'warning',
+        title: 'Replicas are missing',
+        text: '',
+        meaning: 'Reads continue.',
+        action: '',
+      },
     ],
     verdict: { state: 'alarm', level: 'critical', title, detail: 'Shard notes/1.', action },
   });
@@ -107,6 +115,7 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
     (text) => document.body.innerText.split(text).length - 1,
   );
   assertEqual(counts, [1, 1, 1, 1]);
+  assertEqual([shows('Replicas are missing'), shows('Reads continue.')], [true, false]);
   const started = { ...job('d', 'nothing', 'running'), lost_shards: { shards: [1] } };
   let folds = 0;
   routes['POST v1/restores'] = ({ replace }) =>
@@ -117,6 +126,8 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
   assertEqual(sent.splice(0), [{ route: 'POST v1/restores', collection: 'notes', owner: 'operator' }]);
   reportRestores({ job: started });
   await until('no second offer', () => !findButton('Restore the lost shards of notes'));
+  reportRestores({ job: job('d', 'nothing', 'finished') });
+  await see('Restored the lost shards of notes');
 }
 
 async function anUploadIsShownWhileItRunsAndAfterwards() {

@@ -174,6 +174,7 @@ async function theLastGoodBackupIsOneClickAway() {
   type('#search', 'Tenant-150');
   await click('Backups of tenant-150');
   await see('It has 1,200 points, and 3 were left afterwards.');
+  assertEqual(document.querySelector('#collection .effect.warn button')?.textContent, 'Restore its last state');
   await until('the button', () => findButton(`Restore this backup ${SET}`));
 }
 
