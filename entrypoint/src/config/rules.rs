@@ -121,7 +121,7 @@ static RULES: &[Rule] = &[
             {
                 findings.warnings.push(format!(
                     "{}={factor} is below {} ({wanted}): new collections start with too few replicas \
-                     until the controller adds more",
+                     until the leader adds more",
                     vars::QDRANT_REPLICATION_FACTOR.name,
                     vars::COPIES.name,
                 ));

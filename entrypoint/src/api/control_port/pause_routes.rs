@@ -11,7 +11,7 @@ use crate::runtime::pause::{self, PauseError};
 
 /// Pauses the controller, replacing any existing pause.
 #[utoipa::path(post, path = "/v1/pause", request_body = pause::Request, responses(
-    (status = 200, description = "The controller is paused until the given time."),
+    (status = 200, description = "Repairs and backups are paused until the given time."),
     (status = 400, description = "The owner or the reason is empty, or the duration is out of range."),
     (status = 503, description = "Qdrant is unreachable or has no quorum."),
 ))]
@@ -41,7 +41,7 @@ pub(super) async fn set_pause(
 
 /// Resumes the controller.
 #[utoipa::path(delete, path = "/v1/pause", params(OperatorNameQuery), responses(
-    (status = 200, description = "The controller is not paused."),
+    (status = 200, description = "Repairs and backups are not paused."),
     (status = 503, description = "Qdrant is unreachable or has no quorum."),
 ))]
 pub(super) async fn end_pause(
