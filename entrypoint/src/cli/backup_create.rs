@@ -125,7 +125,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
-        let port = ControlPort::Remote(Box::new(RemoteClusterClient::new(&url).unwrap()));
+        let port = ControlPort::Remote(Box::new(RemoteClusterClient::new("--url", &url).unwrap()));
         let record =
             r#"{"format":1,"token":"a","by":"ann","scope":"all","at":"2026-12-27T05:19:49Z"}"#;
         let record = serde_json::from_str(record).unwrap();
