@@ -49,10 +49,10 @@ label="$("$docker" image inspect --format '{{index .Config.Labels "org.openconta
 # tasks: prints the container ids, one per line.
 tasks() { "${compose[@]}" ps --quiet qdrant; }
 
-# field NAME: prints this field of `entrypoint status` for each container.
+# field NAME: prints this field of `entrypoint status --all` for each container.
 field() {
     for task in $(tasks); do
-        "$docker" exec "$task" /qdrant/entrypoint status 2>&1 | sed -n "s/^$1  *//p"
+        "$docker" exec "$task" /qdrant/entrypoint status --all 2>&1 | sed -n "s/^$1  *//p"
     done
 }
 
