@@ -9,6 +9,10 @@
     missing_docs,
     reason = "not offered to others, and a comment that repeats a name is noise"
 )]
+#![allow(
+    rustdoc::private_intra_doc_links,
+    reason = "this crate is documented with its private items"
+)]
 #![warn(unreachable_pub)]
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! | [`store`] | [`BackupStore`]: lists backups, and reads and writes their records and files |
 //! | [`folder`] | reads one backup for retention, restore and completion |
 //! | [`catalog`] | reads all backups |
-//! | [`file`] | [`FileWriter`], [`FileReader`]: stream one shard into or out of a backup |
+//! | [`mod@file`] | [`file::FileWriter`], [`FileReader`]: stream one shard into or out of a backup |
 //! | [`error`] | error types with one-line messages |
 //! | [`current_assignment`] | the backup that this task takes part in, updated by the reconcile loop |
 //! | [`worker`] | backs up the shards that a plan assigns to this task |

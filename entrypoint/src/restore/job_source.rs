@@ -27,7 +27,7 @@ impl RestoreContext {
         })
     }
 
-    /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::restore::serve_file::path`].
+    /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::restore::serve_file::url_path`].
     pub(super) fn file_url_path(&self, file: String) -> String {
         match &self.other_store_job_token {
             Some(job) => serve_other_store::url_path(job, &file),

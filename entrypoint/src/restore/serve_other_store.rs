@@ -23,12 +23,12 @@ use crate::qdrant::metadata;
 pub(crate) const ROUTE: &str = "/v1/restores/{*file}";
 const PREFIX: &str = "/v1/restores/";
 
-/// Converts a [`serve_file::path`] into the URL path that serves the file from the source store of the restore `job`.
+/// Converts a [`serve_file::url_path`] into the URL path that serves the file from the source store of the restore `job`.
 pub(super) fn url_path(job: &Token, file: &str) -> String {
     format!("{PREFIX}{job}/{}", file.trim_start_matches(URL_PREFIX))
 }
 
-/// The inverse of [`url_path`]: returns the restore job's token, the backup ID and the [`serve_file::path`].
+/// The inverse of [`url_path`]: returns the restore job's token, the backup ID and the [`serve_file::url_path`].
 fn parse(path: &str) -> Option<(Token, BackupId, String)> {
     let (job, file) = path.strip_prefix(PREFIX)?.split_once('/')?;
     let file = format!("{URL_PREFIX}{file}");

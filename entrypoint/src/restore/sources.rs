@@ -116,7 +116,7 @@ impl OtherClusterStore {
         other_store::validate_source_store(self.backups.describe_location(), cluster, &self.own_url)
     }
 
-    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::BodyUnreadable`] is worth a retry.
+    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::StateUnreadable`] is worth a retry.
     pub(super) async fn manifest(
         &self,
         source: &SourceStore,

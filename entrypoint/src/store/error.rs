@@ -139,7 +139,7 @@ pub enum StoreError {
         /// The size limit in bytes.
         limit: u64,
     },
-    /// A listing exceeds [`super::MAX_LISTED`] keys, or the higher limit that includes unrelated files.
+    /// A listing exceeds [`super::MAX_LISTED_KEYS`] keys, or the higher limit that includes unrelated files.
     #[error("store: too many entries under {path}; move unrelated files out of the store")]
     ListingTooLong {
         /// The directory that was listed.

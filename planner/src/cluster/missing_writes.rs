@@ -10,7 +10,7 @@
 //!   write that was retried: [`without_interrupted_writes`].
 //!
 //! Equal ticks prove nothing, because a writer's next write hides an earlier gap. Clocks therefore only keep a replica
-//! from being a source, and start a comparison of the [`content`](super::content), which repairs it.
+//! from being a source, and start a comparison of the [`content`](crate::repair::content), which repairs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Tracks shards whose Active replicas have different clock ticks.
 //!
 //! One comparison proves nothing: a write may be in flight. A replica is behind if two comparisons in a row show the
-//! same older tick ([`missing_writes::behind`]). The shard is then suspect, and counts as diverged if this persists. A
+//! same older tick ([`missing_writes::replicas_behind`]). The shard is then suspect, and counts as diverged if this persists. A
 //! comparison with unknown clocks is inconclusive.
 
 use core::fmt;

@@ -185,7 +185,7 @@ impl PeerCapacity {
         self.missing(size, self.expected, reserve)
     }
 
-    /// What is missing for `size` even if no more data arrives. Unlike [`Self::shortfall_for_transfer`], this never counts a byte
+    /// What is missing for `size` even if no more data arrives. Unlike [`Self::projected_shortfall`], this never counts a byte
     /// twice, so it is a reason to choose another peer or to raise an alarm.
     pub(crate) fn current_shortfall(
         &self,

@@ -29,7 +29,7 @@
 //!
 //! No new action starts until the previous one is visible in the cluster state. A step may choose several
 //! independent actions: the replicas of one peer are dropped together, and transfers run in parallel as far as
-//! [`crate::repair::transfer_limits`] allows. Steps 10 and 11 start nothing while an earlier step waits for a transfer,
+//! `transfer_limits` allows. Steps 10 and 11 start nothing while an earlier step waits for a transfer,
 //! so they cannot starve it. Rebuilding an Active replica and dropping an extra one wait until no transfer at all is in
 //! progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
 

@@ -48,7 +48,7 @@ pub fn validate_source_store(
 /// The manifest of a backup in `source`, if that backup can still be restored.
 ///
 /// # Errors
-/// [`Refusal::BodyUnreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
+/// [`Refusal::StateUnreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
 pub fn restorable_manifest(
     source: &SourceStore,
     backup: BackupId,

@@ -101,7 +101,7 @@ pub(crate) fn format(steps: &[Step]) -> Result<String> {
     steps.iter().map(line).collect()
 }
 
-/// Parses the result of [`format`], in which lines that start with `#` are comments.
+/// Parses the result of [`format()`], in which lines that start with `#` are comments.
 pub(crate) fn parse(text: &str) -> Result<Vec<Step>> {
     let lines = (1..).zip(text.lines());
     lines
