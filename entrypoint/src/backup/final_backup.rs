@@ -108,7 +108,7 @@ impl FinalBackup {
             .with_context(|| format!("backup {backup}"))?;
         ensure!(
             begun == CreateOutcome::OursStored,
-            "backup {backup} was already started by another task"
+            "backup {backup} was already started by another node"
         );
         self.shared_state
             .send_modify(|shared_state| shared_state.set_running_backup(Some(backup)));
@@ -157,7 +157,7 @@ impl FinalBackup {
             .await?;
         ensure!(
             created == CreateOutcome::OursStored,
-            "another task has already written a different manifest"
+            "another node has already written a different manifest"
         );
         Ok(manifest)
     }
@@ -225,10 +225,10 @@ impl FinalBackup {
         loop {
             let described = describe(&self.client, view).await;
             let needed = |name| {
-                let ours = view
+                let is_only_here = view
                     .collection(name)
                     .is_some_and(|collection| is_collection_only_on_peer(collection, self.peer));
-                ours || self.mode != FinalBackupMode::AloneBesideRunningPeer
+                is_only_here || self.mode != FinalBackupMode::AloneBesideRunningPeer
             };
             let mut all = described.iter();
             if !all.any(|(name, description)| {

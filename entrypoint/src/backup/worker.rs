@@ -153,7 +153,7 @@ impl BackupWorker {
                     // The leader has already warned of the abort.
                     tracing::info!(
                         event = events::BACKUP_NOT_TAKEN,
-                        "Backup {}: this task is not uploading its shards: the backup was aborted",
+                        "Backup {}: this node is not uploading its shards: the backup was aborted",
                         call.backup
                     );
                     return Ok(());
@@ -314,9 +314,9 @@ impl BackupWorker {
             None => self.client.stream_shard(name, shard.0).await?,
         };
         loop {
-            let piece = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
-            match piece.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
-                Some(piece) => file.push(piece).await?,
+            let chunk = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
+            match chunk.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
+                Some(chunk) => file.push(chunk).await?,
                 None => break,
             }
         }
@@ -388,6 +388,6 @@ impl BackupWorker {
 fn log_not_uploading(backup: BackupId, why: &str) {
     tracing::warn!(
         event = events::BACKUP_NOT_TAKEN,
-        "Backup {backup}: this task is not uploading its shards: {why}"
+        "Backup {backup}: this node is not uploading its shards: {why}"
     );
 }

@@ -19,7 +19,7 @@ use planner::verify::plan::{
 };
 use planner::verify::scheduler::{
     AssignmentState, VerificationSelector, VerificationState, VerificationStep, assignment_state,
-    bytes_to_verify, failure_alarm, retry_delay, timeout,
+    bytes_to_verify, describe, failure_alarm, retry_delay, timeout,
 };
 use planner::verify::suspects::SuspectBackups;
 use planner::verify::test_restores::TestRestoreHistory;
@@ -208,7 +208,7 @@ impl VerificationScheduler {
             if let Some(AwaitedTestRestore { backup, .. }) = awaited {
                 bail!(
                     "disaster recovery is waiting for a test restore of backup {backup}, but a recent attempt ended \
-                     without a result, or no task has enough free disk and memory for it"
+                     without a result, or no node has enough free disk and memory for it"
                 );
             }
             self.idle_since = Instant::now();
@@ -255,7 +255,8 @@ impl VerificationScheduler {
             &last,
             self.read_failures.peers_to_avoid(),
         );
-        let peer = peer.map_err(|why| anyhow!("{verification} is postponed: {why:#}"))?;
+        let described = describe(backups, &verification);
+        let peer = peer.map_err(|why| anyhow!("{described} is postponed: {why:#}"))?;
         let order = VerificationAssignment {
             verification,
             peer,
@@ -265,8 +266,7 @@ impl VerificationScheduler {
             event = events::VERIFICATION_BEGUN,
             peer = peer.0,
             bytes,
-            "Started verification: {}",
-            order.verification
+            "Started verification: {described}"
         );
         self.assignment = Some(Assignment {
             order,
@@ -279,7 +279,7 @@ impl VerificationScheduler {
 
     /// Checks the progress of the assigned verification.
     async fn follow(&mut self, leader: &LeaderContext) -> Result<()> {
-        let ours = self.shared_state.borrow().status.details.clone();
+        let own_details = self.shared_state.borrow().status.details.clone();
         let us = self.shared_state.borrow().status.peer_id;
         let Some(assignment) = &mut self.assignment else {
             return Ok(());
@@ -288,12 +288,12 @@ impl VerificationScheduler {
         // If the assigned peer is only briefly unreachable, use its last node report.
         let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.is_stopping;
         let details = match leader.other_peers.get(&peer) {
-            _ if us == Some(peer) => Some(&ours),
+            _ if us == Some(peer) => Some(&own_details),
             node => node.filter(|node| !is_lost(node)).map(|node| &node.details),
         };
         let Some(details) = details else {
             return self
-                .abandon("the assigned task is stopping or dead", true)
+                .abandon("the assigned node is stopping or dead", true)
                 .await;
         };
         let answer = details.verification.own_assignment_progress.as_ref();
@@ -320,7 +320,7 @@ impl VerificationScheduler {
                 self.publish_status(
                     &backups,
                     &identity.running,
-                    largest_capacity(leader, &ours),
+                    largest_capacity(leader, &own_details),
                     wall_clock()?,
                 );
                 Ok(())
@@ -332,7 +332,7 @@ impl VerificationScheduler {
             }
             AssignmentState::Failed(why) => self.abandon(why, false).await,
             AssignmentState::NotStartedInTime => {
-                let why = "the assigned task did not start the verification";
+                let why = "the assigned node did not start the verification";
                 self.abandon(why, true).await
             }
         }
@@ -357,6 +357,7 @@ impl VerificationScheduler {
         self.backups
             .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
+        let work = describe(&self.backups.verifiable(), &work);
         Err(anyhow!("{work} ended without a result: {why:#}"))
     }
 
@@ -466,13 +467,13 @@ fn wall_clock() -> Result<Utc> {
 }
 
 /// The size of the largest file that any task of the cluster can test-restore.
-fn largest_capacity(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
+fn largest_capacity(leader: &LeaderContext, own_details: &NodeDetails) -> u64 {
     let others = leader
         .other_peers
         .values()
         .map(|peer| peer.details.verification.max_test_restore_bytes);
     match leader.other_peers.is_empty() {
-        true => ours.verification.max_test_restore_bytes,
+        true => own_details.verification.max_test_restore_bytes,
         false => others.max().unwrap_or(0),
     }
 }

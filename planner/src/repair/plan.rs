@@ -8,7 +8,7 @@
 //!    Qdrant version with `stream_records`.
 //! 3. For each dead peer, drop the replicas that exist elsewhere, then remove the peer. A peer with a shard's last
 //!    replica stays until the loss is final and recorded. Dead learners are removed this early too, because each
-//!    dead address delays every transfer by ten seconds (docs/qdrant.md).
+//!    dead address delays every transfer by ten seconds (conformance.rs).
 //! 4. Remove the replicas of peers that quorum recovery excluded, by the same rule.
 //! 5. For each peer that is shutting down, drop the replicas that exist on an eligible peer, then remove the peer.
 //! 6. Update the orders: clear a drain that has finished or is no longer needed, clear a used or obsolete
@@ -29,7 +29,7 @@
 //!
 //! No new action starts until the previous one is visible in the cluster state. A step may choose several
 //! independent actions: the replicas of one peer are dropped together, and transfers run in parallel as far as
-//! [`crate::repair::transfer_limits`] allows. Steps 10 and 11 start nothing while an earlier step waits for a transfer,
+//! `transfer_limits` allows. Steps 10 and 11 start nothing while an earlier step waits for a transfer,
 //! so they cannot starve it. Rebuilding an Active replica and dropping an extra one wait until no transfer at all is in
 //! progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
 

@@ -18,7 +18,7 @@ use crate::records::{RestoreJob, RestoreJobState, SourceStore};
 pub fn ensure_supported_by_all_tasks(outdated: Option<&TaskId>) -> Result<(), Refusal> {
     outdated.map_or(Ok(()), |task| {
         Err(Refusal::Conflict(format!(
-            "task {task} runs a version that does not support --from; retry when the rolling update has finished"
+            "node {task} runs a version that does not support --from; retry when the rolling update has finished"
         )))
     })
 }
@@ -48,7 +48,7 @@ pub fn validate_source_store(
 /// The manifest of a backup in `source`, if that backup can still be restored.
 ///
 /// # Errors
-/// [`Refusal::BodyUnreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
+/// [`Refusal::StateUnreadable`] can be retried. Any other error ends the job: the other cluster may prune its backups.
 pub fn restorable_manifest(
     source: &SourceStore,
     backup: BackupId,
