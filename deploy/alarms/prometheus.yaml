@@ -54,8 +54,8 @@ groups:
           severity: warning
           alarm: address_occupied
         annotations:
-          summary: "For two minutes, a new task has had the same IP address as a dead node that held a shard's only replica."
-          description: "Qdrant does not let a peer join at the address of a peer that still holds replicas."
+          summary: "For two minutes, a new node has had the same IP address as a dead node that held a shard's only replica."
+          description: "Qdrant does not let a node join at the address of a node that still holds replicas."
           action: "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost."
           runbook: docs/runbook.md#address_occupied
       - alert: QdrantQuorumLost
@@ -87,9 +87,9 @@ groups:
           severity: critical
           alarm: quorum_recovery_stuck
         annotations:
-          summary: "Quorum recovery has stalled: a task is waiting for a generation that has not formed."
-          description: "The task keeps its data but does not serve it."
-          action: "Restore access to the store and to the task named in the alarm message."
+          summary: "Quorum recovery has stalled: a node is waiting for a generation that has not formed."
+          description: "The node keeps its data but does not serve it."
+          action: "Restore access to the store and to the node named in the alarm message."
           runbook: docs/runbook.md#quorum_recovery_stuck
       - alert: QdrantClusterLost
         expr: "max by (name) (entrypoint_alarm{name=\"cluster_lost\"}) == 1"
@@ -110,8 +110,8 @@ groups:
           alarm: restore_waits
         annotations:
           summary: "The cluster was lost and backups exist, but the restore needs an operator."
-          description: "No task is ready."
-          action: "The alarm message gives the cause. Choose a backup on the status page or with `entrypoint restore --backup ID`, or put `identity.json` back into the store."
+          description: "No node is ready."
+          action: "Choose a backup on the status page or with `entrypoint restore --backup ID`, unless the alarm message names a missing file."
           runbook: docs/runbook.md#restore_waits
       - alert: QdrantRestoreFails
         expr: "max by (name) (entrypoint_alarm{name=\"restore_fails\"}) == 1"
@@ -121,8 +121,8 @@ groups:
           alarm: restore_fails
         annotations:
           summary: "A restore is stuck or has failed."
-          description: "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable."
-          action: "Follow the alarm message in the status of the task that raises it."
+          description: "During disaster recovery no node is ready. During a manual restore the collections being restored are unavailable."
+          action: "Follow the instructions in the alarm message."
           runbook: docs/runbook.md#restore_fails
       - alert: QdrantDataForeign
         expr: "max by (name) (entrypoint_alarm{name=\"data_foreign\"}) == 1"
@@ -132,7 +132,7 @@ groups:
           alarm: data_foreign
         annotations:
           summary: "The storage directory holds Qdrant data that this service did not write."
-          description: "The task does not start Qdrant and leaves the data untouched."
+          description: "The node does not start Qdrant and leaves the data untouched."
           action: "Mount an empty volume, or move the data away."
           runbook: docs/runbook.md#data_foreign
       - alert: QdrantStoreForeign
@@ -143,8 +143,8 @@ groups:
           alarm: store_foreign
         annotations:
           summary: "The store belongs to another service, stack or cluster."
-          description: "The task does not use the store for records or backups."
-          action: "Give each service its own store with ENTRYPOINT_STORE."
+          description: "The node does not use the store for records or backups."
+          action: "Deploy each stack with its own store: FileSystemId, BucketName or ENTRYPOINT_STORE."
           runbook: docs/runbook.md#store_foreign
       - alert: QdrantClustersContradict
         expr: "max by (name) (entrypoint_alarm{name=\"clusters_contradict\"}) == 1"
@@ -154,7 +154,7 @@ groups:
           alarm: clusters_contradict
         annotations:
           summary: "Possible split brain: nodes disagree with each other or with the store about the cluster generation."
-          description: "The task takes no action and leaves all data untouched."
+          description: "The node takes no action and leaves all data untouched."
           action: "Run `entrypoint rescue list`, and stop the wrong cluster's tasks."
           runbook: docs/runbook.md#clusters_contradict
       - alert: QdrantNodeUnreadable
@@ -165,7 +165,7 @@ groups:
           alarm: node_unreadable
         annotations:
           summary: "A known address responds, but not with a valid node report."
-          description: "New tasks wait, because a live member may be at that address."
+          description: "New nodes wait, because a live member may be at that address."
           action: "Check whether the API key changed, or whether another service now uses the address."
           runbook: docs/runbook.md#node_unreadable
       - alert: QdrantDataFenced
@@ -187,7 +187,7 @@ groups:
           alarm: data_cannot_run
         annotations:
           summary: "Qdrant cannot start or serve with the data on this disk."
-          description: "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere."
+          description: "The data is kept. The node restarts empty once each of its shards has an Active replica elsewhere."
           action: "Run `entrypoint rescue list`. If several tasks fail, do not replace them."
           runbook: docs/runbook.md#data_cannot_run
       - alert: QdrantFoundingFails
@@ -197,8 +197,8 @@ groups:
           severity: warning
           alarm: founding_fails
         annotations:
-          summary: "This task failed to bootstrap a new cluster."
-          description: "Other tasks try next."
+          summary: "This node failed to bootstrap a new cluster."
+          description: "Other nodes try next."
           action: "Check Qdrant's log, DNS and the store."
           runbook: docs/runbook.md#founding_fails
       - alert: QdrantNotAMember
@@ -208,9 +208,9 @@ groups:
           severity: warning
           alarm: not_a_member
         annotations:
-          summary: "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT."
-          description: "The task serves no replicas and no clients, and no other alarm explains why."
-          action: "Check `reason` in `entrypoint status`."
+          summary: "This node has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT."
+          description: "The node serves no replicas and no clients, and no other alarm explains why."
+          action: "Check `reason` in `entrypoint status --all`."
           runbook: docs/runbook.md#not_a_member
       - alert: QdrantQuarantineBlocks
         expr: "max by (name) (entrypoint_alarm{name=\"quarantine_blocks\"}) == 1"
@@ -219,7 +219,7 @@ groups:
           severity: critical
           alarm: quarantine_blocks
         annotations:
-          summary: "The cluster is lost, and this task holds quarantined data."
+          summary: "The cluster is lost, and this node holds quarantined data."
           description: "No new cluster is formed, because the quarantined data may be all that is left."
           action: "Run `entrypoint rescue download TASK`, then stop the task."
           runbook: docs/runbook.md#quarantine_blocks
@@ -230,8 +230,8 @@ groups:
           severity: warning
           alarm: disk_unreadable
         annotations:
-          summary: "This task cannot read its own disk."
-          description: "The entrypoint takes no action on this task. Qdrant keeps running."
+          summary: "This node cannot read its own disk."
+          description: "The entrypoint takes no action on this node. Qdrant keeps running."
           action: "Make sure that the task's shards have replicas elsewhere, then stop the task."
           runbook: docs/runbook.md#disk_unreadable
       - alert: QdrantDiskFull
@@ -307,9 +307,9 @@ groups:
           severity: critical
           alarm: key_refused
         annotations:
-          summary: "This task's Qdrant rejects the entrypoint's API key."
-          description: "The task is not ready and cannot be repaired."
-          action: "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
+          summary: "This node's Qdrant rejects the entrypoint's API key."
+          description: "The node is not ready and cannot be repaired."
+          action: "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new nodes of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
           runbook: docs/runbook.md#key_refused
       - alert: QdrantQdrantRestarts
         expr: "max by (name) (entrypoint_alarm{name=\"qdrant_restarts\"}) == 1"
@@ -362,8 +362,8 @@ groups:
           severity: critical
           alarm: repair_blind
         annotations:
-          summary: "The controller has been unable to read the cluster state for two minutes."
-          description: "No repairs run and no task can join."
+          summary: "The leader has been unable to read the cluster state for two minutes."
+          description: "No repairs run and no node can join."
           action: "Run `entrypoint plan` to see what cannot be read."
           runbook: docs/runbook.md#repair_blind
       - alert: QdrantRepairFails
@@ -384,7 +384,7 @@ groups:
           severity: critical
           alarm: repair_stuck
         annotations:
-          summary: "A replica fits on no task, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT."
+          summary: "A replica fits on no node, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT."
           description: "Missing replicas are not replaced, or a deployment is stalled."
           action: "Run `entrypoint plan` to see what the repair is waiting for."
           runbook: docs/runbook.md#repair_stuck
@@ -397,7 +397,7 @@ groups:
         annotations:
           summary: "The newest recoverable state is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes."
           description: "If the cluster is lost now, all writes since that state are lost."
-          action: "Check the status page, or `backups` in `entrypoint status` on the leader, to see what blocks the backup."
+          action: "Check the status page to see what blocks the backup."
           runbook: docs/runbook.md#backup_overdue
       - alert: QdrantBackupsNeedAttention
         expr: "max by (name) (entrypoint_alarm{name=\"backups_need_attention\"}) == 1"
@@ -429,7 +429,7 @@ groups:
           alarm: store_fails
         annotations:
           summary: "The store cannot be read or written."
-          description: "The cluster keeps running, but no backups are made and no new cluster can be formed."
+          description: "The cluster keeps running, but backups and the write log stop, and no new cluster can be formed."
           action: "Check the file system or bucket: mount target, permissions and free space."
           runbook: docs/runbook.md#store_fails
       - alert: QdrantStoreUnrecorded
@@ -441,7 +441,7 @@ groups:
         annotations:
           summary: "The store was wiped while the cluster was running and now holds a conflicting generation record."
           description: "After a total loss, this cluster could not be distinguished from another one."
-          action: "Delete the store's `generations` directory. The members recreate their records."
+          action: "Move `generations` out of the store, on EFS with `deploy/run_in_store.py`. The nodes recreate their records."
           runbook: docs/runbook.md#store_unrecorded
       - alert: QdrantCanaryFails
         expr: "max by (name) (entrypoint_alarm{name=\"canary_fails\"}) == 1"

@@ -221,7 +221,10 @@ async fn corrupt_and_newer_records_make_the_store_unknown_and_are_named() {
         match records(dir.path(), "b").observe(ReadScope::Full).await {
             Observed::Unknown(why) => {
                 assert!(why.contains("generations/000001/claim.json"), "{why}");
-                assert!(why.contains(word) && why.contains("manually"), "{why}");
+                assert!(
+                    why.contains(word) && why.contains("repair or remove"),
+                    "{why}"
+                );
             }
             known => panic!("{known:?}"),
         }

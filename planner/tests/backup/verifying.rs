@@ -547,7 +547,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert_eq!(alarm_at(tests, &backups, GIB, 0), None);
     assert_eq!(alarm_at(tests, &backups, GIB, 20 * 60), None);
     let text = alarm_at(tests, &backups, GIB, 22 * 60).unwrap();
-    assert!(text.contains("for shard 1 of articles, so"), "{text}");
+    assert!(text.contains("for shard 1 of articles; "), "{text}");
     assert!(text.contains("61 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
     // A new leader raises the alarm only after observing for an hour that no task has room for the shard.
@@ -566,14 +566,14 @@ fn after_a_shutdown_the_alarm_needs_failures_or_missed_intervals() {
         tests.record_inconclusive(&backups, &restoring(NEW, 0).unwrap(), minutes(week + 600));
     }
     let text = alarm_at(tests, &backups, GIB, week + 600).unwrap();
-    assert!(text.contains("for shard 0 of articles, so"), "{text}");
+    assert!(text.contains("for shard 0 of articles; "), "{text}");
     backups[0].verifications.push(VerificationRecord {
         finished_at: minutes(week + 601),
         ..verification(VerificationLevel::L2, NOW, &[(0, true)])
     });
     assert_eq!(alarm_at(tests, &backups, GIB, week + 601), None);
     let text = alarm_at(tests, &backups, GIB, week + 24 * 60).unwrap();
-    assert!(text.contains("for shard 1 of articles, so"), "{text}");
+    assert!(text.contains("for shard 1 of articles; "), "{text}");
 }
 
 #[test]

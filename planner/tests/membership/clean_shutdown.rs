@@ -430,7 +430,7 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
         }),
         ("restore", |l| l.label().has_unfinished_restore = true),
         ("different peer id", |l| l.alone.local_peer = PeerId(2)),
-        ("lists other peers", |l| {
+        ("lists other nodes", |l| {
             let _ = l.alone.raft_peers.insert(PeerId(2));
         }),
         ("only voter", |l| l.alone.is_leader = false),
