@@ -6,8 +6,8 @@ use entrypoint::restore::request::{
 };
 use planner::records::RestoreJob;
 use reqwest::{Method, StatusCode};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::ecs::task::Task;
 use crate::timing;
@@ -16,7 +16,7 @@ use crate::world::World;
 
 /// Requests a manual restore into the running cluster.
 pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob> {
-    match request(task, Method::POST, Some(ask)).await? {
+    match submit(task, ask).await? {
         AcceptedRequest::ManualRestore(job) => Ok(job),
         AcceptedRequest::OperatorDecision(wish) => bail!(
             "expected a restore job, but the request was treated as a disaster recovery decision: {wish:?}"
@@ -26,12 +26,23 @@ pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob>
 
 /// Submits the operator's decision on a disaster recovery.
 pub(crate) async fn decide(task: &Task, ask: &RestoreRequest) -> Result<()> {
-    match request(task, Method::POST, Some(ask)).await? {
+    match submit(task, ask).await? {
         AcceptedRequest::OperatorDecision(_) => Ok(()),
         AcceptedRequest::ManualRestore(job) => bail!(
             "expected a disaster recovery decision, but the request started a restore job: {job:?}"
         ),
     }
+}
+
+/// Ignores the response's other fields, as the released commands do.
+async fn submit(task: &Task, ask: &RestoreRequest) -> Result<AcceptedRequest> {
+    #[derive(Deserialize)]
+    struct Response {
+        #[serde(flatten)]
+        accepted: AcceptedRequest,
+    }
+    let response: Response = request(task, Method::POST, Some(ask)).await?;
+    Ok(response.accepted)
 }
 
 /// Cancels the running restore.
