@@ -25,7 +25,7 @@ async fn restore(world: &World, until: &str, more: &[&str]) -> anyhow::Result<St
 }
 
 /// The points that `backup show` lists as deleted since `time`, and the time just before the first of them.
-async fn deletions_since(world: &World, time: Timestamp) -> anyhow::Result<(usize, String)> {
+async fn deletions_since(world: &World, time: Timestamp) -> anyhow::Result<(usize, Timestamp)> {
     let leader = world.leader().map_err(|why| anyhow::anyhow!("{why}"))?;
     let shown = command(&leader, &["backup", "show", "--collection", NAME, "--json"]).await?;
     let shown: Value = serde_json::from_str(&shown)?;
@@ -38,7 +38,7 @@ async fn deletions_since(world: &World, time: Timestamp) -> anyhow::Result<(usiz
             .filter_map(|it| it.get("points")?.as_u64())
             .sum();
         let first = listed.last()?.get("restore_to")?.as_str()?;
-        Some((usize::try_from(points).ok()?, first.to_owned()))
+        Some((usize::try_from(points).ok()?, first.parse().ok()?))
     };
     read().with_context(|| format!("no deletion since {time}: {shown}"))
 }
@@ -92,8 +92,15 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
         points == good.len(),
         points,
     )?;
-    let result = restore(world, &just_before, &["--as", "before", "--wait"]).await?;
-    let names_time = result.contains(&format!("the requested time was {just_before}"));
+    // The list errs on the early side if any replica's poll was late.
+    let is_just_before = (time - WINDOW..=time).contains(&just_before);
+    expect(
+        "the listed time is just before the delete",
+        is_just_before,
+        just_before,
+    )?;
+    let result = restore(world, &until, &["--as", "before", "--wait"]).await?;
+    let names_time = result.contains(&format!("the requested time was {until}"));
     expect("the result names the time", names_time, result)?;
     let restored = dump(world, "before").await?;
     expect_same("the delete is undone", &good, &restored)?;
