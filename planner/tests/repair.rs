@@ -64,6 +64,8 @@ mod properties;
 mod qdrant;
 #[path = "repair/quarantine.rs"]
 mod quarantine;
+#[path = "repair/rejoining.rs"]
+mod rejoining;
 #[path = "repair/room.rs"]
 mod room;
 #[path = "repair/schedules.rs"]

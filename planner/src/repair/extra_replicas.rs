@@ -22,10 +22,10 @@ pub fn record_action(extra: &mut ExtraReplicas, view: &ClusterView, action: &Rep
             let Some(replica_set) = view.shard(shard) else {
                 return;
             };
-            // A member's replica may recover, even if that member is dead or draining. Dropping it lowers the count again.
-            let holders = replica_set.replicas.keys();
-            let holders = holders.filter(|peer| view.peers.contains_key(peer));
-            if !replica_set.replicas.contains_key(to) && holders.count() >= desired(view, shard) {
+            // Every listed replica may recover: its peer may be dead, draining, or yet to rejoin after a quorum recovery.
+            // Removing it lowers the count again.
+            let holders = &replica_set.replicas;
+            if !holders.contains_key(to) && holders.len() >= desired(view, shard) {
                 extra.entry(shard.clone()).or_default().replicas += 1;
             }
         }

@@ -274,6 +274,9 @@ fn only_replicas_created_beyond_the_desired_count_are_extra() {
     assert_eq!(begun(&draining, &replicate(FOUR), &none), one);
     view.peers.get_mut(&TWO).unwrap().liveness = super::guards::dead(Duration::ZERO);
     assert_eq!(begun(&view, &replicate(FOUR), &none), one);
+    // A survivor of a quorum recovery is outside Raft until it rejoins.
+    view.peers.remove(&TWO);
+    assert_eq!(begun(&view, &replicate(FOUR), &none), one);
     unhold(&mut view, 0, TWO);
     assert_eq!(begun(&view, &replicate(FOUR), &none), none);
 

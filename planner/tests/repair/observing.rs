@@ -29,6 +29,21 @@ fn outsider(zone: Option<Zone>, revision: &str) -> NonMemberTask {
     }
 }
 
+pub fn hide_replicas_outside_raft(view: &mut ClusterView) {
+    let Observed::Known(collections) = &mut view.collections else {
+        return;
+    };
+    for collection in collections.values_mut() {
+        if let Observed::Known(collection) = collection {
+            for shard in collection.shards.values_mut() {
+                shard
+                    .replicas
+                    .retain(|peer, _| view.peers.contains_key(peer));
+            }
+        }
+    }
+}
+
 impl Sim {
     pub fn observations(&self) -> BTreeMap<PeerId, PeerObservation> {
         let peers = self.peers.iter();

@@ -290,3 +290,18 @@ fn zones_even<'a>(
         false => Ok(()),
     }
 }
+
+/// Checked after convergence if no operator has added a replica: the controller knows of every surplus replica, so that
+/// [`at_rest`] covers them all.
+pub fn no_surplus(sim: &Sim) -> Result<(), Obstacle> {
+    for (name, entry) in &sim.collections {
+        for (shard, holders) in &entry.shards {
+            let known = (sim.extra.keys()).any(|s| s.collection == *name && s.shard == *shard);
+            let active = holders.values().filter(|copy| copy.is_active()).count();
+            if active > entry.highest_factor() as usize && !known {
+                return Err(format!("{name}/{} keeps a surplus replica", shard.0).into());
+            }
+        }
+    }
+    Ok(())
+}

@@ -156,6 +156,7 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
         let rolling = sim.complete && sim.wanted_tasks.is_some() && old;
         if resting(&sim) && !rolling {
             promises::at_rest(&sim).map_err(|why| failure_report(&sim, why))?;
+            promises::no_surplus(&sim).map_err(|why| failure_report(&sim, why))?;
             return Ok(sim.now.as_secs() / 5);
         }
     }
@@ -242,7 +243,7 @@ fn step(sim: &mut Sim) -> anyhow::Result<()> {
     promises::hold(sim).map_err(|why| failure_report(sim, why))
 }
 
-fn failure_report(sim: &Sim, why: impl Display) -> anyhow::Error {
+pub fn failure_report(sim: &Sim, why: impl Display) -> anyhow::Error {
     let plan = sim.last.as_ref().map(show::plan).unwrap_or_default();
     anyhow!(
         "{why}\n{}\n{}{plan}",
@@ -307,7 +308,10 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
                 match rng.random_range(0..4) {
                     0 => target.readable = !target.readable,
                     1 => target.resharding = !target.resharding,
-                    2 => target.factor = rng.random_range(1..=4),
+                    2 => {
+                        target.highest_earlier_factor = target.highest_factor();
+                        target.factor = rng.random_range(1..=4);
+                    }
                     _ => drop(sim.collections.remove(name)),
                 }
             }

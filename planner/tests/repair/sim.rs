@@ -37,6 +37,8 @@ pub enum Sabotage {
     AllActive,
     /// Every disk appears empty.
     DisksEmpty,
+    /// Replicas on peers outside Raft are overlooked when extra replicas are counted.
+    OnlyMembersCounted,
 }
 
 /// The true state of a task.
@@ -91,6 +93,8 @@ pub struct SimCopy {
 #[derive(Clone, Debug)]
 pub struct SimCollection {
     pub factor: u32,
+    /// Lowering the factor removes no replica.
+    pub highest_earlier_factor: u32,
     /// The size of each shard.
     pub bytes: u64,
     pub readable: bool,
@@ -338,6 +342,7 @@ impl Sim {
             name.into(),
             SimCollection {
                 factor,
+                highest_earlier_factor: 0,
                 bytes: GIB,
                 readable: true,
                 resharding: false,
@@ -415,8 +420,11 @@ impl Sim {
         self.memory.observe(&self.settings, self.round, &view);
         let plan = plan_repairs(&self.settings, &self.memory, &view);
         // Like the real controller, check each precondition again on a fresh view before executing.
-        let view = self.view(us);
+        let mut view = self.view(us);
         let mut after = view.clone();
+        if self.sabotage == Sabotage::OnlyMembersCounted {
+            crate::observing::hide_replicas_outside_raft(&mut view);
+        }
         for planned in &plan.actions {
             let may = guard::may_act(&self.settings, &after, &planned.action);
             assert_eq!(
@@ -492,6 +500,10 @@ impl SimCopy {
 }
 
 impl SimCollection {
+    pub fn highest_factor(&self) -> u32 {
+        self.factor.max(self.highest_earlier_factor)
+    }
+
     pub fn is_small(&self) -> bool {
         self.bytes <= 64 * MIB
     }

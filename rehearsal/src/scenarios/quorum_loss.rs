@@ -173,6 +173,9 @@ fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.at_least = 6;
     setup.generations = 2;
+    // A survivor's replica can be rebuilt before it rejoins. The extra one is dropped after two comparisons.
+    let compared = ("ENTRYPOINT_DIVERGENCE_INTERVAL", "1s".to_owned());
+    setup.env.push(compared);
     allow_quorum_recovery(setup);
 }
 
