@@ -348,19 +348,19 @@ mod tests {
         let qdrant = Standins::with_notes().await;
         let client = qdrant.client.clone();
         let shown = || qdrant.key(RELEASED_KEY.name);
-        let ours = submit(&client).await.unwrap();
-        assert_eq!(shown(), Some(json!(ours)));
+        let queued = submit(&client).await.unwrap();
+        assert_eq!(shown(), Some(json!(queued)));
         qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
         let theirs = first(&client).await;
         assert_eq!(theirs.scope, BackupScope::OneCollection("notes".into()));
-        assert_eq!(shown(), Some(json!(ours)));
+        assert_eq!(shown(), Some(json!(queued)));
         let token = &theirs.requester.request_token;
         let record = operation_records::read(&client, token).await.unwrap();
         assert_eq!(record, Some(theirs.clone().into()));
 
         withdraw(&client, |it| it == token, "a test").await.unwrap();
         let second = first(&client).await;
-        assert_eq!(shown(), Some(json!(ours)));
+        assert_eq!(shown(), Some(json!(queued)));
         fail(&client, &second, "a test").await.unwrap();
         assert_eq!(next(&client).await.unwrap(), StoredRequest::Absent);
         assert_eq!(shown(), None);

@@ -291,11 +291,11 @@ impl Uploader<'_> {
     }
 
     async fn discard(&self, manifest: &BackupManifest, why: &str) -> anyhow::Result<()> {
-        let (ours, backup) = (&manifest.provenance.store_id, manifest.backup);
-        ensure_deletable(self.store, self.qdrant, ours, backup).await?;
+        let (store_id, backup) = (&manifest.provenance.store_id, manifest.backup);
+        ensure_deletable(self.store, self.qdrant, store_id, backup).await?;
         mark_deleted(
             self.store,
-            ours,
+            store_id,
             backup,
             &self.status.task,
             &format!("its upload failed: {why}"),

@@ -254,8 +254,8 @@ impl RestoreJob {
 
     /// The existing collection that is deleted before `name` is restored, if there is one.
     pub fn gives_up_its_name_for(&self, name: &CollectionName) -> Option<&CollectionName> {
-        let piece = self.collections.get(name)?;
-        (self.keeps_names && piece.replaces()).then(|| piece.existing_name())
+        let collection = self.collections.get(name)?;
+        (self.keeps_names && collection.replaces()).then(|| collection.existing_name())
     }
 
     /// The text that follows the backup's id in messages: ` in URL` for another cluster's store, otherwise empty.
@@ -266,8 +266,8 @@ impl RestoreJob {
 
     /// The existing collections that the job deletes.
     pub fn replaced_collections(&self) -> impl Iterator<Item = &CollectionName> {
-        let pieces = self.collections.values();
-        let replacing = pieces.filter(|piece| piece.replaces());
+        let collections = self.collections.values();
+        let replacing = collections.filter(|collection| collection.replaces());
         replacing.map(JobCollection::existing_name)
     }
 
@@ -277,12 +277,13 @@ impl RestoreJob {
             self.state,
             RestoreJobState::Running | RestoreJobState::RollingBack(_)
         );
-        let begun =
-            move |piece: &JobCollection| half && piece.state != JobCollectionState::NotStarted;
-        let pieces = self
+        let begun = move |collection: &JobCollection| {
+            half && collection.state != JobCollectionState::NotStarted
+        };
+        let collections = self
             .collections
             .iter()
-            .filter(move |(_, piece)| begun(piece));
-        pieces.map(|(name, _)| name)
+            .filter(move |(_, collection)| begun(collection));
+        collections.map(|(name, _)| name)
     }
 }

@@ -60,7 +60,7 @@ impl Operation {
 
 impl From<&RestoreJob> for Operation {
     fn from(job: &RestoreJob) -> Self {
-        let states = job.collections.values().map(|piece| &piece.state);
+        let states = job.collections.values().map(|collection| &collection.state);
         let done = states.filter(|state| matches!(state, JobCollectionState::Done { .. }));
         let (done, all) = (done.count(), job.collections.len());
         let progress = format!("{done} of {all} collections are restored");

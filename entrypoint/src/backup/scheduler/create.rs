@@ -189,7 +189,7 @@ impl BackupScheduler {
             .await
             .is_err()
         {
-            tracing::debug!("Planning a backup while the controller is still busy");
+            tracing::debug!("Planning a backup while a repair is still running");
         }
     }
 
@@ -275,11 +275,15 @@ impl BackupScheduler {
         let waits = shards_awaiting_upload(plan, &running_backup.upload_results, &view);
         // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
         if let Some((index, shard, holder)) = waits.first()
+            && let Some(planned) = plan
+                .collections
+                .iter()
+                .find(|it| it.directory_index == *index)
             && age < MAX_BACKUP_DURATION / 2
         {
-            let (left, peer) = (waits.len(), holder.peer);
+            let (left, name, peer) = (waits.len(), &planned.name, holder.peer);
             bail!(
-                "is waiting for {left} shard uploads, including shard {shard} of collection {index} from peer {peer}"
+                "is waiting for {left} shard uploads, including shard {shard} of collection {name} from peer {peer}"
             );
         }
         let collection_descriptions = describe(&self.client, &view).await;
