@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use planner::decision::Reason;
 use serde::{Deserialize, Serialize};
 
 /// The fields of the entrypoint's `/v1/status` that the harness uses.
@@ -84,6 +85,12 @@ impl View {
         self.status
             .as_ref()
             .is_some_and(|status| status.phase == "member" || status.ready)
+    }
+
+    /// Whether the task has neither a quorum nor collections, and takes no requests.
+    pub(crate) fn has_given_up(&self) -> bool {
+        let status = self.status.as_ref();
+        status.is_some_and(|it| !it.ready && it.reason == Reason::NoQuorumAndNoData.to_string())
     }
 
     /// Whether the task's Qdrant is a Raft voter in a fully formed cluster.

@@ -18,9 +18,17 @@ pub(super) const ADDRESSES_CHANGE: Scenario = Scenario {
     about: "all tasks restart on their disks, most or all with new addresses: quorum recovery keeps the data",
     cases: &[
         case!("most", setup, addresses_change, 1),
-        case!("all", setup, addresses_change, 0),
+        case!("all", all_moved, addresses_change, 0),
     ],
 };
+
+/// Qdrant exits if it can tell no peer of its new address for six seconds, and a quorum recovery begins no sooner.
+fn all_moved(moved: &mut Setup) {
+    setup(moved);
+    moved.allowed.events.push("qdrant.exited");
+    let crashes = ["exited with code 101", "recover from any known peers"];
+    moved.allowed.crashes.extend(crashes);
+}
 
 /// A simulated task cannot change its address, so this rewrites the addresses in each Raft state file instead.
 async fn addresses_change(world: &World, unmoved: usize) -> Result<(), Failure> {

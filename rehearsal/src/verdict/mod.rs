@@ -120,12 +120,13 @@ impl Judge {
     }
 }
 
-/// Detects split brain: all serving tasks whose Qdrant is a voter must have the same generation token.
+/// Detects split brain: all serving tasks whose Qdrant is a voter must have the same generation token. A generation
+/// without a quorum and without data is superseded while its members still run.
 fn one_generation(sample: &Sample) -> Option<(Failure, Vec<usize>)> {
     let mut tokens: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for view in sample
         .running()
-        .filter(|view| view.serves() && view.votes())
+        .filter(|view| view.serves() && view.votes() && !view.has_given_up())
     {
         if let Some(formed) = &view.formed {
             tokens.entry(formed).or_default().push(view.task);
@@ -255,6 +256,23 @@ mod tests {
             }),
             formed: Some(generation),
             ..View::default()
+        }
+    }
+
+    #[test]
+    fn a_member_without_quorum_and_data_serves_only_if_it_is_ready() {
+        let stuck = planner::decision::Reason::NoQuorumAndNoData.to_string();
+        for (reason, ready, is_violation) in [
+            (stuck.as_str(), false, false),
+            (stuck.as_str(), true, true),
+            ("in the cluster", false, true),
+        ] {
+            let mut old = member(1, "a");
+            let status = old.status.as_mut().unwrap();
+            (status.reason, status.ready) = (reason.to_owned(), ready);
+            let views = vec![old, member(2, "b")];
+            let found = one_generation(&Sample { at: 0.0, views });
+            assert_eq!(found.is_some(), is_violation, "{reason}, ready: {ready}");
         }
     }
 
