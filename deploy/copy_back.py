@@ -16,6 +16,11 @@ import urllib.request
 from typing import Any
 
 PAGE = 100
+ADVICE = {
+    401: "Check QDRANT_API_KEY",
+    403: "Check QDRANT_API_KEY",
+    404: "Check the collection's name, and that this is Qdrant's port and not the status page's",
+}
 
 
 def call(method: str, url: str, body: dict[str, Any] | None = None) -> Any:  # noqa: ANN401 - JSON
@@ -28,8 +33,8 @@ def call(method: str, url: str, body: dict[str, Any] | None = None) -> Any:  # n
             return json.load(response)["result"]
     except urllib.error.HTTPError as error:
         reason = " ".join(error.read().decode(errors="replace").split())
-        advice = "Check QDRANT_API_KEY" if error.code in {401, 403} else "Fix that"
-        sys.exit(f"{url} returned {error.code}: {reason}. {advice}, and run this again.")
+        advice = ADVICE.get(error.code, "Fix that")
+        sys.exit(f"{url} returned {error.code}: {reason or error.reason}. {advice}, and run this again.")
     except (OSError, ValueError) as error:
         sys.exit(f"{url} failed: {error}. Check that this is Qdrant's address, and run this again.")
 

@@ -23,11 +23,6 @@ docker() {
     esac
 }
 """
-WAIT_UNTIL_ALL_ARE_READY = r"""
-for container in $(docker compose ps --quiet qdrant); do
-    until curl --fail "http://$(docker port "$container" 6336)/readyz"; do sleep 2; done
-done
-"""
 Paste = Callable[..., None]
 
 
@@ -80,8 +75,7 @@ def test_get_started_and_the_commands(paste: Paste, tmp_path: Path) -> None:
     paste(
         *tour,
         # The reader watches the page until the lost node is replaced.
-        WAIT_UNTIL_ALL_ARE_READY,
-        "until entrypoint status --check; do sleep 2; done",
+        "settle",
         'test -z "$(docker ps --all --quiet --filter "id=$NODE")"',
         values.replace("https://qdrant.example.com", "http://qdrant:6336"),
         *commands,

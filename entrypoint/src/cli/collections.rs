@@ -154,7 +154,7 @@ fn print_deletions(name: &str, log: &DeletionList) {
                 table::render_rows(&["time (UTC)", "what", "just before"], rows, UNWRAPPED)
             );
             outln!(
-                "Restore to just before the last one with `entrypoint restore --collection {} --until {} --as NEW_NAME`.",
+                "Restore to just before the last one with `entrypoint restore --collection {} --until {} --as NEW_NAME`, and copy the points back with deploy/copy_back.py.",
                 as_argument(name),
                 newest.restore_to
             );
@@ -200,7 +200,7 @@ fn print_history(name: &str, found: &ListedCollection) {
         let typed = as_argument(name);
         let how = match found.exists {
             Some(false) => "`.",
-            _ => " --as NEW_NAME`, or with `--replace` instead of `--as`.",
+            _ => " --as NEW_NAME`. With `--replace` instead of `--as`, all later writes are lost.",
         };
         outln!(
             "The last backup before a drop is {0}. Restore it with `entrypoint restore --backup {0} --collection {typed}{how}",

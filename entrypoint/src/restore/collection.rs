@@ -64,7 +64,11 @@ impl CollectionRestore<'_> {
             ..
         } = self.source;
         let backup = manifest.backup;
-        let enter = |phase| self.batch.progress.enter_phase(target_name, backup, phase);
+        let enter = |phase| {
+            self.batch
+                .progress
+                .enter_phase(target_name, manifest, phase)
+        };
         let description = manifest_entry.description.as_ref().ok_or_else(|| {
             StepError::Transient(format!(
                 "backup {backup} has no configuration for {}",

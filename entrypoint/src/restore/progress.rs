@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use planner::ids::PeerId;
 use planner::names::CollectionName;
-use planner::records::backup::ids::BackupId;
+use planner::records::backup::BackupManifest;
 
 use super::PAUSE;
 use super::context::RestoreContext;
@@ -31,7 +31,8 @@ pub(super) struct Progress<'a> {
 
 #[derive(Default)]
 struct State {
-    phases: BTreeMap<CollectionName, (Phase, BackupId)>,
+    /// Each with what it is restored from.
+    phases: BTreeMap<CollectionName, (Phase, String)>,
     first_load: Option<Instant>,
     loaded: u64,
     total: u64,
@@ -53,8 +54,13 @@ impl<'a> Progress<'a> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn enter_phase(&self, name: &CollectionName, backup: BackupId, phase: Phase) {
-        self.state().phases.insert(name.clone(), (phase, backup));
+    pub(super) fn enter_phase(&self, name: &CollectionName, from: &BackupManifest, phase: Phase) {
+        // An upload's ID is any free one, and would read as the age of its data.
+        let source = match from.is_upload() {
+            true => "an uploaded snapshot".to_owned(),
+            false => format!("backup {}", from.backup),
+        };
+        self.state().phases.insert(name.clone(), (phase, source));
         self.show();
     }
 
@@ -128,15 +134,15 @@ impl State {
 
     /// A status line about the collection that is furthest behind.
     fn describe(&self, later: u64, now: Instant) -> Option<String> {
-        let (name, (phase, backup)) = self.phases.iter().min_by_key(|(_, (phase, _))| *phase)?;
+        let (name, (phase, source)) = self.phases.iter().min_by_key(|(_, (phase, _))| *phase)?;
         let what = match self.phases.len() - 1 {
             0 => name.to_string(),
             others => format!("{name} and {others} more"),
         };
         let activity = match phase {
-            Phase::CreatingCollection => format!("Creating {what} from backup {backup}"),
+            Phase::CreatingCollection => format!("Creating {what} from {source}"),
             Phase::PlacingReplicas => format!("Placing the replicas of {what}"),
-            Phase::LoadingReplicas => format!("Loading {what} from backup {backup}"),
+            Phase::LoadingReplicas => format!("Loading {what} from {source}"),
             Phase::ComparingReplicas => return Some(format!("Comparing the replicas of {what}")),
         };
         Some(match self.throughput(later, now) {
@@ -180,7 +186,7 @@ mod tests {
     #[test]
     fn the_time_left_includes_the_collections_to_come() {
         const MB: u64 = 1_000_000;
-        let (began, backup) = (Instant::now(), "20260228T091500Z".parse().unwrap());
+        let (began, backup) = (Instant::now(), "backup 20260228T091500Z");
         let phases = [
             ("a", Phase::ComparingReplicas),
             ("b", Phase::LoadingReplicas),
@@ -188,7 +194,9 @@ mod tests {
         let shown = |loaded| {
             let state = State {
                 phases: phases
-                    .map(|(name, phase)| (CollectionName(name.to_owned()), (phase, backup)))
+                    .map(|(name, phase)| {
+                        (CollectionName(name.to_owned()), (phase, backup.to_owned()))
+                    })
                     .into(),
                 first_load: Some(began),
                 loaded: loaded * MB,

@@ -48,6 +48,7 @@ function deletionsView(name, search) {
   const oldest = pages.at(-1);
   return [
     el('ul', { class: 'deletions', 'aria-label': `Deletions in ${name}` }, shown.map(item)),
+    all.length > 0 && soft(words('Afterwards, `deploy/copy_back.py` copies the restored points back.')),
     div(
       'row',
       oldest && soft(`${all.length ? 'Searched back to' : 'No deletions found since'} ${utcText(oldest.since)}.`),

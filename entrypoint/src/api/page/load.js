@@ -53,7 +53,7 @@ function loadView(tasks, now) {
     const whyEmpty =
       measure === 'latency_ms' && countsRequests
         ? 'There were no requests in this period.'
-        : 'No node reports this metric.';
+        : 'No node has reported this yet.';
     return graphCard({ title, note, whyEmpty, from, to: now, format, lines, marks });
   });
   const key = names.map((name, index) => el('span', null, el('i', { css: { '--tone': lineColour(index) } }), name));

@@ -10,14 +10,16 @@ use planner::ids::StoreId;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
+use planner::records::write_log::{UNSHIPPED, millis};
 use planner::time::Utc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
-use super::Inventory;
+use super::{Inventory, labels};
 use crate::backup::error::RequestRejection;
 use crate::backup::write_log::deletions::{self, DeletionList};
+use crate::clock::now_utc;
 
 /// A search, and the wait for another one, end before a load balancer's idle timeout of a minute.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,7 +52,7 @@ impl CollectionBackup {
             points: entry.points(),
             bytes: bytes.fold(0, u64::saturating_add),
             restorable: status.is_some_and(|it| it.is_restorable()),
-            label: contents.label().map(str::to_owned),
+            label: labels::origin(backup, contents),
             drops_to: None,
         }
     }
@@ -86,7 +88,14 @@ impl Inventory {
         }
         let turn = timeout(SEARCH_TIMEOUT, self.searching.lock()).await.ok();
         let _one_at_a_time = turn.context("other searches of the write log are running; retry")?;
-        deletions::list(&self.store, names, until, Instant::now() + SEARCH_TIMEOUT).await
+        let is_recent = now_utc().is_none_or(|now| millis(until) + UNSHIPPED >= millis(now));
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        let mut list = deletions::list(&self.store, names, until, deadline).await?;
+        if is_recent {
+            let note = "Deletions of the last few seconds may not be in the write log yet.";
+            list.notes.push(note.to_owned());
+        }
+        Ok(list)
     }
 
     /// A finished backup of this cluster, or `None` for anything else that could be read.
@@ -142,14 +151,17 @@ impl Inventory {
                 continue;
             };
             let mut damaged = BTreeSet::new();
-            for entry in &manifest.collections {
+            // What a restore has made does not hold the live collection's recent state.
+            let is_ordinary = !contents.is_made_by_a_restore();
+            let entries = manifest.collections.iter();
+            for entry in entries.filter(|it| is_ordinary || !live.contains(&it.name.0)) {
                 let one = CollectionBackup::of(backup, &contents, entry);
                 match one.restorable {
                     true => drop(found.entry(one.name.clone()).or_insert(one)),
                     false => drop(damaged.insert(one.name)),
                 }
             }
-            if contents.covers_all_collections {
+            if contents.covers_all_collections && is_ordinary {
                 // A collection that this backup lacks did not exist yet.
                 missing.retain(|_, deleted| !may_have(deleted));
                 missing.extend(damaged.into_iter().map(|name| (name, None)));

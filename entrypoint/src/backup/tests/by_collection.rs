@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use planner::records::backup::ManifestCollection;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::layout::shard_file_path;
+use planner::records::backup::{ManifestCollection, UPLOADED};
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
 use crate::api::control_port::tests::config;
 use crate::backup::inventory::{CollectionBackup, Inventory};
+use crate::clock::now_utc;
 
 const BACKUPS: [&str; 3] = ["20260228T090000Z", "20260228T091500Z", "20260228T093000Z"];
 
@@ -72,4 +73,43 @@ async fn deleted_and_replaced_collections_are_found_in_their_backups() {
     assert_eq!(history[0].points, Some(10));
     let expected = named(&[("notes-2", 2), ("notes", 1), ("notes", 0)]);
     assert_eq!(shown(&mut history.into_iter()), expected);
+}
+
+#[tokio::test]
+async fn an_upload_is_not_taken_for_the_state_at_the_time_of_its_id() {
+    let bench = bench(LONG);
+    for (id, leader) in [(BACKUPS[0], "leader"), (BACKUPS[1], UPLOADED)] {
+        let mut manifest = sample::manifest();
+        (manifest.backup, manifest.provenance.controller) = (backup(id), leader.into());
+        [manifest.started, manifest.ended] = [backup(BACKUPS[2]).time(); 2];
+        manifest.collections = vec![entry((0, &"notes"))];
+        let _ = bench.backup_store.create_record(&manifest).await.unwrap();
+    }
+    let (inventory, store_id) = (Inventory::new(&config(&[]), bench.other()), "store".into());
+    let history = inventory.backups_of(&store_id, &["notes"]).await.unwrap();
+    let label = "uploaded at 2026-02-28T09:30:00Z, data of unknown age";
+    assert_eq!(history[0].label.as_deref(), Some(label));
+    let live = ["notes".to_owned()].into();
+    let last = inventory.last_backups(&store_id, &live).await.unwrap();
+    assert_eq!(last["notes"].backup, backup(BACKUPS[0]));
+}
+
+#[tokio::test]
+async fn a_search_until_now_says_that_the_log_lags() {
+    let (bench, config) = (
+        bench(LONG),
+        config(&[("ENTRYPOINT_BACKUP_INTERVAL", "15m")]),
+    );
+    let inventory = Inventory::new(&config, bench.other());
+    for (until, lags) in [
+        (now_utc().unwrap(), true),
+        (backup(BACKUPS[0]).time(), false),
+    ] {
+        let notes = inventory.deletions(&[], until).await.unwrap().notes;
+        assert_eq!(
+            notes.concat().contains("last few seconds"),
+            lags,
+            "{notes:?}"
+        );
+    }
 }
