@@ -151,9 +151,7 @@ impl QdrantHealthTracker {
             .is_some_and(|label| label.membership_stage == Stage::Member)
             && decision.phase == Phase::Member
             && decision.reported_state == NodeState::Member;
-        let (true, QdrantProcess::Running(Observed::Known(qdrant))) =
-            (member, &observation.qdrant_process)
-        else {
+        let QdrantProcess::Running(Observed::Known(qdrant)) = &observation.qdrant_process else {
             self.observe_no_answer(observation);
             return decision;
         };
@@ -161,7 +159,19 @@ impl QdrantHealthTracker {
         let others: Vec<_> = other_members(settings, observation)
             .filter(|it| !it.raft_peers.is_empty())
             .collect();
-        let agreement = own.layout.as_ref().map_or(LayoutAgreement::Unknown, |own| {
+        let serving = others.iter().filter(|report| report.is_serving).count();
+        let peers_serve = serving * 2 >= qdrant.peers.len();
+        // Qdrant reports a consensus thread that has panicked as working, so a learner would wait forever. One with
+        // collections may be applying a Raft snapshot, which can take minutes.
+        let is_empty_learner = decision.phase == Phase::Joining
+            && decision.action == Action::Wait
+            && !observation.disk.has_collections;
+        if !(member || is_empty_learner && peers_serve) {
+            self.observe_no_answer(observation);
+            return decision;
+        }
+        let layout = own.layout.as_ref().filter(|_| member);
+        let agreement = layout.map_or(LayoutAgreement::Unknown, |own| {
             layout::compare_with_majority(own, qdrant.is_leader, &others, qdrant.peers.len())
         });
         self.observe(settings, memory.timer_step, qdrant, own, &others, agreement);
@@ -174,8 +184,6 @@ impl QdrantHealthTracker {
         let Some(fault) = self.process.fault else {
             return decision;
         };
-        let serving = others.iter().filter(|report| report.is_serving).count();
-        let peers_serve = serving * 2 >= qdrant.peers.len();
         decision.reason = Reason::QdrantNotServing(fault);
         decision.alarms.push(match peers_serve {
             true => Alarm::QdrantNotServing(fault),

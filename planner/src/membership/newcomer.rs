@@ -165,6 +165,12 @@ fn admitted(
     if members.iter().any(|(_, (report, _))| report.is_leader) {
         members.retain(|(_, (report, _))| report.is_leader);
     }
+    // Only a task outside Raft is ever admitted. This one was added before its Qdrant had stored anything.
+    if let Some(peer) = observation.disk.peer_id
+        && (members.iter()).any(|(_, (it, _))| it.is_leader && it.raft_peers.contains(&peer))
+    {
+        return Ok(());
+    }
     let orders = members
         .iter()
         .filter_map(|(address, _)| match observation.probes.get(*address) {

@@ -10,10 +10,13 @@ use planner::observation::QdrantProcess;
 use planner::observed::Observed;
 use planner::records::{
     Admission, AdmissionAndDrain, AdmissionKind, DesiredServiceState, Layout, NodeReport,
+    NodeState, Stage,
 };
 
 use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
-use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
+use crate::scene::{
+    ROUND, Scene, acts, address, alarmed, formed, joins, probe, report, task, unknown,
+};
 
 /// The timeout after which a peer is declared dead; it equals four iterations.
 const DEAD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -153,6 +156,50 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
             Some(Fault::RaftApplyStalled(_))
         ));
         assert_eq!(node.remedies(), [(15, Action::KillQdrant)]);
+    }
+}
+
+#[test]
+fn an_empty_learner_that_receives_nothing_is_restarted_while_the_others_serve() {
+    for (commit, has_collections, others_serve, is_restarted) in [
+        (0, false, true, true),
+        (COMMIT, false, true, false),
+        (0, true, true, false),
+        (0, false, false, false),
+    ] {
+        let mut node = Node::new();
+        node.others(|report| report.is_serving = others_serve);
+        let disk = &mut node.scene.seen.disk;
+        disk.label.as_mut().unwrap().membership_stage = Stage::Joining;
+        disk.has_collections = has_collections;
+        let qdrant = node.scene.qdrant();
+        (qdrant.is_voter, qdrant.commit_index) = (false, commit);
+        assert_eq!(
+            (0..10).any(|_| node.round().action == Action::KillQdrant),
+            is_restarted,
+            "{commit} {has_collections} {others_serve}"
+        );
+    }
+}
+
+#[test]
+fn a_restarted_learner_needs_no_second_admission_while_the_leader_lists_it() {
+    for (is_leader, listed, may_join) in [
+        (true, 1..=2, true),
+        (true, 2..=2, false),
+        (false, 1..=2, false),
+    ] {
+        let mut cluster = formed(1, "one");
+        cluster.reached_initial_size = true;
+        let mut scene = Scene::empty().disk(Stage::Joining, &cluster);
+        scene.record_formed(&cluster);
+        scene.seen.disk.has_joined_raft = false;
+        let mut member = report(2, NodeState::Member, Some(cluster.generation.clone()));
+        (member.is_leader, member.raft_peers) = (is_leader, peers(listed));
+        scene.listed([2]);
+        scene.at(2, probe(member, Some(cluster)));
+        let decision = scene.round();
+        assert_eq!(joins(&decision), may_join, "{decision:?}");
     }
 }
 

@@ -1,12 +1,9 @@
 //! Short labels for a backup's state, verification and retention, as `backup list` and the status page show them.
 
-use std::time::Duration;
-
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::RetentionDecision;
 use planner::records::backup::VerificationLevel;
-use planner::records::backup::ids::BackupId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -31,26 +28,20 @@ impl DisplayLabels {
     }
 }
 
-/// The label of a backup that a restore has made. An upload's ID is any free one, which says nothing about its data.
-pub(super) fn origin(backup: BackupId, contents: &BackupContents) -> Option<String> {
-    let label = contents.label()?;
-    let started = backup
-        .time()
-        .plus(Duration::from_secs(contents.delay_seconds));
-    Some(match contents.is_upload {
-        true => format!("{label} at {started}, data of unknown age"),
-        false => label.to_owned(),
-    })
-}
-
 fn state(backup: &CatalogedBackup) -> String {
     match &backup.state {
         _ if backup.tombstoned => "deleting".to_owned(),
         BackupState::Finished(contents) => {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
-            let kind = origin(backup.id, contents).map(|it| format!(", {it}"));
-            let kind = kind.unwrap_or_default();
+            let kind = match contents.label() {
+                Some(label) if contents.is_upload => {
+                    let delay = std::time::Duration::from_secs(contents.delay_seconds);
+                    format!(", {label} at {}", backup.id.time().plus(delay))
+                }
+                Some(label) => format!(", {label}"),
+                None => String::new(),
+            };
             format!("{complete}/{} complete{kind}", all.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
