@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
-use super::{Inventory, labels};
+use super::Inventory;
 use crate::backup::error::RequestRejection;
 use crate::backup::write_log::deletions::{self, DeletionList};
 use crate::clock::now_utc;
@@ -38,7 +38,7 @@ pub(crate) struct CollectionBackup {
     pub restorable: bool,
     /// The points that it had next, in a later backup or now, if those are at least a tenth fewer.
     pub drops_to: Option<u64>,
-    /// Set for an undo backup, an upload, and a fold of the write log.
+    /// Set for an undo backup and a fold of the write log.
     pub label: Option<String>,
 }
 
@@ -52,7 +52,7 @@ impl CollectionBackup {
             points: entry.points(),
             bytes: bytes.fold(0, u64::saturating_add),
             restorable: status.is_some_and(|it| it.is_restorable()),
-            label: labels::origin(backup, contents),
+            label: contents.label().map(str::to_owned),
             drops_to: None,
         }
     }
@@ -98,7 +98,8 @@ impl Inventory {
         Ok(list)
     }
 
-    /// A finished backup of this cluster, or `None` for anything else that could be read.
+    /// A finished backup of this cluster, or `None` for anything else that could be read. An upload is left out: its ID
+    /// is any free one, and the collection never had its data at that time.
     async fn if_finished(
         &self,
         store_id: &StoreId,
@@ -106,6 +107,7 @@ impl Inventory {
     ) -> Result<Option<(BackupManifest, BackupContents)>> {
         let folder = self.store.read_all_records(backup).await;
         let contents = catalog_entry(&folder, store_id, "").contents().cloned();
+        let contents = contents.filter(|it| !it.is_upload);
         match folder.manifest {
             RecordRead::Valid(manifest) => Ok(contents.map(|contents| (manifest, contents))),
             RecordRead::Unreadable(why) => anyhow::bail!("cannot read backup {backup}: {why}"),

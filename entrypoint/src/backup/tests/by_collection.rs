@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use planner::ids::Token;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::layout::shard_file_path;
-use planner::records::backup::{ManifestCollection, UPLOADED};
+use planner::records::backup::{BackupTrigger, ManifestCollection, Requester, UPLOADED};
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
@@ -76,19 +77,24 @@ async fn deleted_and_replaced_collections_are_found_in_their_backups() {
 }
 
 #[tokio::test]
-async fn an_upload_is_not_taken_for_the_state_at_the_time_of_its_id() {
+async fn an_upload_is_no_past_state_and_an_undo_backup_is_not_the_last_backup() {
     let bench = bench(LONG);
-    for (id, leader) in [(BACKUPS[0], "leader"), (BACKUPS[1], UPLOADED)] {
+    let kinds = [("leader", ""), (UPLOADED, ""), ("leader", "undo")];
+    for (id, (leader, prefix)) in BACKUPS.into_iter().zip(kinds) {
         let mut manifest = sample::manifest();
         (manifest.backup, manifest.provenance.controller) = (backup(id), leader.into());
-        [manifest.started, manifest.ended] = [backup(BACKUPS[2]).time(); 2];
+        manifest.trigger = BackupTrigger::Manual;
+        manifest.requester = Some(Requester {
+            request_token: Token(format!("{prefix}token")),
+            name: "ann".to_owned(),
+        });
         manifest.collections = vec![entry((0, &"notes"))];
         let _ = bench.backup_store.create_record(&manifest).await.unwrap();
     }
     let (inventory, store_id) = (Inventory::new(&config(&[]), bench.other()), "store".into());
     let history = inventory.backups_of(&store_id, &["notes"]).await.unwrap();
-    let label = "uploaded at 2026-02-28T09:30:00Z, data of unknown age";
-    assert_eq!(history[0].label.as_deref(), Some(label));
+    let listed = Vec::from_iter(history.iter().map(|it| it.backup));
+    assert_eq!(listed, [BACKUPS[2], BACKUPS[0]].map(backup));
     let live = ["notes".to_owned()].into();
     let last = inventory.last_backups(&store_id, &live).await.unwrap();
     assert_eq!(last["notes"].backup, backup(BACKUPS[0]));
