@@ -3,7 +3,7 @@
 //! Enables `pre_vote`, and identifies the Raft messages that must be dropped.
 
 use raft::eraftpb::{Message, MessageType};
-use raft::{Config, Raft, Storage};
+use raft::{Config, INVALID_ID, Raft, Storage};
 
 /// Returns `config` with `pre_vote`, so that a node checks whether it could win before it starts an election.
 ///
@@ -29,6 +29,14 @@ pub fn is_of_a_former_cluster<T: Storage>(raft: &Raft<T>, message: &Message) -> 
     // node's term.
     let earlier = message.term > 0 && message.term >> CLUSTER_BITS < raft.term >> CLUSTER_BITS;
     earlier && raft.prs().get(message.from).is_none()
+}
+
+/// Whether `message` is meant for a peer that had this node's address earlier.
+///
+/// raft-rs does not check the recipient. A heartbeat commits what that peer has stored, and raft-rs panics if this node
+/// has less. A local message, such as a read index request of `0008-fresh-reads`, has no recipient.
+pub fn is_for_another_peer<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
+    message.to != raft.id && message.to != INVALID_ID
 }
 
 /// Whether `message` is a Raft snapshot that is older than the one that this node has requested.
@@ -216,6 +224,13 @@ mod tests {
         nodes[0].ping();
         talk(&mut nodes, None);
         assert_eq!(nodes[2].raft.raft_log.committed, 3);
+    }
+
+    #[test]
+    fn a_node_takes_only_its_own_and_local_messages() {
+        let node = node(1, kept);
+        let is_dropped = |to| is_for_another_peer(&node.raft, &Message { to, ..Default::default() });
+        assert_eq!([INVALID_ID, 1, 2].map(is_dropped), [false, false, true]);
     }
 
     #[test]

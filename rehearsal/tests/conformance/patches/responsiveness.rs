@@ -117,11 +117,37 @@ async fn a_follower_does_not_confirm_a_broken_append(lab: Lab) {
     stays_pending(&mut Box::pin(confirmations.next()), s(2)).await;
 }
 
+/// Each message has a later term, and commits entries that the node lacks.
+async fn a_node_ignores_every_raft_message_for_another_peer(lab: Lab) {
+    const MESSAGE_TYPES: u64 = 19;
+    const OTHER_PEER: u64 = 9;
+    let peers = cluster::<2>(&lab).await;
+    catch_up(&peers).await;
+    let view = peers[1].view().await;
+    let later_term = view.term + 1000;
+    for message_type in 0..MESSAGE_TYPES {
+        let message = Message::default()
+            .number(1, message_type)
+            .number(2, OTHER_PEER)
+            .number(3, 1)
+            .number(4, later_term)
+            .number(8, view.commit + 1000);
+        let call = Call::new("Raft/Send", &Message::of(1, message));
+        peers[1].send(&call).await;
+    }
+    // This needs the node's vote, which is queued behind those messages.
+    place(&peers, &[1, 2]).await;
+    assert!(peers[1].view().await.term < later_term);
+}
+
 super::proofs!(
     "silent-holders": [
         a_silent_replica_gets_one_attempt,
         a_source_answers_health_checks_while_it_prepares_batches,
     ],
     "short-stops": [writes_continue_while_a_target_catches_up],
-    "steady-leader": [a_follower_does_not_confirm_a_broken_append],
+    "steady-leader": [
+        a_follower_does_not_confirm_a_broken_append,
+        a_node_ignores_every_raft_message_for_another_peer,
+    ],
 );
