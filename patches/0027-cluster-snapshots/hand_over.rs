@@ -86,7 +86,7 @@ fn unpack(snapshot: SnapshotData, temporary: &Path) -> StorageResult<TempDir> {
         let message = format!("Nothing was restored, because the snapshot cannot be unpacked: {error}");
         match error.kind() {
             std::io::ErrorKind::StorageFull => StorageError::service_error(message),
-            _ => StorageError::bad_input(message),
+            _ => StorageError::bad_input(format!("{message}. It may be cut off: download it again")),
         }
     })?;
     file.close()?;
