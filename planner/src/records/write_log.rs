@@ -22,6 +22,11 @@ pub const IDLE: Millis = 60_000;
 /// The last seconds of a task's writes, which a healthy log may lack.
 pub const UNSHIPPED: Millis = 5_000;
 
+/// Whether a healthy log may still lack the writes at `time`.
+pub fn may_be_unshipped(time: Utc, now: Utc) -> bool {
+    millis(time) + UNSHIPPED >= millis(now)
+}
+
 pub fn millis(time: Utc) -> Millis {
     time.unix_seconds() * 1000
 }

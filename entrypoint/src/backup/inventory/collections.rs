@@ -10,7 +10,7 @@ use planner::ids::StoreId;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
-use planner::records::write_log::{UNSHIPPED, millis};
+use planner::records::write_log::may_be_unshipped;
 use planner::time::Utc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -88,7 +88,7 @@ impl Inventory {
         }
         let turn = timeout(SEARCH_TIMEOUT, self.searching.lock()).await.ok();
         let _one_at_a_time = turn.context("other searches of the write log are running; retry")?;
-        let is_recent = now_utc().is_none_or(|now| millis(until) + UNSHIPPED >= millis(now));
+        let is_recent = now_utc().is_none_or(|now| may_be_unshipped(until, now));
         let deadline = Instant::now() + SEARCH_TIMEOUT;
         let mut list = deletions::list(&self.store, names, until, deadline).await?;
         if is_recent {

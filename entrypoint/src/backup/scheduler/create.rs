@@ -274,14 +274,11 @@ impl BackupScheduler {
         }
         let waits = shards_awaiting_upload(plan, &running_backup.upload_results, &view);
         // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
-        if let Some((index, shard, holder)) = waits.first()
-            && let Some(planned) = plan
-                .collections
-                .iter()
-                .find(|it| it.directory_index == *index)
+        if let Some((first, holder)) = waits.first()
             && age < MAX_BACKUP_DURATION / 2
         {
-            let (left, name, peer) = (waits.len(), &planned.name, holder.peer);
+            let (left, peer) = (waits.len(), holder.peer);
+            let (name, shard) = (&first.collection, first.shard);
             bail!(
                 "is waiting for {left} shard uploads, including shard {shard} of collection {name} from peer {peer}"
             );

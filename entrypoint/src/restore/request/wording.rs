@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use planner::backup::write_log::fold::covers;
 use planner::names::{CollectionName, ShardId};
-use planner::records::write_log::{UNSHIPPED, millis};
+use planner::records::write_log::may_be_unshipped;
 use planner::records::{JobCollection, NameTakeover, RestoreJob};
 use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::time::Utc;
@@ -64,7 +64,7 @@ impl RestoreResponse {
         }
         if self
             .until
-            .is_some_and(|it| millis(it) + UNSHIPPED >= millis(job.requested_at))
+            .is_some_and(|it| may_be_unshipped(it, job.requested_at))
         {
             self.does
                 .push("Writes of the last few seconds may not be in the write log yet.".to_owned());

@@ -87,24 +87,16 @@ pub fn shards_awaiting_upload<'a>(
     plan: &'a BackupPlan,
     parts: &[UploadResultRecord],
     view: &ClusterView,
-) -> Vec<(CollectionDirectoryIndex, ShardId, &'a SourceNode)> {
-    let name = |index| {
-        plan.collections
-            .iter()
-            .find(|collection| collection.directory_index == index)
-    };
-    let may_come = |(index, shard, holder): &(CollectionDirectoryIndex, ShardId, &SourceNode)| {
-        name(*index).is_some_and(|collection| {
-            let of = ShardRef {
-                collection: collection.name.clone(),
-                shard: *shard,
-            };
-            !is_source_lost(view, &of, holder)
-        })
+) -> Vec<(ShardRef, &'a SourceNode)> {
+    let awaited = |(index, shard, holder): (CollectionDirectoryIndex, ShardId, &'a SourceNode)| {
+        let mut planned = plan.collections.iter();
+        let collection = planned.find(|it| it.directory_index == index)?.name.clone();
+        let shard = ShardRef { collection, shard };
+        (!is_source_lost(view, &shard, holder)).then_some((shard, holder))
     };
     shards_without_upload_result(plan, parts)
         .into_iter()
-        .filter(may_come)
+        .filter_map(awaited)
         .collect()
 }
 
