@@ -1,6 +1,7 @@
 //! Decides the one verdict on the cluster that the status page, `entrypoint status` and `entrypoint_verdict` show.
 
 use core::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::alarms::{ActiveAlarm, AlarmName, Severity};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::view::{ClusterView, Pause};
 use crate::ids::TaskId;
+use crate::names::CollectionName;
 use crate::records::verdict::State;
 use crate::repair::report::ClusterReport;
 
@@ -127,6 +129,8 @@ pub struct Situation<'a> {
     pub is_any_task_ready: bool,
     /// The numbers of restored and of all collections, while a restore runs.
     pub restore: Option<(usize, usize)>,
+    /// The names that this restore keeps clients from using.
+    pub closed_names: &'a BTreeSet<CollectionName>,
     /// Why disaster recovery waits for an operator.
     pub awaited_decision: Option<&'a str>,
     /// Why writes fail for a lack of members, as any task reports it.
@@ -304,7 +308,7 @@ fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
         return of_alarm(State::Warning, alarm, warnings.count());
     }
     if let Some(progress) = situation.restore {
-        let detail = restored(progress);
+        let detail = restored(progress) + &refused_requests(situation.closed_names);
         return Verdict::new(State::Restoring, "Restore in progress", &detail, None);
     }
     if let Some(order) = &view.service.admission_and_drain.drain {
@@ -376,6 +380,17 @@ fn restored((done, all): (usize, usize)) -> String {
             format!("{done} of {all} restored")
         }
     }
+}
+
+fn refused_requests(closed_names: &BTreeSet<CollectionName>) -> String {
+    let Some(first) = closed_names.first() else {
+        return String::new();
+    };
+    let others = match closed_names.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {}", count_of(more, "more name", "more names")),
+    };
+    format!(". Until the restore ends, clients get 503 for {first}{others}")
 }
 
 fn count_of(count: usize, one: &str, many: &str) -> String {

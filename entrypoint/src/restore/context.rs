@@ -329,11 +329,13 @@ impl RestoreContext {
     }
 
     /// Publishes the progress. `restored` has one flag per collection.
-    pub(super) fn publish_progress(&self, restored: &[bool]) {
+    pub(super) fn publish_progress(&self, restored: &[bool], closed: &BTreeSet<CollectionName>) {
         let all = restored.len();
         let done = restored.iter().filter(|done| **done).count();
         self.shared_state.send_modify(|shared_state| {
-            shared_state.status.restore.restored_and_total_collections = Some((done, all))
+            let status = &mut shared_state.status.restore;
+            status.restored_and_total_collections = Some((done, all));
+            status.closed_names.clone_from(closed);
         });
     }
 

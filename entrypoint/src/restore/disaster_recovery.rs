@@ -94,6 +94,10 @@ impl RestoreRecord for RestoreProgress {
     }
 
     /// Collections need no ownership token, because clients cannot write to any during disaster recovery.
+    fn closed(&self) -> &BTreeSet<CollectionName> {
+        &self.closed
+    }
+
     fn mark(&self) -> Option<&Token> {
         None
     }

@@ -2,7 +2,7 @@
 //! that reads it. They share the code that writes the record, deletes and restores collections, and counts failures
 //! of a corrupt backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -23,6 +23,9 @@ pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
 
     /// Whether each collection has been restored, keyed by its name in the backup.
     fn restored(&self) -> BTreeMap<&CollectionName, bool>;
+
+    /// The names that clients cannot use now.
+    fn closed(&self) -> &BTreeSet<CollectionName>;
 
     /// The token stored in the metadata of each collection that this restore creates, until the restore ends.
     fn mark(&self) -> Option<&Token>;
@@ -56,7 +59,8 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
         record: R,
         since_last_successful_step: Duration,
     ) -> Result<()> {
-        context.publish_progress(&record.restored().into_values().collect::<Vec<_>>());
+        let restored: Vec<_> = record.restored().into_values().collect();
+        context.publish_progress(&restored, record.closed());
         let restore = Self {
             context,
             store_and_generation,

@@ -1,7 +1,7 @@
 //! Runs a manual restore while the cluster serves its other collections.
 //! `planner::restore::job` decides each step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use planner::ids::Token;
@@ -49,6 +49,10 @@ impl RestoreRecord for RestoreJob {
                 )
             })
             .collect()
+    }
+
+    fn closed(&self) -> &BTreeSet<CollectionName> {
+        &self.closed
     }
 
     fn mark(&self) -> Option<&Token> {

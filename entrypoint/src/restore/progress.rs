@@ -151,10 +151,11 @@ impl State {
         })
     }
 
-    /// Describes the bytes loaded, the rate and the time left. `None` until the first byte has arrived.
+    /// Describes the bytes loaded, the rate and the time left. `None` until a megabyte has arrived, because less
+    /// says nothing about the rate.
     fn throughput(&self, later: u64, now: Instant) -> Option<String> {
         // Cap the byte count, because a retried replica is counted twice.
-        let loaded = self.loaded.min(self.total);
+        let loaded = Some(self.loaded.min(self.total)).filter(|bytes| *bytes >= 1_000_000)?;
         let rate = loaded as f64 / (now - self.first_load?).as_secs_f64();
         let left = (self.total - loaded).saturating_add(later.saturating_mul(self.replicas));
         let left = Duration::try_from_secs_f64(left as f64 / rate).ok()?;

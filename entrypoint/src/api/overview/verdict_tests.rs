@@ -94,6 +94,7 @@ impl Cluster {
     fn restore(&mut self) -> &mut Self {
         self.leader.restore.activity = "PUT /collections returned HTTP 409".to_owned();
         self.leader.restore.restored_and_total_collections = Some((1, 3));
+        self.leader.restore.closed_names = ["notes".into(), "orders".into()].into();
         self
     }
 

@@ -1,12 +1,12 @@
 //! The parts of the status that the jobs write, one per job. All are flattened into `/v1/status`, under their released
 //! field names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::alarms::ActiveAlarm;
-use planner::names::ShardRef;
+use planner::names::{CollectionName, ShardRef};
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
 use planner::verify::plan::VerificationRecency;
@@ -121,6 +121,9 @@ pub struct RestoreStatus {
     /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
     pub restored_and_total_collections: Option<(usize, usize)>,
+    /// The names that were closed to clients at the last step of a restore.
+    #[serde(skip)]
+    pub closed_names: BTreeSet<CollectionName>,
     /// The loaded and the estimated total bytes of the running restore, over all replicas.
     #[serde(skip)]
     pub loaded_and_total_bytes: Option<(u64, u64)>,

@@ -44,6 +44,7 @@ impl Status {
             alarms: &self.cluster_alarms(),
             is_any_task_ready,
             restore: (!restore.activity.is_empty()).then_some(progress),
+            closed_names: &restore.closed_names,
             awaited_decision: restore.operator_wait_reason.as_deref(),
             cluster: cluster.ok_or(why_unknown),
         })
