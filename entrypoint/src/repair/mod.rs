@@ -397,10 +397,7 @@ impl Controller {
 
     fn add_signals(&self, view: &mut ClusterView) {
         let shared_state = self.findings.shared_state.borrow();
-        view.service.log_reach = Arc::clone(&shared_state.signals.write_log_reach);
-        for name in &shared_state.signals.restore.loading_collections {
-            view.flag_collection_restoring(name);
-        }
+        shared_state.signals.annotate_view(view);
     }
 
     fn moves_before_loads(&self) -> bool {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use planner::cluster::missing_writes::ReplicaComparisonResult;
+use planner::cluster::view::ClusterView;
 use planner::names::{CollectionName, ShardRef};
 use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
@@ -30,6 +31,16 @@ pub(crate) struct InterJobSignals {
     pub comparisons: ComparisonResultQueue,
     /// Shared with the control port, and never reset.
     pub turn: Turn,
+}
+
+impl InterJobSignals {
+    /// Adds what Qdrant cannot report. Call it just before a decision, because a signal can be newer than the view.
+    pub(crate) fn annotate_view(&self, view: &mut ClusterView) {
+        view.service.log_reach = Arc::clone(&self.write_log_reach);
+        for name in &self.restore.loading_collections {
+            view.flag_collection_restoring(name);
+        }
+    }
 }
 
 /// The controller's latest repair plan.

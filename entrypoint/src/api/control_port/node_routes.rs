@@ -179,6 +179,11 @@ async fn outcome(
         Ok(()) => Observed::Known(true),
         Err(why) => Observed::Unknown(error_chain(&why)),
     };
+    shared
+        .shared_state
+        .borrow()
+        .signals
+        .annotate_view(&mut view);
     let refused = |why| anyhow!("{why}");
     let (does, costs) = match request.action {
         NodeAction::Restart => restart(&task, may_restart(&view, &task).map_err(refused)?),
@@ -232,7 +237,34 @@ fn replacement(task: &TaskId, plan: Replacement) -> (Vec<String>, Vec<String>) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
+    use super::super::tests::{sent, serve_with, shared_status};
     use super::*;
+
+    #[tokio::test]
+    async fn a_restart_is_refused_for_a_restore_that_is_newer_than_the_view() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = qdrant_api::BaseUrl::try_from(listener.local_addr().unwrap()).unwrap();
+        let commits = || async { Json(json!({"result": true, "status": "ok", "time": 0})) };
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(commits)).into_future());
+        let qdrant = qdrant_api::Client::new(url, None, VIEW_TIMEOUT).unwrap();
+        for is_loading in [false, true] {
+            let mut state = shared_status();
+            state.status = crate::api::metrics::tests::controller(1);
+            let view = &state.status.controller.cluster.as_ref().unwrap().view;
+            let names = view.readable_collections().map(|(name, _)| name.clone());
+            state.signals.restore.loading_collections = names.filter(|_| is_loading).collect();
+            let (base, _state) =
+                serve_with(state, &["key"], VIEW_TIMEOUT, qdrant.clone(), &[]).await;
+            let order = json!({"owner": "me", "task": "t", "action": "restart", "dry_run": true});
+            let request = axum::http::Request::post(format!("{base}/v1/peers"))
+                .header("api-key", "key")
+                .header("content-type", "application/json");
+            let (_, answer) = sent(request, &order.to_string()).await;
+            assert_eq!(answer.contains("is being restored"), is_loading, "{answer}");
+        }
+    }
 
     #[test]
     fn a_task_is_found_by_its_id_or_an_unambiguous_beginning() {
