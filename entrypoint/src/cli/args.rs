@@ -309,7 +309,7 @@ pub(crate) struct Restore {
     #[arg(long, alias = "set", default_value = "latest")]
     pub backup: BackupOrLatest,
     /// Restore the state at this time, from the write log: 2027-01-05T14:02:59Z, "10m ago", now, the output of `date`,
-    /// or epoch seconds or milliseconds.
+    /// or epoch seconds or milliseconds. It is rounded down to a whole second.
     #[arg(long, aliases = ["at", "time"], value_name = "TIME", value_parser = time, conflicts_with_all = ["backup", "from", "accept_loss", "cancel"])]
     pub until: Option<planner::time::Utc>,
     /// Read the backup from another cluster's store: a directory that every node has mounted, or s3://bucket/prefix.

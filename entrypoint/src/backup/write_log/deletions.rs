@@ -199,6 +199,10 @@ impl Search<'_> {
                 "The write log does not cover the time before {since}."
             ));
         }
+        if !deletions.is_empty() {
+            let note = "A restore goes to the start of a second, so it can lack what was written in the last second before the deletion.";
+            notes.push(note.to_owned());
+        }
         DeletionList {
             deletions,
             since,

@@ -123,6 +123,7 @@ async fn many_small_deletions_do_not_hide_a_large_one() {
         all.notes[0],
         "Only the 50 largest of 60 deletions are listed."
     );
+    assert!(all.notes.last().unwrap().contains("the start of a second"));
 }
 
 #[tokio::test]
