@@ -194,9 +194,13 @@ impl Search<'_> {
             notes.push(format!(
                 "The search ran out of time, and has not looked before {since}."
             ));
-        } else if since > until.minus(DAY) {
+        } else if since == until {
             notes.push(format!(
                 "The write log does not cover the time before {since}."
+            ));
+        } else if since > until.minus(DAY) {
+            notes.push(format!(
+                "The write log begins within the 15 minutes after {since}."
             ));
         }
         if !deletions.is_empty() {

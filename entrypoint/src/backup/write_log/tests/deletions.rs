@@ -94,6 +94,9 @@ async fn a_deletion_counts_once_and_is_dated_by_the_first_replica_that_has_it() 
     let all = search_all(&mut fast).await;
     assert_eq!((rows(&all), all.cut_short), (expected.to_vec(), false));
     assert_eq!(rows(&search(&fast, "notes", last).await), expected[1..]);
+    assert!(all.notes.concat().contains("begins within the 15 minutes"));
+    let earlier = search(&fast, "notes", all.since).await;
+    assert!(earlier.notes.concat().contains("does not cover"));
     assert!(search(&fast, "other", all.until).await.deletions.is_empty());
 }
 
