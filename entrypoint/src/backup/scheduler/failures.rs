@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use planner::backup::create::beside_restore::was_being_replaced;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, BackupScope};
 
@@ -33,6 +34,8 @@ impl Failures {
             return;
         }
         let incomplete = manifest.collections.iter().filter(|it| !it.has_all_shards);
+        // Such a collection takes no writes, and its restore has an alarm of its own.
+        let incomplete = incomplete.filter(|it| !was_being_replaced(it));
         let mut again = incomplete
             .clone()
             .filter(|it| self.last_incomplete.contains(&it.name));
@@ -48,8 +51,24 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use planner::backup::create::beside_restore::BEING_REPLACED;
+    use planner::backup::write_log::fold::discard;
+
     use super::*;
     use crate::backup::tests::sample;
+
+    #[test]
+    fn a_backup_that_leaves_a_collection_to_its_restore_has_not_failed() {
+        let (mut failures, mut manifest) = (Failures::default(), sample::manifest());
+        let alarms = [BEING_REPLACED, BEING_REPLACED, "timed out", "timed out"].map(|why| {
+            for collection in &mut manifest.collections {
+                discard(collection, why);
+            }
+            failures.record_finished_backup(&manifest);
+            failures.alarm().is_some()
+        });
+        assert_eq!(alarms, [false, false, false, true]);
+    }
 
     #[test]
     fn alarm_names_a_collection_from_its_second_incomplete_backup_until_it_is_complete() {

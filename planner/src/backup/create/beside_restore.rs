@@ -7,7 +7,12 @@ use super::plan::CollectionDescriptions;
 use crate::cluster::view::ClusterView;
 use crate::names::CollectionName;
 use crate::observed::Observed;
+use crate::records::backup::ManifestCollection;
+use crate::records::backup::missing::MissingReason;
 use crate::records::{NameTakeover, RestoreJob, RestoreJobState};
+
+/// A text and not a [`MissingReason`] of its own, which released versions could not read.
+pub const BEING_REPLACED: &str = "a manual restore is replacing it";
 
 /// Lists the collections that `job` may have deleted for their names as unreadable, and returns them. The backup is then
 /// incomplete in those, so a recovery takes them from the undo backup instead of counting them as deleted.
@@ -16,7 +21,6 @@ pub fn mark_names_given_up(
     view: &mut ClusterView,
     described: &mut CollectionDescriptions,
 ) -> BTreeSet<CollectionName> {
-    const WHY: &str = "a manual restore is replacing it";
     let begun = job.unfinished_collections();
     let given_up: BTreeSet<_> = begun
         .filter_map(|name| job.gives_up_its_name_for(name))
@@ -24,11 +28,18 @@ pub fn mark_names_given_up(
         .collect();
     if let Observed::Known(all) = &mut view.collections {
         for name in &given_up {
-            all.insert(name.clone(), Observed::Unknown(WHY.to_owned()));
-            described.insert(name.clone(), Observed::Unknown(WHY.to_owned()));
+            all.insert(name.clone(), Observed::Unknown(BEING_REPLACED.to_owned()));
+            described.insert(name.clone(), Observed::Unknown(BEING_REPLACED.to_owned()));
         }
     }
     given_up
+}
+
+/// Whether [`mark_names_given_up`] has kept the collection out of its backup.
+pub fn was_being_replaced(entry: &ManifestCollection) -> bool {
+    let mut reasons = entry.missing_data.iter().map(|it| &it.why);
+    reasons
+        .any(|it| matches!(it, MissingReason::CollectionUnreadable(why) if why == BEING_REPLACED))
 }
 
 /// Gives the restored collections the aliases that `job` is about to create for names which lead nowhere now.
