@@ -105,9 +105,12 @@ fn join_anew(
     Ok(())
 }
 
-/// After `--reinit`, proposes the collections that this peer held before. Without the `write-fence` patch, it declares
-/// its replicas Active even if they had missed writes.
+/// After `--reinit`, proposes the collections that this peer held before, and declares its replicas Active even if they
+/// had missed writes. The `write-fence` patch does neither.
 pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
+    if node.settings.fence {
+        return;
+    }
     let me = node.id;
     for (name, collection) in held {
         let own = |(id, replicas): (&u32, &BTreeMap<u64, ReplicaState>)| {
@@ -140,16 +143,13 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
             uuid: collection.uuid,
             max_collections: None,
         };
-        let states = own
-            .into_iter()
-            .filter(|_| !node.settings.fence)
-            .map(|shard_id| Op::SetReplica {
-                collection: name.clone(),
-                shard_id,
-                peer: me,
-                state: ReplicaState::Active,
-                from: None,
-            });
+        let states = own.into_iter().map(|shard_id| Op::SetReplica {
+            collection: name.clone(),
+            shard_id,
+            peer: me,
+            state: ReplicaState::Active,
+            from: None,
+        });
         for op in [create].into_iter().chain(keys).chain(states) {
             // The proposal is rejected if the cluster already has the collection; Qdrant ignores the result.
             if let Err(why) = node.propose_and_wait(Payload::Op(op), None).await {

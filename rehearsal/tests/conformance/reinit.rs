@@ -224,6 +224,23 @@ async fn a_stale_replica_rejoins_as_active_only_without_the_fence(lab: Lab) {
     .await;
 }
 
+/// A node that rejoins with `--reinit` creates its collections again, empty and with only its own shards.
+async fn a_deleted_collection_returns_with_a_survivor_only_without_the_fence(lab: Lab) {
+    wreck(&lab, 4, 2).await;
+    let first = alone(lab.node(3)).start();
+    first.leads_itself().await;
+    first.delete("/collections/c").await.result();
+    let second = joining(&lab, 4, 3).start();
+    second.is_voter_among(2).await;
+    // This follows whatever the node has proposed at its start.
+    set_key(&second).await;
+    for node in [&first, &second] {
+        node.catch_up().await;
+        let found = node.get("/collections/c/exists").await.result();
+        assert_eq!(found, json!({"exists": !lab.fences_writes()}));
+    }
+}
+
 /// After a quorum loss, a Dead replica on the first reinitialized peer stays Dead until a peer with an Active replica
 /// joins.
 async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
@@ -338,6 +355,7 @@ crate::behaviours!(
     the_peer_with_the_last_replica_is_removed_silently,
     a_new_peer_joins_the_reinitialised_cluster,
     a_stale_replica_rejoins_as_active_only_without_the_fence,
+    a_deleted_collection_returns_with_a_survivor_only_without_the_fence,
     a_stale_replica_of_the_first_survivor_stays_dead,
     a_second_reinit_join_fails,
     a_higher_term_fences_out_the_former_peers,
