@@ -242,8 +242,12 @@ pub(crate) fn our_store<'a>(
 /// Whether the newer generation expects this disk's data. The peer id is sufficient: the claimant saw each listed peer
 /// as a member with data, and peer ids are never reused (conformance.rs).
 pub(crate) fn is_survivor(formed: &ClusterIdentity, observation: &Observation) -> bool {
+    observation.disk.has_collections && is_listed_as_survivor(formed, observation)
+}
+
+pub(crate) fn is_listed_as_survivor(formed: &ClusterIdentity, observation: &Observation) -> bool {
     let named = |peer| formed.quorum_loss_survivors.contains(&peer);
-    observation.disk.has_collections && observation.disk.peer_id.is_some_and(named)
+    observation.disk.peer_id.is_some_and(named)
 }
 
 /// The node reports of all reachable tasks.

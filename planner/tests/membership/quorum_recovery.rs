@@ -673,6 +673,20 @@ fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation()
 }
 
 #[test]
+fn a_rejoin_finishes_although_the_last_collection_is_deleted() {
+    let mut scene = rejoiner([1, 3], true);
+    scene.seen.disk.has_collections = false;
+    acts(&scene.round(), &Action::StartMember);
+    let mut inside = crate::scene::qdrant(Some(second()));
+    inside.peers = peers([1, 3]);
+    scene.seen.qdrant_process = crate::scene::running(inside);
+    assert!(matches!(
+        scene.rounds(3).action,
+        Action::FinishRejoin { .. }
+    ));
+}
+
+#[test]
 fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     let mut scene = rejoining();
     scene.seen.qdrant_process = QdrantProcess::Stopped;

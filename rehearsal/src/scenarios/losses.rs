@@ -35,6 +35,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         ),
         case!("all-without-ecs", without_ecs, timed, Victims::All),
         case!("shard-then-all", with_ecs, shard_then_all),
+        case!("all-then-shard", with_ecs, all_then_shard),
         case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
         case!("shard-on-request", waiting, shard_on_request),
@@ -184,6 +185,29 @@ async fn shard_then_all(world: &World) -> Result<(), Failure> {
     }
     write_log::recover(world).await?;
     loss.check(world, &ledger).await
+}
+
+/// The holders of a shard die while disaster recovery loads it, or just after. Each round waits longer.
+async fn all_then_shard(world: &World) -> Result<(), Failure> {
+    const STEP: Duration = Duration::from_millis(600);
+    let ledger = begin(world).await?;
+    for round in 0..world.times.unwrap_or(4) {
+        let loss = Loss::cause(world, &ledger, &world.ecs.running()).await?;
+        let is_placed = async || {
+            let holders = holders_of(world, 0).await.ok();
+            let holders = holders.filter(|it| it.len() == world.size().min(3));
+            holders.context("the shard lacks replicas")
+        };
+        let holders = world
+            .eventually("the recovery creates the collection", is_placed)
+            .await?;
+        pass(STEP * round as u32).await;
+        world.kill_all(&holders, "a second loss").await?;
+        until_served(world, &ledger).await?;
+        until_whole(world).await?;
+        loss.check(world, &ledger).await?;
+    }
+    Ok(())
 }
 
 /// The empty replicas on the survivors must not serve in its place.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::destruction::has_rejoined;
 use crate::ids::{PeerId, TaskId};
-use crate::membership::evidence::{is_survivor, node_reports};
+use crate::membership::evidence::{is_listed_as_survivor, node_reports};
 use crate::membership::fence::fence;
 use crate::membership::memory::{MembershipState, advance_capped};
 use crate::membership::newcomer::{self, JoinTarget};
@@ -59,7 +59,8 @@ pub(crate) fn decide(
         return wait(Reason::NextGenerationUnreachable(label.generation.clone()))
             .with_state(NodeState::HoldsData);
     };
-    if !is_survivor(&formed, observation) {
+    // The new generation may have deleted the last collection by now, and still needs this peer's vote.
+    if !is_listed_as_survivor(&formed, observation) {
         // Fence instead of retrying, because every attempt would fail the same way.
         let what = format!(
             "generation {} does not list the peer ID on this disk as a survivor",
