@@ -24,7 +24,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 use super::archive::Archive;
 use super::peers::Peers;
 use crate::content_manager::errors::{StorageError, StorageResult};
-use crate::content_manager::toc::TableOfContent;
+use crate::content_manager::toc::{COLLECTIONS_DIR, TableOfContent};
 use crate::rbac::CollectionPass;
 
 /// How long a shard's stream may pause. Its source gives its reader as long.
@@ -70,7 +70,7 @@ async fn gather(toc: &TableOfContent, collection: &Collection, before: &State) -
     }
     // The configuration comes last, so that Qdrant refuses a file that was cut off.
     let files = [
-        (VERSION_FILE, collection::collection::storage_version().as_bytes().to_vec()),
+        (VERSION_FILE, fs_err::tokio::read(toc.storage_path().join(COLLECTIONS_DIR).join(name).join(VERSION_FILE)).await?),
         (SHARD_KEY_MAPPING_FILE, serde_json::to_vec(&state.shards_key_mapping)?),
         (PAYLOAD_INDEX_CONFIG_FILE, serde_json::to_vec(&state.payload_index_schema)?),
         (COLLECTION_CONFIG_FILE, state.config.to_bytes()?),

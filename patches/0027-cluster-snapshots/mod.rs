@@ -5,10 +5,12 @@ mod create;
 mod hand_over;
 mod layout;
 mod peers;
+mod placement;
 mod repack;
 mod shard_keys;
 
 pub use create::create;
 pub use hand_over::{has_entrypoint, report_unheard, restore};
 pub use peers::{set_client_factory, with_rest_port};
+pub use placement::{pass_on, until_listed};
 pub use shard_keys::create_missing_keys;

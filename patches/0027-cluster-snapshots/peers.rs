@@ -78,6 +78,15 @@ impl Peers {
         Ok(self.with_api_key(self.client.get(self.url(peer, path).await?)).send().await?)
     }
 
+    pub async fn post(&self, peer: PeerId, path: &[&str], content_type: String, body: reqwest::Body) -> StorageResult<()> {
+        let request = self.client.post(self.url(peer, path).await?).header("content-type", content_type).body(body);
+        let response = self.with_api_key(request).send().await?;
+        match response.status().is_success() {
+            true => Ok(()),
+            false => Err(StorageError::service_error(format!("peer {peer}: {}", response.text().await?))),
+        }
+    }
+
     /// Runs `work`, unless `peer` falls silent first.
     pub async fn while_alive<T>(&self, peer: PeerId, work: impl Future<Output = StorageResult<T>>) -> StorageResult<T> {
         let silent = async {

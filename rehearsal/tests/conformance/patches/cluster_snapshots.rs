@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::ensure;
 use serde_json::{Value, json};
 
+use super::peers::{cluster, place};
 use crate::cluster::points;
 use crate::subject::{Answer, Lab, Node, s, until};
 
@@ -168,7 +169,27 @@ async fn without_an_entrypoint_a_whole_snapshot_comes_back_whole(lab: Lab) {
     for name in ["copy", "c"] {
         upload(&nodes[2], name, "", &file).await.result();
         until_all_read(&nodes, name, IN_SNAPSHOT).await;
+        for node in &nodes {
+            let placement = node.get(&format!("/collections/{name}/cluster")).await;
+            let placement = placement.result();
+            let replicas = placement["local_shards"].as_array().unwrap();
+            assert_eq!(replicas.len(), 3, "a replica has moved: {placement}");
+        }
     }
+}
+
+async fn a_recovery_answers_once_its_new_replica_is_listed(lab: Lab) {
+    let peers = cluster::<2>(&lab).await;
+    place(&peers, &[1]).await;
+    peers[0].write(IN_SNAPSHOT).await;
+    let file = snapshot(&peers[0], "c").await;
+
+    let lost = peers[0].drop_proposals("set_shard_replica_state");
+    let unlisted = upload(&peers[1], "c", "?priority=no_sync", &file).await;
+    assert_ne!(unlisted.status, 200, "{unlisted:?}");
+    drop(lost);
+    (upload(&peers[1], "c", "?priority=no_sync", &file).await).result();
+    assert_eq!(peers[1].replicas().await.unwrap()[&(0, 2)], "Active");
 }
 
 async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
@@ -288,6 +309,7 @@ super::proofs!("cluster-snapshots": [
     peers_may_have_different_rest_ports,
     no_snapshot_is_made_while_a_shard_is_unreachable,
     without_an_entrypoint_a_whole_snapshot_comes_back_whole,
+    a_recovery_answers_once_its_new_replica_is_listed,
     only_a_file_that_loads_reaches_the_entrypoint,
     shard_keys_survive_the_way_to_a_single_qdrant_and_back,
 ]);
