@@ -8,13 +8,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::Stream;
 use planner::backup::catalog::BackupContents;
-use planner::records::backup::ids::{BackupId, Sha256};
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
     BackupManifest, CollectionDescription, ManifestCollection, ManifestSnapshotEntry,
 };
 use qdrant_api::PayloadIndex;
 use serde_json::json;
-use sha2::Digest as _;
 use tar::{EntryType, Header};
 use tokio::sync::mpsc;
 
@@ -23,6 +22,7 @@ use super::archive::write::{BLOCK_BYTES, append, finish};
 use super::archive::{EntryPart, Splitter};
 use super::error::RequestRejection::{Conflict, NotFound};
 use crate::events;
+use crate::store::StreamDigest;
 
 /// The version of Qdrant's `collection` crate, which it checks when it starts from a snapshot.
 const STORAGE_VERSION: &str = "0.4.2";
@@ -103,10 +103,10 @@ impl Export {
             .store
             .open_shard_file(self.backup, index, file, SLOT_TIMEOUT);
         let mut reader = reader.await?.context("its file is missing")?;
-        let (mut splitter, mut hash) = (Splitter::default(), sha2::Sha256::new());
+        let (mut splitter, mut hash) = (Splitter::default(), StreamDigest::default());
         while let Some(chunk) = reader.next_bytes().await? {
             if file.sha256.is_some() {
-                hash.update(&chunk);
+                hash.add(&chunk);
             }
             let mut output = Vec::with_capacity(chunk.len() + 2 * BLOCK_BYTES);
             splitter.push(&chunk, anyhow::Error::from, |part| {
@@ -121,7 +121,7 @@ impl Export {
             })?;
             send(sender, output).await?;
         }
-        let hash = Sha256(hash.finalize().into());
+        let hash = hash.finish().sha256;
         ensure!(
             file.matches_size_and_hash(splitter.bytes_received(), hash),
             "its file is corrupt"

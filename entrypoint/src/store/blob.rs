@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use planner::records::backup::ids::Sha256;
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
 
 use super::{Key, Prefix, Store, StoreError};
 
@@ -73,10 +73,19 @@ pub struct UnfinishedBlob {
 }
 
 /// Accumulates the size and SHA-256 of a byte stream.
-#[derive(Debug, Clone, Default)]
 pub(crate) struct StreamDigest {
-    hash: sha2::Sha256,
+    /// Unlike `sha2`, ring falls back to SIMD on CPUs without SHA instructions.
+    hash: Context,
     size: u64,
+}
+
+impl Default for StreamDigest {
+    fn default() -> Self {
+        Self {
+            hash: Context::new(&SHA256),
+            size: 0,
+        }
+    }
 }
 
 impl StreamDigest {
@@ -90,9 +99,11 @@ impl StreamDigest {
     }
 
     pub(crate) fn finish(self) -> StoredBlob {
+        let mut hash = [0; 32];
+        hash.copy_from_slice(self.hash.finish().as_ref());
         StoredBlob {
             size: self.size,
-            sha256: Sha256(self.hash.finalize().into()),
+            sha256: Sha256(hash),
         }
     }
 }
@@ -133,7 +144,9 @@ pub(crate) fn remove_unfinished_blobs(
 /// The SHA-256 digest of `bytes` (FIPS 180-4).
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> Sha256 {
-    Sha256(sha2::Sha256::digest(bytes).into())
+    let mut digest = StreamDigest::default();
+    digest.add(bytes);
+    digest.finish().sha256
 }
 
 #[cfg(test)]
