@@ -24,7 +24,10 @@ pub(super) fn render(backups: Vec<ListedBackup>) -> String {
 fn row(listed: ListedBackup) -> [String; 6] {
     [
         listed.backup.to_string(),
-        time(listed.backup),
+        match listed.uploaded {
+            true => "unknown".to_owned(),
+            false => time(listed.backup),
+        },
         listed.bytes.map_or_else(|| "-".to_owned(), size),
         listed.labels.state,
         listed.labels.verified,

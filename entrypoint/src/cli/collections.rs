@@ -107,10 +107,12 @@ pub(super) async fn history(
         is_incomplete |=
             !has_status(why, StatusCode::NOT_FOUND) && !has_status(why, StatusCode::CONFLICT);
     });
-    match log.ok() {
-        log if json => print_json(&json!(CollectionHistory { found, log })),
-        Some(log) => print_deletions(name, &log),
-        None => {}
+    let log = log.ok();
+    if json {
+        print_json(&json!(CollectionHistory { found, log }));
+    } else {
+        log.iter().for_each(|log| print_deletions(name, log));
+        print_backup_before_drop(name, found, log.as_ref());
     }
     Ok(u8::from(is_incomplete))
 }
@@ -196,15 +198,24 @@ fn print_history(name: &str, found: &ListedCollection) {
     let head = ["backup", "time (UTC)", "points", "size", "note"];
     let rows = found.backups.iter().rev().map(row);
     out!("{}", table::render_rows(&head, rows, UNWRAPPED));
-    if let Some(good) = found.backups.iter().find(|it| it.drops_to.is_some()) {
-        let typed = as_argument(name);
-        let how = match found.exists {
-            Some(false) => "`.",
-            _ => " --as NEW_NAME`. With `--replace` instead of `--as`, all later writes are lost.",
-        };
-        outln!(
-            "The last backup before a drop is {0}. Restore it with `entrypoint restore --backup {0} --collection {typed}{how}",
-            good.backup
-        );
-    }
+}
+
+/// This advice comes last, because a restore to just before a deletion brings back more.
+fn print_backup_before_drop(name: &str, found: &ListedCollection, log: Option<&DeletionList>) {
+    let Some(good) = found.backups.iter().find(|it| it.drops_to.is_some()) else {
+        return;
+    };
+    let lead = match log.is_some_and(|it| !it.deletions.is_empty()) {
+        true => "If no deletion above explains the drop, restore",
+        false => "Restore",
+    };
+    let how = match found.exists {
+        Some(false) => "`.",
+        _ => " --as NEW_NAME`. With `--replace` instead of `--as`, all later writes are lost.",
+    };
+    out!(
+        "\nThe last backup before a drop is {0}. {lead} it with `entrypoint restore --backup {0} --collection {1}{how}\n",
+        good.backup,
+        as_argument(name)
+    );
 }

@@ -7,14 +7,13 @@ use crate::api::overview::plan::{Divergence, OutsideTask, Plan};
 /// `plan` is `None` until the task knows whether it is the controller.
 pub(super) fn render(plan: Option<&Plan>) -> String {
     let Some(plan) = plan else {
-        return "This node has no repair plan yet. Only the Raft leader plans repairs.\n"
-            .to_owned();
+        return "No leader has a repair plan yet. Try again in a few seconds.\n".to_owned();
     };
     let mut lines = match (&plan.why, plan.is_controller) {
         (Some(why), false) => vec![format!(
-            "This node is not the leader: {why}. Run this command on the leader, or open the status page."
+            "The node that answers has no plan: {why}. Try again in a few seconds."
         )],
-        (Some(why), true) => vec![format!("This node is the leader but has no plan: {why}.")],
+        (Some(why), true) => vec![format!("The leader has no plan: {why}.")],
         (None, _) => [plan.cluster(), plan.next_steps()].concat(),
     };
     if let Some(Divergence { suspect, diverged }) = &plan.divergence {
@@ -36,7 +35,6 @@ impl Plan {
     fn cluster(&self) -> Vec<String> {
         let (peers, shards) = (&self.peers, &self.shards);
         let mut lines = vec![
-            "This node is the leader.".to_owned(),
             format!(
                 "Nodes: {} healthy{}.",
                 peers.alive,
@@ -124,16 +122,16 @@ mod tests {
     fn a_task_without_a_plan_explains_why() {
         assert_eq!(
             rendered(Value::Null),
-            "This node has no repair plan yet. Only the Raft leader plans repairs.\n"
+            "No leader has a repair plan yet. Try again in a few seconds.\n"
         );
         let follower = rendered(json!({"steward": false, "why": "reason", "divergence": null}));
         assert!(
-            follower.starts_with("This node is not the leader: reason."),
+            follower.starts_with("The node that answers has no plan: reason."),
             "{follower}"
         );
         assert_eq!(
             rendered(json!({"steward": true, "why": "reason"})),
-            "This node is the leader but has no plan: reason.\n"
+            "The leader has no plan: reason.\n"
         );
     }
 
@@ -153,7 +151,6 @@ mod tests {
         assert_eq!(
             text.lines().collect::<Vec<_>>(),
             [
-                "This node is the leader.",
                 "Nodes: 2 healthy, 1 hung, 1 dead.",
                 "Shards: 1 of 4 fully replicated, 1 with only one live replica.",
                 "Shard a/0 has no live replica.",

@@ -22,11 +22,10 @@ pub(super) async fn health(port: &ControlPort) -> Result<()> {
 
 pub(super) async fn plan(port: &ControlPort, json: bool) -> Result<()> {
     let show = |body: &Option<Plan>, _| plan::render(body.as_ref());
-    // With `--url` the user cannot choose the task.
-    let path = if port.is_remote() {
-        "/v1/plan?leader=true"
-    } else {
-        "/v1/plan"
+    // Scripts inside a task tell from `steward` in the JSON whether that task is the leader.
+    let path = match json && !port.is_remote() {
+        true => "/v1/plan",
+        false => "/v1/plan?leader=true",
     };
     print_route(port, path, json, show).await
 }

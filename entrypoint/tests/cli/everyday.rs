@@ -83,6 +83,19 @@ async fn latest_is_the_newest_restorable_backup_that_no_restore_has_made() {
 }
 
 #[tokio::test]
+async fn the_id_of_an_upload_is_not_listed_as_its_time() {
+    let backups = [(1, false), (2, true)].map(|(day, uploaded)| {
+        json!({"set": format!("2026030{day}T000000Z"), "restorable": true, "uploaded": uploaded,
+            "state": "", "kept": true, "verdict": "", "why": "", "pinned": false,
+            "labels": {"state": "", "verified": "", "retention": ""}})
+    });
+    let outcome = run("backup list", [ok(json!({"backups": backups}))]).await;
+    for row in ["20260301T000000Z  2026-03-01", "20260302T000000Z  unknown"] {
+        assert!(outcome.stdout.contains(row), "{}", outcome.stdout);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_prints_the_servers_plan_and_the_requested_time() {
     let mut started = released("POST /v1/restores");
     (started["does"], started["costs"]) = (json!(["It does."]), json!(["It costs."]));

@@ -47,6 +47,9 @@ pub(crate) struct ListedBackup {
     /// Whether it is an undo backup, an upload, or the fold of a restore to a point in time.
     #[serde(default)]
     pub made_by_restore: bool,
+    /// Whether it is an uploaded snapshot, whose id says nothing about the time of its data.
+    #[serde(default)]
+    pub uploaded: bool,
     pub labels: DisplayLabels,
 }
 
@@ -150,6 +153,7 @@ fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Lis
         restorable: contents
             .is_some_and(|it| it.collections.values().any(|one| one.is_restorable())),
         made_by_restore: contents.is_some_and(|it| it.is_made_by_a_restore()),
+        uploaded: contents.is_some_and(|it| it.is_upload),
         labels: DisplayLabels::of(backup, decision),
     }
 }
