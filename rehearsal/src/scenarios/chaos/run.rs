@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use futures::future::{join, join_all, join5};
+use futures::future::{join_all, join5};
 use tokio_util::sync::CancellationToken;
 
 use super::causes::{Cause, Causes};
@@ -218,23 +218,21 @@ impl Run<'_> {
             }
         }
         causes.add(Cause::Damage, DAMAGED, repair.damaged.clone());
-        // Only one restore runs at a time.
-        let restores = async {
-            if let Some(restore) = restore {
-                self.in_use.check(restore).await?;
-            }
-            Ok::<_, Failure>(self.restores.check(clients).await)
-        };
         let upload = self.snapshots.newest();
         let histories = (applications.as_slice(), upload.as_deref());
-        let checked = checks.run(clients, &self.writers, histories, causes);
-        let (mut findings, of_restore) = join(checked, restores).await;
+        // The checks take turns. A comparison with a long history does not yield for many seconds, so a request of
+        // another check in this task would time out.
+        let mut findings = checks.run(clients, &self.writers, histories, causes).await;
         findings
             .failures
             .extend(answers.into_iter().filter_map(Result::err));
         findings.failures.extend(repair.failure);
         outcomes.add(repair.damaged.count(), &findings);
-        findings.failures.extend(of_restore?);
+        // Only one restore runs at a time.
+        if let Some(restore) = restore {
+            self.in_use.check(restore).await?;
+        }
+        findings.failures.extend(self.restores.check(clients).await);
         world.repairing.try_one(&name, |tried| {
             tried.add(acknowledged, repair.seconds, gap, &findings.difference)
         });
