@@ -339,6 +339,29 @@ impl World {
         members: usize,
         bound: Duration,
     ) -> Result<(), Failure> {
+        self.until_repaired(fault, since, members, bound, spread)
+            .await
+    }
+
+    /// Like [`World::repaired`], but the replicas need not be balanced yet.
+    pub(crate) async fn replicated(
+        &self,
+        fault: &str,
+        since: f64,
+        members: usize,
+    ) -> Result<(), Failure> {
+        self.until_repaired(fault, since, members, timing::REPAIRED, |_, _| Ok(()))
+            .await
+    }
+
+    async fn until_repaired(
+        &self,
+        fault: &str,
+        since: f64,
+        members: usize,
+        bound: Duration,
+        placed: fn(&Look, &BTreeMap<String, Wanted>) -> Result<()>,
+    ) -> Result<(), Failure> {
         let wanted = self.repairing.wanted();
         let mut repaired = Repaired {
             fault: fault.into(),
@@ -356,7 +379,7 @@ impl World {
             let mark = |time: &mut Option<f64>, now: bool| {
                 *time = now.then(|| time.unwrap_or(after));
             };
-            let copies = whole(look, &wanted).and_then(|()| spread(look, &wanted));
+            let copies = whole(look, &wanted).and_then(|()| placed(look, &wanted));
             let joined = at_rest(&self.observer.latest(), members).and_then(|()| voters(look));
             mark(&mut repaired.removed_s, only_living(look));
             mark(&mut repaired.copies_s, copies.is_ok());

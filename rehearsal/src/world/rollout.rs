@@ -55,6 +55,14 @@ impl World {
         })
     }
 
+    /// Waits until ECS has replaced every task that it is going to.
+    pub(crate) async fn steady(&self, what: &str, members: usize) -> Result<(), Failure> {
+        let bound = timing::ROLL * u32::try_from(members.max(1)).unwrap_or(u32::MAX);
+        let what = format!("a steady service after {what}");
+        self.until(&what, bound, |_| self.ecs.steady()).await?;
+        Ok(())
+    }
+
     /// Waits until ECS reports a steady state and the cluster is fully repaired.
     ///
     /// # Errors
@@ -65,11 +73,7 @@ impl World {
             since,
             transferring,
         } = begun;
-        let bound = timing::ROLL * u32::try_from(members.max(1)).unwrap_or(u32::MAX);
-        self.until(&format!("a steady service after {what}"), bound, |_| {
-            self.ecs.steady()
-        })
-        .await?;
+        self.steady(&what, members).await?;
         let steady_s = self.timeline.now() - since;
         self.repaired(&what, since, members).await?;
         let total_s = self.timeline.now() - since;

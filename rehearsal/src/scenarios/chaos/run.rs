@@ -257,12 +257,16 @@ impl Run<'_> {
         let caused = faults::cause(self.clients, faults, &self.touched).await?;
         let (ended, begun) = (world.timeline.now(), world.rolls(name)?);
         self.writers.through_returned(&caused.returned).await;
-        world.rolled(begun, world.size()).await?;
+        world.steady(name, world.size()).await?;
+        world.replicated(name, ended, world.size()).await?;
         let seconds = world.timeline.now() - ended;
         let (failure, damaged) = match caused.damage {
             Some(damage) => (damage.until_handled(self.clients).await.err(), damage.ids),
             None => (None, 0..0),
         };
+        // Rebalancing waits for a running backup, and beside the clients one backup follows the other.
+        pause.cancel();
+        world.rolled(begun, world.size()).await?;
         Ok(Repair {
             seconds,
             damaged,
