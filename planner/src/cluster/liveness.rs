@@ -70,7 +70,7 @@ pub enum DeathUnconfirmedReason {
     #[display("its address returns an unexpected response: {_0}")]
     UnusableResponse(String),
     /// The peer's task recently updated its heartbeat in the store.
-    #[display("it still writes heartbeats to the store")]
+    #[display("its last heartbeat in the store is still recent")]
     HeartbeatAdvances,
     /// Another member reports that it can reach the peer.
     #[display("peer {_0} can still reach it")]
