@@ -3,15 +3,21 @@
 import json
 import os
 import re
+import shutil
 import subprocess
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
 import boto3
 import pytest
-from conftest import DEPLOY, Create
+from conftest import DEPLOY, REGION, Create
+from guide_servers import Application, Aws, serving
 from missing import SELECTIONS
+from moto.core import DEFAULT_ACCOUNT_ID
+from moto.s3.models import s3_backends
 from resolved import resources
+from werkzeug import Request
 
 from build import Value, read
 from restore_file_system import JOB_MINUTES, MOVE, NO_STORE, wait_for_job
@@ -77,6 +83,53 @@ def test_there_is_no_copy(template: str, parameters: dict[str, str], store: str)
 def test_a_replicated_bucket_stays_versioned_without_a_copy() -> None:
     stack = _resources("cluster-full.yaml", Store="s3", ReplicaBucket="replica", ProtectedCopyDays="0")
     assert stack["Bucket"]["Properties"]["VersioningConfiguration"] == {"Status": "Enabled"}
+
+
+@pytest.mark.skipif(shutil.which("rclone") is None, reason="the way back from S3 versions needs rclone")
+@pytest.mark.usefixtures("create")
+def test_s3_copies_the_old_versions_without_a_download(tmp_path: Path) -> None:
+    s3, aws = boto3.client("s3"), Aws()
+    for bucket in ("store", "copy"):
+        s3.create_bucket(Bucket=bucket, CreateBucketConfiguration={"LocationConstraint": REGION})
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    keys = [f"cluster/{key}" for key in ("identity.json", "log/1/a-1", "restic/config", "sets/1/manifest.json")]
+    for key in keys:
+        s3.put_object(Bucket="store", Key=key, Body=key)
+        stored = s3_backends[DEFAULT_ACCOUNT_ID]["aws"].get_object("store", key)
+        stored.last_modified -= timedelta(hours=2)
+        # With a KMS key, the ETag is not the object's MD5.
+        stored._etag = "0" * 32  # noqa: SLF001
+    s3.put_object(Bucket="store", Key=keys[0], Body="overwritten")
+    s3.delete_object(Bucket="store", Key=keys[1])
+    downloads: list[str] = []
+
+    @Request.application
+    def recording(request: Request) -> Application:
+        if request.method == "GET" and request.path.startswith("/store/cluster/"):
+            downloads.append(request.path)
+        return aws
+
+    page = (DEPLOY.parent / "docs/disaster-recovery.md").read_text()
+    (recipe,) = re.findall(r"^S3=.*?(?=^```)", page, re.MULTILINE | re.DOTALL)
+    # For the provider AWS, rclone puts the bucket into the host name, which a server on loopback cannot have.
+    script = "output() { echo store; }\n" + recipe.replace("provider=AWS", "provider=Other")
+    with serving(recording) as port:
+        variables = {
+            "AWS_ACCESS_KEY_ID": "test",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_SECRET_ACCESS_KEY": "test",
+            "BEFORE": (datetime.now(UTC) - timedelta(hours=1)).strftime("%Y-%m-%dT%H:%M:%SZ"),
+            "COPY": "copy",
+            "HOME": str(tmp_path),
+            "PATH": os.environ["PATH"],
+            "RCLONE_LOW_LEVEL_RETRIES": "1",
+            "RCLONE_RETRIES": "1",
+            "RCLONE_S3_ENDPOINT": f"http://127.0.0.1:{port}",
+            "REGION": REGION,
+        }
+        done = subprocess.run(["/bin/bash", "-euc", script], env=variables, check=False, timeout=300)  # noqa: S603
+    assert (downloads, done.returncode) == ([], 0)
+    assert [s3.get_object(Bucket="copy", Key=key)["Body"].read().decode() for key in keys] == keys
 
 
 def _move(root: Path) -> int:
