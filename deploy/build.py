@@ -256,14 +256,13 @@ def _with_suppressions(text: str) -> Value:
 
 
 def build(*, for_checkov: bool = False) -> dict[str, str]:
-    """Returns the text of each template by its file name."""
-    load = _with_suppressions if for_checkov else parse
+    """Returns the text of each template by its file name. cluster.yaml has no room for checkov's suppressions."""
     alarms = read(DEPLOY / "source" / "alarms.yaml")["Resources"]
     text = _full(alarms)
-    full, single = load(text), load((DEPLOY / "source" / "single.yaml").read_text())
+    full, single = _with_suppressions(text), _with_suppressions((DEPLOY / "source" / "single.yaml").read_text())
     return {
         "cluster-full.yaml": text,
-        "cluster.yaml": _minified(_cluster(full)),
+        "cluster.yaml": _minified(_cluster(full if for_checkov else parse(text))),
         "single.yaml": _minified(_single(full, single, alarms)),
     }
 
