@@ -226,7 +226,8 @@ def _full(alarms: Value) -> str:
 def _cluster(full: Value) -> Value:
     defaults = {name: full["Parameters"][name]["Default"] for name in FULL_ONLY}
     template = _without(full, defaults | {"ProtectedCopyDays": 0})
-    del template["Outputs"]["LoadBalancerSecurityGroup"]
+    # The CDK construct needs these, and it deploys cluster-full.yaml.
+    del template["Outputs"]["LoadBalancerSecurityGroup"], template["Outputs"]["LoadBalancerTargetGroup"]
     # Saves space on text that mainly serves the console, where cluster-full.yaml can be used instead.
     del template["Metadata"]
     for parameter in template["Parameters"].values():

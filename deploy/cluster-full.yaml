@@ -2197,6 +2197,7 @@ Outputs:
   LoadBalancerArn: {Value: !Ref Balancer}
   LoadBalancerDnsName: {Value: !GetAtt Balancer.DNSName}
   LoadBalancerSecurityGroup: {Value: !Ref BalancerGroup}
+  LoadBalancerTargetGroup: {Value: !GetAtt RestTargets.TargetGroupFullName}
   LoadBalancerZoneId: {Value: !GetAtt Balancer.CanonicalHostedZoneID}
   ApiKeySecret:
     Description: Secret that holds the API key.

@@ -95,7 +95,8 @@ def _store(stack: Value) -> Value:
     return url, [one for one in task["Volumes"] if one["Name"] == "snapshots"]
 
 
-def _problems(released: Value, current: Value, parameters: dict[str, str]) -> list[str]:
+def update_problems(released: Value, current: Value, parameters: dict[str, str]) -> list[str]:
+    """What an update from one template to the other would delete or replace."""
     # An update keeps the values of the stack, even where the default has changed.
     given = {name: one["Default"] for name, one in released["Parameters"].items() if "Default" in one} | parameters
     before, after = resources(released, given), resources(current, given)
@@ -119,4 +120,4 @@ def test_nothing_with_state_or_an_address_is_replaced(update: tuple[Value, Value
     released, current = update
     for form in FORMS:
         if form.keys() <= released["Parameters"].keys():
-            assert _problems(released, current, form) == [], form
+            assert update_problems(released, current, form) == [], form

@@ -4,26 +4,44 @@ import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal, NoReturn
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, cast
 
 import aws_cdk as cdk
 import jsii
 import yaml
 from aws_cdk import aws_certificatemanager as acm
+from aws_cdk import aws_cloudwatch as cloudwatch
 from aws_cdk import aws_ec2 as ec2
 from aws_cdk import aws_ecr as ecr
+from aws_cdk import aws_ecs as ecs
+from aws_cdk import aws_elasticloadbalancingv2 as elbv2
 from aws_cdk import aws_iam as iam
 from aws_cdk import aws_kms as kms
 from aws_cdk import aws_route53 as route53
 from aws_cdk import aws_secretsmanager as secretsmanager
 from aws_cdk.aws_s3_assets import Asset
+from aws_cdk.cloudformation_include import CfnInclude
 from constructs import Construct, IValidation
 
-TEMPLATE = Path(__file__).resolve().parent / "../../cluster-full.yaml"
+if TYPE_CHECKING:
+    from typing import Unpack
+
+_HERE = Path(__file__).resolve().parent
+# The package holds the template beside this file, and a checkout holds it in deploy/.
+TEMPLATE = _HERE / ("cluster-full.yaml" if (_HERE / "cluster-full.yaml").exists() else "../../cluster-full.yaml")
 # The template requires a client range. No client has this address.
 NO_CLIENTS = "255.255.255.255/32"
 # The nested stack's name, PARENT-LOGICALID-SUFFIX, becomes a DNS label of at most 63 characters.
 MAX_NAME_LENGTH = 63 - len("--") - 13
+
+
+class MetricOptions(TypedDict, total=False):
+    """What a `metric…` method can change. `Metric.with_` changes the rest."""
+
+    color: str
+    label: str
+    period: cdk.Duration
+    statistic: str
 
 
 @jsii.implements(ec2.IConnectable)
@@ -36,6 +54,10 @@ class QdrantCluster(Construct):
     """The secret that holds the API key."""
     stack_name: str
     """The nested stack's name, for commands that take a stack name."""
+    service: ecs.IBaseService
+    """The ECS service, and through it the ECS cluster."""
+    load_balancer: elbv2.IApplicationLoadBalancer
+    """The load balancer, with its `metrics`."""
 
     def __init__(  # noqa: PLR0913 - constructs take their properties as keyword arguments
         self,
@@ -62,6 +84,7 @@ class QdrantCluster(Construct):
         previous_backup_password: secretsmanager.ISecret | None = None,
         restore_password: secretsmanager.ISecret | None = None,
         parameters: Mapping[str, str] | None = None,
+        include_resources: bool = False,
     ) -> None:
         """Defines the cluster.
 
@@ -91,6 +114,8 @@ class QdrantCluster(Construct):
             previous_backup_password: The previous backup password, during a password change.
             restore_password: The backup password of another cluster to restore from.
             parameters: The template's other parameters, such as `{"Store": "s3"}`. Values can be tokens.
+            include_resources: Makes the template's resources constructs, which aspects and cdk-nag see. Changing this
+                replaces nothing.
 
         """
         super().__init__(scope, construct_id)
@@ -136,12 +161,8 @@ class QdrantCluster(Construct):
                     f"tasks cannot decrypt the secret {secret.node.path}; use the cluster's KMS key or the default one"
                 )
 
-        self._resource = cdk.CfnStack(
-            self,
-            "Resource",
-            template_url=Asset(self, "Template", path=str(TEMPLATE)).http_url,
-            parameters=self._merge(typed, parameters),
-        )
+        merged = self._merge(typed, parameters)
+        self._resource = self._included_stack(merged) if include_resources else self._asset_stack(merged)
         # Tasks need the VPC's routes, NAT gateways and endpoints from before they start until after their final backup.
         self._resource.node.add_dependency(vpc, subnets.internet_connectivity_established)
         if kms_key:
@@ -155,6 +176,21 @@ class QdrantCluster(Construct):
         )
         group = ec2.SecurityGroup.from_security_group_id(self, "LoadBalancer", self.output("LoadBalancerSecurityGroup"))
         self._connections = ec2.Connections(security_groups=[group], default_port=ec2.Port.tcp(443))
+        self.load_balancer = elbv2.ApplicationLoadBalancer.from_application_load_balancer_attributes(
+            self,
+            "Balancer",
+            load_balancer_arn=self.output("LoadBalancerArn"),
+            load_balancer_dns_name=self.output("LoadBalancerDnsName"),
+            load_balancer_canonical_hosted_zone_id=self.output("LoadBalancerZoneId"),
+            security_group_id=group.security_group_id,
+            vpc=vpc,
+        )
+        service_arn = cdk.Stack.of(self).format_arn(
+            service="ecs",
+            resource="service",
+            resource_name=f"{self.output('ClusterName')}/{self.output('ServiceName')}",
+        )
+        self.service = ecs.BaseService.from_service_arn_with_cluster(self, "Service", service_arn)
 
     @property
     def connections(self) -> ec2.Connections:
@@ -185,6 +221,64 @@ class QdrantCluster(Construct):
                 conditions={"StringEquals": {"kms:ViaService": service}},
             )
         )
+
+    def metric(self, name: str, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """A metric that the tasks send to CloudWatch (docs/metrics.md). Default: the maximum per minute."""
+        return _metric(self.stack_name, name, "Maximum").with_(**options)
+
+    def metric_ready_tasks(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The number of tasks that the load balancer considers ready."""
+        dimensions = {
+            "LoadBalancer": cdk.Fn.select(1, cdk.Fn.split(":loadbalancer/", self.output("LoadBalancerArn"))),
+            "TargetGroup": self.output("LoadBalancerTargetGroup"),
+        }
+        return _metric("AWS/ApplicationELB", "HealthyHostCount", "Minimum", dimensions).with_(**options)
+
+    def metric_cpu_utilization(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The busiest task's CPU utilization, in percent."""
+        return self._service_metric("CPUUtilization").with_(**options)
+
+    def metric_memory_utilization(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The fullest task's memory utilization, in percent."""
+        return self._service_metric("MemoryUtilization").with_(**options)
+
+    def metric_free_disk(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The available bytes on the fullest data disk."""
+        return self.metric("kubelet_volume_stats_available_bytes", statistic="Minimum").with_(**options)
+
+    def metric_under_replicated_shards(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The number of under-replicated shards."""
+        return self.metric("entrypoint_shards_incomplete", **options)
+
+    def metric_unavailable_shards(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The number of shards with no Active replica on a reachable node."""
+        return self.metric("entrypoint_shards_unavailable", **options)
+
+    def metric_backup_age(self, **options: "Unpack[MetricOptions]") -> cloudwatch.Metric:
+        """The seconds since the start of the latest complete backup."""
+        return self.metric("entrypoint_set_age_seconds", **options)
+
+    def _service_metric(self, name: str) -> cloudwatch.Metric:
+        dimensions = {"ClusterName": self.output("ClusterName"), "ServiceName": self.output("ServiceName")}
+        return _metric("AWS/ECS", name, "Maximum", dimensions)
+
+    def _asset_stack(self, parameters: Mapping[str, str]) -> cdk.CfnStack:
+        url = Asset(self, "Template", path=str(TEMPLATE)).http_url
+        resource = cdk.CfnStack(self, "Resource", template_url=url, parameters=parameters)
+        if "PermissionsBoundary" not in parameters:
+            _BoundaryRelay(self, "Roles", resource)
+        return resource
+
+    def _included_stack(self, parameters: Mapping[str, str]) -> cdk.CfnStack:
+        # The logical ID must be the one that _asset_stack gets. Another one would replace the cluster.
+        logical_id = cdk.CfnStack(self, "Resource").logical_id
+        self.node.try_remove_child("Resource")
+        nested = cdk.NestedStack(self, "Nested", parameters=parameters)
+        CfnInclude(nested, "Template", template_file=str(TEMPLATE))
+        resource = cast("cdk.CfnStack", nested.nested_stack_resource)
+        resource.override_logical_id(logical_id)
+        self.node.default_child = resource
+        return resource
 
     def _merge(self, typed: Mapping[str, str | None], others: Mapping[str, str]) -> dict[str, str]:
         for name in others:
@@ -286,6 +380,25 @@ class QdrantCluster(Construct):
         raise ValueError(line)
 
 
+class _BoundaryRelay(iam.CfnRole):
+    """Stands for the template's roles, and is never synthesized.
+
+    The CDK applies every kind of permissions boundary with an aspect that visits roles. This one passes it on.
+    """
+
+    def __init__(self, scope: Construct, construct_id: str, target: cdk.CfnStack) -> None:
+        super().__init__(scope, construct_id, assume_role_policy_document={"Statement": []})
+        self._target = target
+
+    def add_property_override(self, property_path: str, value: object) -> None:
+        super().add_property_override(property_path, value)
+        if property_path == "PermissionsBoundary":
+            self._target.add_property_override("Parameters.PermissionsBoundary", value)
+
+    def _should_synthesize(self) -> bool:
+        return False
+
+
 @jsii.implements(IValidation)
 class _LateChecks:
     """Run at synthesis, because an app can set a logical ID or a removal policy after it has defined the cluster."""
@@ -327,6 +440,13 @@ def _template() -> dict[str, Any]:
 def _is_known(value: str) -> bool:
     """False for a token, and for the placeholders that the CDK returns before it has done a lookup."""
     return not cdk.Token.is_unresolved(value) and value != "DUMMY" and "dummy-value-for-" not in value
+
+
+def _metric(namespace: str, name: str, statistic: str, dimensions: dict[str, str] | None = None) -> cloudwatch.Metric:
+    period = cdk.Duration.minutes(1)
+    return cloudwatch.Metric(
+        namespace=namespace, metric_name=name, statistic=statistic, dimensions_map=dimensions, period=period
+    )
 
 
 def _select(vpc: ec2.IVpc, selection: ec2.SubnetSelection) -> ec2.SelectedSubnets:

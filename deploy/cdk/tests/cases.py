@@ -8,21 +8,24 @@ from typing import Any
 
 import aws_cdk as cdk
 from aws_cdk import aws_certificatemanager as acm
+from aws_cdk import aws_cloudwatch as cloudwatch
 from aws_cdk import aws_ec2 as ec2
 from aws_cdk import aws_ecr as ecr
 from aws_cdk import aws_iam as iam
 from aws_cdk import aws_kms as kms
 from aws_cdk import aws_route53 as route53
 from aws_cdk.aws_secretsmanager import Secret
+from constructs import Construct
 from qdrant_cluster import QdrantCluster
 
 ENV = cdk.Environment(account="111122223333", region="eu-central-1")
 KEY_PREFIX = "arn:aws:kms:eu-central-1:111122223333:key/"
 KEY_ID = "00000000-0000-0000-0000-000000000000"
+POLICY_PREFIX = "arn:aws:iam::111122223333:policy/"
 PUBLIC = ec2.SubnetSelection(subnet_type=ec2.SubnetType.PUBLIC)
 
 
-def vpc_in(stack: cdk.Stack, zones: str, construct_id: str = "Vpc") -> ec2.IVpc:
+def vpc_in(stack: Construct, zones: str, construct_id: str = "Vpc") -> ec2.IVpc:
     """An imported VPC with one subnet in each of these zones, given by their letters."""
     return ec2.Vpc.from_vpc_attributes(
         stack,
@@ -34,7 +37,7 @@ def vpc_in(stack: cdk.Stack, zones: str, construct_id: str = "Vpc") -> ec2.IVpc:
     )
 
 
-def cluster(stack: cdk.Stack, **props: Any) -> QdrantCluster:  # noqa: ANN401
+def cluster(stack: Construct, **props: Any) -> QdrantCluster:  # noqa: ANN401
     defaults: dict[str, Any] = {
         "vpc": props.get("vpc") or vpc_in(stack, "abc"),
         "repository": ecr.Repository.from_repository_name(stack, "ImportedRepository", "qdrant-ecs"),
@@ -45,9 +48,13 @@ def cluster(stack: cdk.Stack, **props: Any) -> QdrantCluster:  # noqa: ANN401
     return QdrantCluster(stack, "Cluster", **(defaults | props))
 
 
-def every_property(stack: cdk.Stack) -> None:
+def new_vpc(stack: cdk.Stack) -> ec2.Vpc:
     zones = [cdk.Fn.select(index, cdk.Fn.get_azs()) for index in range(3)]
-    vpc = ec2.Vpc(stack, "Vpc", availability_zones=zones, restrict_default_security_group=False)
+    return ec2.Vpc(stack, "Vpc", availability_zones=zones, restrict_default_security_group=False)
+
+
+def every_property(stack: cdk.Stack) -> None:
+    vpc = new_vpc(stack)
     hosted_zone = route53.PublicHostedZone(stack, "Zone", zone_name="example.com")
     kms_key = kms.Key(stack, "Key")
 
@@ -102,6 +109,53 @@ def pending_lookups(stack: cdk.Stack) -> None:
     )
 
 
+def members(stack: cdk.Stack) -> None:
+    qdrant = cluster(stack)
+    metrics = {
+        "ReadyTasks": qdrant.metric_ready_tasks(),
+        "Cpu": qdrant.metric_cpu_utilization(),
+        "Memory": qdrant.metric_memory_utilization(),
+        "FreeDisk": qdrant.metric_free_disk(),
+        "UnderReplicated": qdrant.metric_under_replicated_shards(),
+        "Unavailable": qdrant.metric_unavailable_shards(),
+        "BackupAge": qdrant.metric_backup_age(),
+        "Canary": qdrant.metric("entrypoint_canary_duration_seconds"),
+        "Requests": qdrant.load_balancer.metrics.request_count(period=cdk.Duration.minutes(1)),
+        "Changed": qdrant.metric_free_disk(statistic="Average", period=cdk.Duration.hours(1)),
+    }
+    for name, metric in metrics.items():
+        cloudwatch.Alarm(stack, name, metric=metric, threshold=1, evaluation_periods=1).node.add_dependency(qdrant)
+    cdk.CfnOutput(stack, "ServiceArn", value=qdrant.service.service_arn)
+    cdk.CfnOutput(stack, "ServiceName", value=qdrant.service.service_name)
+    cdk.CfnOutput(stack, "ClusterName", value=qdrant.service.cluster.cluster_name)
+    cdk.CfnOutput(stack, "DnsName", value=qdrant.load_balancer.load_balancer_dns_name)
+
+
+def boundaries(app: cdk.App) -> None:
+    stack = cdk.Stack(app, "boundary", env=ENV, permissions_boundary=cdk.PermissionsBoundary.from_name("${Qualifier}"))
+    cluster(stack)
+    cluster(Construct(stack, "Own"), parameters={"PermissionsBoundary": f"{POLICY_PREFIX}own"})
+    iam.PermissionsBoundary.of(cluster(Construct(stack, "Cleared"))).clear()
+    applied = Construct(stack, "Applied")
+    cluster(applied)
+    policy = iam.ManagedPolicy.from_managed_policy_arn(stack, "Policy", f"{POLICY_PREFIX}applied")
+    iam.PermissionsBoundary.of(applied).apply(policy)
+
+
+def switched(name: str, *, include_resources: bool) -> None:
+    """The same app, with the boundary as a context key and a tag."""
+    context = {"@aws-cdk/core:permissionsBoundary": {"arn": f"{POLICY_PREFIX}context"}}
+    app = cdk.App(outdir=f"out/{name}", context=context)
+    cdk.Tags.of(app).add("team", "search")
+    stack = cdk.Stack(app, name, stack_name="search", env=ENV)
+    vpc = new_vpc(stack)
+    qdrant = cluster(Construct(stack, "Deep"), vpc=vpc, include_resources=include_resources)
+    qdrant.connections.allow_default_port_from(ec2.Peer.ipv4("10.0.0.0/8"))
+    client = cdk.Stack(app, f"{name}-client", env=ENV)
+    qdrant.grant_read_api_key(iam.Role(client, "Role", assumed_by=iam.AccountRootPrincipal()))
+    app.synth()
+
+
 INVALID: dict[str, Callable[[cdk.Stack], object]] = {
     "tag": lambda stack: cluster(stack, image_digest="v1"),
     "two zones": lambda stack: cluster(stack, vpc=ec2.Vpc(stack, "Vpc")),
@@ -151,4 +205,9 @@ client_in_another_stack(cdk.Stack(app, "server"), cdk.Stack(app, "client"))
 pending_lookups(cdk.Stack(app, "pending-lookups", env=ENV))
 imported = cdk.Stack(app, "imported-key", env=ENV, stack_name="x" * 33)
 cluster(imported, kms_key=kms.Key.from_key_arn(imported, "Key", f"{KEY_PREFIX}{KEY_ID}"))
+members(cdk.Stack(app, "members"))
+boundaries(app)
 app.synth()
+
+switched("asset", include_resources=False)
+switched("included", include_resources=True)

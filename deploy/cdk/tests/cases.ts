@@ -2,12 +2,14 @@
 
 import * as cdk from 'aws-cdk-lib';
 import * as acm from 'aws-cdk-lib/aws-certificatemanager';
+import * as cloudwatch from 'aws-cdk-lib/aws-cloudwatch';
 import * as ec2 from 'aws-cdk-lib/aws-ec2';
 import * as ecr from 'aws-cdk-lib/aws-ecr';
 import * as iam from 'aws-cdk-lib/aws-iam';
 import * as kms from 'aws-cdk-lib/aws-kms';
 import * as route53 from 'aws-cdk-lib/aws-route53';
 import { Secret } from 'aws-cdk-lib/aws-secretsmanager';
+import { Construct } from 'constructs';
 // In this process, because the CDK's validation takes ten seconds to load.
 import '../typescript/app';
 import { QdrantCluster, type QdrantClusterProps } from '../typescript/qdrant-cluster';
@@ -17,9 +19,10 @@ declare const console: { log(line: string): void };
 const env = { account: '111122223333', region: 'eu-central-1' };
 const keyPrefix = 'arn:aws:kms:eu-central-1:111122223333:key/';
 const keyId = '00000000-0000-0000-0000-000000000000';
+const policyPrefix = 'arn:aws:iam::111122223333:policy/';
 
 /** An imported VPC with one subnet in each of these zones, given by their letters. */
-function vpcIn(stack: cdk.Stack, zones: string, id = 'Vpc'): ec2.IVpc {
+function vpcIn(stack: Construct, zones: string, id = 'Vpc'): ec2.IVpc {
   return ec2.Vpc.fromVpcAttributes(stack, id, {
     vpcId: 'vpc-0123456789abcdef0',
     availabilityZones: [...zones].map((zone) => `eu-central-1${zone}`),
@@ -28,7 +31,7 @@ function vpcIn(stack: cdk.Stack, zones: string, id = 'Vpc'): ec2.IVpc {
   });
 }
 
-function cluster(stack: cdk.Stack, props: Partial<QdrantClusterProps> = {}): QdrantCluster {
+function cluster(stack: Construct, props: Partial<QdrantClusterProps> = {}): QdrantCluster {
   return new QdrantCluster(stack, 'Cluster', {
     vpc: props.vpc ?? vpcIn(stack, 'abc'),
     repository: ecr.Repository.fromRepositoryName(stack, 'ImportedRepository', 'qdrant-ecs'),
@@ -39,9 +42,13 @@ function cluster(stack: cdk.Stack, props: Partial<QdrantClusterProps> = {}): Qdr
   });
 }
 
-function everyProperty(stack: cdk.Stack): void {
+function newVpc(stack: cdk.Stack): ec2.Vpc {
   const availabilityZones = [0, 1, 2].map((index) => cdk.Fn.select(index, cdk.Fn.getAzs()));
-  const vpc = new ec2.Vpc(stack, 'Vpc', { availabilityZones, restrictDefaultSecurityGroup: false });
+  return new ec2.Vpc(stack, 'Vpc', { availabilityZones, restrictDefaultSecurityGroup: false });
+}
+
+function everyProperty(stack: cdk.Stack): void {
+  const vpc = newVpc(stack);
   const hostedZone = new route53.PublicHostedZone(stack, 'Zone', { zoneName: 'example.com' });
   const kmsKey = new kms.Key(stack, 'Key');
   const secret = (id: string) =>
@@ -91,6 +98,55 @@ function pendingLookups(stack: cdk.Stack): void {
   });
 }
 
+function members(stack: cdk.Stack): void {
+  const qdrant = cluster(stack);
+  const metrics = {
+    ReadyTasks: qdrant.metricReadyTasks(),
+    Cpu: qdrant.metricCpuUtilization(),
+    Memory: qdrant.metricMemoryUtilization(),
+    FreeDisk: qdrant.metricFreeDisk(),
+    UnderReplicated: qdrant.metricUnderReplicatedShards(),
+    Unavailable: qdrant.metricUnavailableShards(),
+    BackupAge: qdrant.metricBackupAge(),
+    Canary: qdrant.metric('entrypoint_canary_duration_seconds'),
+    Requests: qdrant.loadBalancer.metrics.requestCount({ period: cdk.Duration.minutes(1) }),
+    Changed: qdrant.metricFreeDisk({ statistic: 'Average', period: cdk.Duration.hours(1) }),
+  };
+  for (const [name, metric] of Object.entries(metrics)) {
+    new cloudwatch.Alarm(stack, name, { metric, threshold: 1, evaluationPeriods: 1 }).node.addDependency(qdrant);
+  }
+  new cdk.CfnOutput(stack, 'ServiceArn', { value: qdrant.service.serviceArn });
+  new cdk.CfnOutput(stack, 'ServiceName', { value: qdrant.service.serviceName });
+  new cdk.CfnOutput(stack, 'ClusterName', { value: qdrant.service.cluster.clusterName });
+  new cdk.CfnOutput(stack, 'DnsName', { value: qdrant.loadBalancer.loadBalancerDnsName });
+}
+
+function boundaries(app: cdk.App): void {
+  const permissionsBoundary = cdk.PermissionsBoundary.fromName('${Qualifier}');
+  const stack = new cdk.Stack(app, 'boundary', { env, permissionsBoundary });
+  cluster(stack);
+  cluster(new Construct(stack, 'Own'), { parameters: { PermissionsBoundary: `${policyPrefix}own` } });
+  iam.PermissionsBoundary.of(cluster(new Construct(stack, 'Cleared'))).clear();
+  const applied = new Construct(stack, 'Applied');
+  cluster(applied);
+  const policy = iam.ManagedPolicy.fromManagedPolicyArn(stack, 'Policy', `${policyPrefix}applied`);
+  iam.PermissionsBoundary.of(applied).apply(policy);
+}
+
+/** The same app, with the boundary as a context key and a tag. */
+function switched(name: string, includeResources: boolean): void {
+  const context = { '@aws-cdk/core:permissionsBoundary': { arn: `${policyPrefix}context` } };
+  const app = new cdk.App({ outdir: `out/${name}`, context });
+  cdk.Tags.of(app).add('team', 'search');
+  const stack = new cdk.Stack(app, name, { stackName: 'search', env });
+  const vpc = newVpc(stack);
+  const qdrant = cluster(new Construct(stack, 'Deep'), { vpc, includeResources });
+  qdrant.connections.allowDefaultPortFrom(ec2.Peer.ipv4('10.0.0.0/8'));
+  const client = new cdk.Stack(app, `${name}-client`, { env });
+  qdrant.grantReadApiKey(new iam.Role(client, 'Role', { assumedBy: new iam.AccountRootPrincipal() }));
+  app.synth();
+}
+
 const invalid: Record<string, (stack: cdk.Stack) => unknown> = {
   tag: (stack) => cluster(stack, { imageDigest: 'v1' }),
   'two zones': (stack) => cluster(stack, { vpc: new ec2.Vpc(stack, 'Vpc') }),
@@ -137,4 +193,9 @@ clientInAnotherStack(new cdk.Stack(app, 'server'), new cdk.Stack(app, 'client'))
 pendingLookups(new cdk.Stack(app, 'pending-lookups', { env }));
 const imported = new cdk.Stack(app, 'imported-key', { env, stackName: 'x'.repeat(33) });
 cluster(imported, { kmsKey: kms.Key.fromKeyArn(imported, 'Key', `${keyPrefix}${keyId}`) });
+members(new cdk.Stack(app, 'members'));
+boundaries(app);
 app.synth();
+
+switched('asset', false);
+switched('included', true);

@@ -2,8 +2,11 @@
 
 import * as cdk from 'aws-cdk-lib';
 import type * as acm from 'aws-cdk-lib/aws-certificatemanager';
+import * as cloudwatch from 'aws-cdk-lib/aws-cloudwatch';
 import * as ec2 from 'aws-cdk-lib/aws-ec2';
 import type * as ecr from 'aws-cdk-lib/aws-ecr';
+import * as ecs from 'aws-cdk-lib/aws-ecs';
+import * as elbv2 from 'aws-cdk-lib/aws-elasticloadbalancingv2';
 import * as iam from 'aws-cdk-lib/aws-iam';
 import * as kms from 'aws-cdk-lib/aws-kms';
 import type * as route53 from 'aws-cdk-lib/aws-route53';
@@ -14,6 +17,7 @@ import { Construct } from 'constructs';
 
 declare const __dirname: string;
 
+/** The package's dist/ has the same layout as deploy/ in a checkout. */
 const TEMPLATE = `${__dirname}/../../cluster-full.yaml`;
 /** The template requires a client range. No client has this address. */
 const NO_CLIENTS = '255.255.255.255/32';
@@ -61,6 +65,8 @@ export interface QdrantClusterProps {
   readonly restorePassword?: secretsmanager.ISecret;
   /** The template's other parameters, such as `{ Store: 's3' }`. Values can be tokens. */
   readonly parameters?: Readonly<Record<string, string>>;
+  /** Makes the template's resources constructs, which aspects and cdk-nag see. Changing this replaces nothing. */
+  readonly includeResources?: boolean;
 }
 
 /** A self-managing Qdrant cluster on ECS Fargate. Renaming or moving it replaces the cluster with an empty one. */
@@ -73,6 +79,10 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
   readonly apiKey: secretsmanager.ISecret;
   /** The nested stack's name, for commands that take a stack name. */
   readonly stackName: string;
+  /** The ECS service, and through it the ECS cluster. */
+  readonly service: ecs.IBaseService;
+  /** The load balancer, with its `metrics`. */
+  readonly loadBalancer: elbv2.IApplicationLoadBalancer;
 
   private readonly template: CfnInclude;
   private readonly resource: cdk.CfnStack;
@@ -85,10 +95,8 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
       templateFile: TEMPLATE,
     });
     const subnets = props.vpc.selectSubnets(props.vpcSubnets);
-    this.resource = new cdk.CfnStack(this, 'Resource', {
-      templateUrl: new Asset(this, 'Template', { path: TEMPLATE }).httpUrl,
-      parameters: this.parameters(props, subnets),
-    });
+    const parameters = this.parameters(props, subnets);
+    this.resource = props.includeResources ? this.includedStack(parameters) : this.assetStack(parameters);
     // Tasks need the VPC's routes, NAT gateways and endpoints from before they start until after their final backup.
     this.resource.node.addDependency(props.vpc, subnets.internetConnectivityEstablished);
     if (props.kmsKey) this.allowServices(props.kmsKey);
@@ -105,6 +113,19 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
       });
     const group = ec2.SecurityGroup.fromSecurityGroupId(this, 'LoadBalancer', this.output('LoadBalancerSecurityGroup'));
     this.connections = new ec2.Connections({ securityGroups: [group], defaultPort: ec2.Port.tcp(443) });
+    this.loadBalancer = elbv2.ApplicationLoadBalancer.fromApplicationLoadBalancerAttributes(this, 'Balancer', {
+      loadBalancerArn: this.output('LoadBalancerArn'),
+      loadBalancerDnsName: this.output('LoadBalancerDnsName'),
+      loadBalancerCanonicalHostedZoneId: this.output('LoadBalancerZoneId'),
+      securityGroupId: group.securityGroupId,
+      vpc: props.vpc,
+    });
+    const serviceArn = cdk.Stack.of(this).formatArn({
+      service: 'ecs',
+      resource: 'service',
+      resourceName: `${this.output('ClusterName')}/${this.output('ServiceName')}`,
+    });
+    this.service = ecs.BaseService.fromServiceArnWithCluster(this, 'Service', serviceArn);
   }
 
   /** Returns an output of the template, such as `BackupStore` or `AlarmTopic`. */
@@ -133,6 +154,73 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
         conditions: { StringEquals: { 'kms:ViaService': `secretsmanager.${cdk.Stack.of(this).region}.amazonaws.com` } },
       }),
     );
+  }
+
+  /** A metric that the tasks send to CloudWatch (docs/metrics.md). Default: the maximum per minute. */
+  metric(name: string, options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return metric(this.stackName, name, 'Maximum').with(options);
+  }
+
+  /** The number of tasks that the load balancer considers ready. */
+  metricReadyTasks(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return metric('AWS/ApplicationELB', 'HealthyHostCount', 'Minimum', {
+      LoadBalancer: cdk.Fn.select(1, cdk.Fn.split(':loadbalancer/', this.output('LoadBalancerArn'))),
+      TargetGroup: this.output('LoadBalancerTargetGroup'),
+    }).with(options);
+  }
+
+  /** The busiest task's CPU utilization, in percent. */
+  metricCpuUtilization(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.serviceMetric('CPUUtilization').with(options);
+  }
+
+  /** The fullest task's memory utilization, in percent. */
+  metricMemoryUtilization(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.serviceMetric('MemoryUtilization').with(options);
+  }
+
+  /** The available bytes on the fullest data disk. */
+  metricFreeDisk(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.metric('kubelet_volume_stats_available_bytes', { statistic: 'Minimum' }).with(options);
+  }
+
+  /** The number of under-replicated shards. */
+  metricUnderReplicatedShards(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.metric('entrypoint_shards_incomplete', options);
+  }
+
+  /** The number of shards with no Active replica on a reachable node. */
+  metricUnavailableShards(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.metric('entrypoint_shards_unavailable', options);
+  }
+
+  /** The seconds since the start of the latest complete backup. */
+  metricBackupAge(options: cloudwatch.MetricOptions = {}): cloudwatch.Metric {
+    return this.metric('entrypoint_set_age_seconds', options);
+  }
+
+  private serviceMetric(name: string): cloudwatch.Metric {
+    const dimensions = { ClusterName: this.output('ClusterName'), ServiceName: this.output('ServiceName') };
+    return metric('AWS/ECS', name, 'Maximum', dimensions);
+  }
+
+  private assetStack(parameters: Record<string, string>): cdk.CfnStack {
+    const templateUrl = new Asset(this, 'Template', { path: TEMPLATE }).httpUrl;
+    const resource = new cdk.CfnStack(this, 'Resource', { templateUrl, parameters });
+    if (!('PermissionsBoundary' in parameters)) new BoundaryRelay(this, 'Roles', resource);
+    return resource;
+  }
+
+  private includedStack(parameters: Record<string, string>): cdk.CfnStack {
+    // The logical ID must be the one that assetStack gets. Another one would replace the cluster.
+    const { logicalId } = new cdk.CfnStack(this, 'Resource');
+    this.node.tryRemoveChild('Resource');
+    const nested = new cdk.NestedStack(this, 'Nested', { parameters });
+    new CfnInclude(nested, 'Template', { templateFile: TEMPLATE });
+    const resource = nested.nestedStackResource as cdk.CfnStack;
+    resource.overrideLogicalId(logicalId);
+    this.node.defaultChild = resource;
+    return resource;
   }
 
   private parameters(props: QdrantClusterProps, subnets: ec2.SelectedSubnets): Record<string, string> {
@@ -290,6 +378,40 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
   private fail(message: string): never {
     throw new Error(`${this.node.path}: ${message}`);
   }
+}
+
+/**
+ * Stands for the template's roles, and is never synthesized.
+ *
+ * The CDK applies every kind of permissions boundary with an aspect that visits roles. This one passes it on.
+ */
+class BoundaryRelay extends iam.CfnRole {
+  private readonly target: cdk.CfnStack;
+
+  constructor(scope: Construct, id: string, target: cdk.CfnStack) {
+    super(scope, id, { assumeRolePolicyDocument: { Statement: [] } });
+    this.target = target;
+  }
+
+  override addPropertyOverride(propertyPath: string, value: unknown): void {
+    super.addPropertyOverride(propertyPath, value);
+    if (propertyPath === 'PermissionsBoundary') {
+      this.target.addPropertyOverride('Parameters.PermissionsBoundary', value);
+    }
+  }
+
+  protected override shouldSynthesize(): boolean {
+    return false;
+  }
+}
+
+function metric(
+  namespace: string,
+  metricName: string,
+  statistic: string,
+  dimensionsMap?: Record<string, string>,
+): cloudwatch.Metric {
+  return new cloudwatch.Metric({ namespace, metricName, statistic, dimensionsMap, period: cdk.Duration.minutes(1) });
 }
 
 /** False for a token, and for the placeholders that the CDK returns before it has done a lookup. */
