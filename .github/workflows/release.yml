@@ -1,5 +1,6 @@
 # Publishes a tag v<version> on main as the signed two-platform image <qdrant>-<version>, with provenance and an SBOM,
-# and opens a pull request with its digest in the infrastructure repository. docs/development/image.md describes the setup.
+# attaches the CDK packages to a GitHub release, and opens a pull request with the image's digest in the infrastructure
+# repository. docs/development/image.md describes the setup.
 name: release
 
 on:
@@ -123,9 +124,33 @@ jobs:
           docker pull "$image"
           ci/image.sh --image "$image"
 
+  # Runs build tools from PyPI and npm, so it can write nothing.
+  cdk-packages:
+    needs: gate
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Build the Python package
+        run: python3 -m pip wheel --no-deps --wheel-dir "$RUNNER_TEMP/packages" deploy/cdk/python
+      - name: Build the TypeScript package
+        working-directory: deploy/cdk/typescript
+        run: |
+          npm install --ignore-scripts
+          npm pack --pack-destination "$RUNNER_TEMP/packages"
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: cdk-packages
+          path: ${{ runner.temp }}/packages
+          if-no-files-found: error
+
   # Combines both platforms into one signed image index. Safe to rerun after a partial failure.
   publish:
-    needs: [gate, build]
+    needs: [gate, build, cdk-packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release
@@ -154,6 +179,26 @@ jobs:
           cosign sign --yes --recursive "$REPOSITORY@$digest"
           echo "digest=$digest" >>"$GITHUB_OUTPUT"
           echo "$REPOSITORY@$digest" >>"$GITHUB_STEP_SUMMARY"
+
+  github-release:
+    needs: [gate, publish]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: cdk-packages
+          path: packages
+      - name: Create the release with the CDK packages
+        env:
+          GH_TOKEN: ${{ github.token }}
+          VERSION: ${{ needs.gate.outputs.version }}
+        run: |
+          changelog="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md"
+          gh release create "$GITHUB_REF_NAME" packages/* --repo "$GITHUB_REPOSITORY" --verify-tag \
+            --title "$GITHUB_REF_NAME" --notes "The CDK packages for the image \`$VERSION\`. See the [changelog]($changelog)."
 
   # The infrastructure repository refers to the image by digest only. The pull request is merged manually.
   hand-over:
