@@ -1,8 +1,24 @@
 //! The storage crate's support for a shared snapshot directory. See the module of the same name in `collection`.
 
-use std::path::PathBuf;
+use std::env;
+use std::path::{Path, PathBuf};
 
 use collection::shards::shard::PeerId;
+
+/// The default store, and the directory to which an operator moves files out of it.
+const RESERVED: [&str; 2] = [".cluster", ".moved"];
+
+/// Names the entry of the snapshot directory that contains the entrypoint's store.
+const STORE_VARIABLE: &str = "QDRANT_STORE_DIRECTORY";
+
+/// The directory of a collection's snapshots. Clients can read, replace and delete every file in it, so a collection
+/// with the name of a reserved directory gets another one. No new collection can have a colon in its name.
+pub fn directory_of_collection(snapshots: &Path, name: &str) -> PathBuf {
+    if RESERVED.contains(&name) || env::var_os(STORE_VARIABLE).is_some_and(|store| store == name) {
+        return snapshots.join(format!("collection:{name}"));
+    }
+    snapshots.join(name)
+}
 
 /// Prefixes the timestamp in a file name with the peer id, so that two peers never use the same file.
 pub fn time_of_peer(time: &str, peer: PeerId) -> String {

@@ -127,6 +127,35 @@ async fn a_node_joins_although_the_snapshot_directory_is_broken(lab: Lab) {
     assert_eq!(second.count().await.unwrap(), 0);
 }
 
+async fn no_collection_name_reaches_the_store(lab: Lab) {
+    let node = lab.node(1).env("QDRANT_STORE_DIRECTORY", "store").start();
+    node.leads_itself().await;
+    for name in [".cluster", ".moved", "store"] {
+        let folder = node.spec.dir.join("snapshots").join(name);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join("identity.json"), "{}").unwrap();
+        let config = json!({"vectors": {"size": 1, "distance": "Dot"}});
+        let collection = format!("/collections/{name}");
+        node.put(&collection, config).await.result();
+        for method in ["GET", "DELETE"] {
+            let path = format!("{collection}/snapshots/identity.json");
+            let answer = node.call(method, &path, None).await.unwrap();
+            assert_eq!(answer.status, 404, "{method} {path}");
+        }
+        for snapshots in ["snapshots", "shards/0/snapshots"] {
+            let snapshots = format!("{collection}/{snapshots}");
+            let own = create(&node, &snapshots).await;
+            assert_eq!(node.bytes(&format!("{snapshots}/{own}")).await.0, 200);
+        }
+        node.call("DELETE", &collection, None)
+            .await
+            .unwrap()
+            .result();
+        let left = folder.read_dir().unwrap().map(|it| it.unwrap().file_name());
+        assert_eq!(Vec::from_iter(left), ["identity.json"]);
+    }
+}
+
 async fn a_shard_with_a_long_name_is_streamed_and_restored(lab: Lab) {
     let node = lab.founder().await;
     // The name ends in a newline.
@@ -146,5 +175,6 @@ super::proofs!("durable-snapshot-paths": [
     a_snapshot_has_a_time_on_any_file_system,
     snapshot_names_contain_the_peer,
     a_node_joins_although_the_snapshot_directory_is_broken,
+    no_collection_name_reaches_the_store,
     a_shard_with_a_long_name_is_streamed_and_restored,
 ]);
