@@ -1,5 +1,6 @@
 //! The REST API's part of the request limits: it checks that an upload fits, and reports a refusal as 422.
 
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use actix_web::body::BoxBody;
@@ -10,6 +11,7 @@ use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage};
 use common::disk_reserve;
 use futures::StreamExt;
+use storage::rbac::{AccessRequirements, Auth};
 use storage::request_limits;
 use tokio::time::Instant;
 
@@ -26,7 +28,7 @@ pub struct Uploads(pub PathBuf);
 
 /// The REST API's middleware.
 pub async fn rest(mut request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse<BoxBody>, Error> {
-    let restores = request.headers().contains_key(RESTORE);
+    let restores = request.headers().contains_key(RESTORE) && is_from_entrypoint(&request);
     let handler = async move {
         match check_upload(&mut request) {
             Ok(()) => next.call(request).await,
@@ -42,6 +44,22 @@ pub async fn rest(mut request: ServiceRequest, next: Next<BoxBody>) -> Result<Se
         *response.response_mut().status_mut() = StatusCode::UNPROCESSABLE_ENTITY;
     }
     Ok(response)
+}
+
+/// The entrypoint calls only the Qdrant of its own task, directly and with full access. A proxy in the task also has a
+/// local address, but names its client.
+fn is_from_entrypoint(request: &ServiceRequest) -> bool {
+    // Without an API key there is no `Auth`, and every client has full access.
+    let has_full_access = request.extensions().get::<Auth>().is_none_or(|auth| {
+        auth.unlogged_access().check_global_access(AccessRequirements::new().manage()).is_ok()
+    });
+    has_full_access && !request.headers().contains_key(header::X_FORWARDED_FOR) && request.peer_addr().is_some_and(is_local)
+}
+
+/// Only an address of this host can be bound.
+fn is_local(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address).is_ok()
 }
 
 fn check_upload(request: &mut ServiceRequest) -> std::io::Result<()> {

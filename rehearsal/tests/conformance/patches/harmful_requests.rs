@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ring::hmac;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -99,6 +102,55 @@ async fn a_restore_keeps_settings_beyond_the_limits(lab: Lab) {
         .unwrap();
     let restored = node.get("/collections/restored").await.result();
     assert_eq!(restored["config"]["hnsw_config"]["m"], 1000);
+}
+
+/// A JWT with these claims, signed with the API key.
+fn token(key: &str, claims: &Value) -> String {
+    let parts = [&json!({"alg": "HS256", "typ": "JWT"}), claims];
+    let signed = parts
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    let signature = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
+        signed.as_bytes(),
+    );
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
+}
+
+/// Every address is local here. `deploy/tests/as_people_run_it.py` sends the header from another host.
+async fn a_client_cannot_pass_for_a_restore(lab: Lab) {
+    let spec = lab.node(1).key("full");
+    let node = spec.env("QDRANT__SERVICE__JWT_RBAC", "true").start();
+    node.leads_itself().await;
+    node.create(1, 1, 10).await;
+    let send = async |path: &str, body: &Value, headers: &[(&str, &str)]| {
+        let url = format!("http://{}:6333/collections/{path}", node.spec.ip);
+        let mut request = reqwest::Client::new().put(url).json(body);
+        for (name, value) in [headers, &[("x-restore", "1")]].concat() {
+            request = request.header(name, value);
+        }
+        let response = request.send().await.unwrap();
+        let status = response.status().as_u16();
+        let body = response.json().await.unwrap();
+        Answer { status, body }
+    };
+    let tenant = token(
+        "full",
+        &json!({"access": [{"collection": "c", "access": "rw"}]}),
+    );
+    let index = json!({"field_name": "x".repeat(2 << 20), "field_schema": "keyword"});
+    assert_refused(
+        &send("c/index", &index, &[("api-key", &tenant)]).await,
+        "1048576",
+    );
+
+    let settings = collection(json!({"hnsw_config": {"m": 1000}}));
+    let (full, proxied) = (("api-key", "full"), ("x-forwarded-for", "192.0.2.1"));
+    assert_refused(
+        &send("new", &settings, &[full, proxied]).await,
+        "hnsw_config.m",
+    );
+    send("new", &settings, &[full]).await.result();
 }
 
 async fn deeply_nested_values_are_refused(lab: Lab) {
@@ -269,6 +321,7 @@ super::proofs!(
     "request-limits": [
         extreme_settings_are_refused,
         a_restore_keeps_settings_beyond_the_limits,
+        a_client_cannot_pass_for_a_restore,
         deeply_nested_values_are_refused,
         a_read_of_a_shard_without_replicas_gets_an_error,
         a_read_during_the_deletion_of_its_vector_gets_an_answer,
