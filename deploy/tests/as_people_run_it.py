@@ -5,6 +5,7 @@ IMAGE=NAME python3 deploy/tests/as_people_run_it.py
 
 # ruff: noqa: D102, S603, S607 - test names are self-explanatory
 
+import http.client
 import itertools
 import json
 import os
@@ -14,6 +15,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+from contextlib import closing
 from pathlib import Path
 
 from containers import KEY, NAME, address_of, ask_once, docker, until
@@ -21,6 +23,21 @@ from containers import KEY, NAME, address_of, ask_once, docker, until
 NUMBERS = itertools.count()
 QUICK = [
     f"-eENTRYPOINT_{one}" for one in ("HEARTBEAT=500ms", "DEAD_TIMEOUT=3s", "CLAIM_TIMEOUT=7s", "LOSS_TIMEOUT=15s")
+]
+# A good and a bad value for each reader: the entrypoint, the file system, our patches and Qdrant.
+SETTINGS = [
+    "ENTRYPOINT_BACKUP_PASSWORD=Schlüssel-2027",
+    "QDRANT__SERVICE__METRICS_PORT=6336",
+    "QDRANT__STORAGE__TEMP_PATH=/tmp/qdrant",
+    "QDRANT__STORAGE__TEMP_PATH=/qdrant/tmp",
+    "QDRANT__STORAGE__STORAGE_PATH=/data",
+    "QDRANT__STORAGE__SNAPSHOTS_PATH=/snapshots",
+    "QDRANT_FRESH_READS=off",
+    "QDRANT_WRITE_ORDERING=strong",
+    "QDRANT__STORAGE__WAL__WAL_CAPACITY_MB=64",
+    "QDRANT__STORAGE__WAL__WAL_CAPACITY_MB=64MB",
+    "QDRANT__STORAGE__MMAP_ADVICE=fast",
+    "QDRANT__FEATURE_FLAGS__ALL=maybe",
 ]
 
 
@@ -47,6 +64,22 @@ def has_the_point(task: str) -> bool:
 
 def log(task: str) -> str:
     return subprocess.check_output(["docker", "logs", task], stderr=subprocess.STDOUT, text=True)
+
+
+def status_of(task: str, method: str, path: str, headers: dict[str, str], body: object = None) -> int:
+    with closing(http.client.HTTPConnection(address_of(task), 6333, timeout=60)) as connection:
+        connection.request(method, path, json.dumps(body), headers | {"content-type": "application/json"})
+        return connection.getresponse().status
+
+
+def starts(task: str) -> bool:
+    """Whether the task becomes ready before it or its Qdrant exits."""
+
+    def has_failed() -> bool:
+        return docker("inspect", "--format={{.State.Running}}", task) == "false" or '"qdrant.exited"' in log(task)
+
+    until("the task is ready or has failed", lambda: has_failed() or '"event":"ready"' in log(task))
+    return not has_failed()
 
 
 class Image(unittest.TestCase):
@@ -132,6 +165,7 @@ class Image(unittest.TestCase):
             (["-eQDRANT__SERVICE__READ_ONLY_API_KEY=a"], "QDRANT__SERVICE__API_KEY"),
             (["-eQDRANT__SERVICE__HTTP_PORT=80", "--sysctl=net.ipv4.ip_unprivileged_port_start=1024"], "HTTP_PORT"),
             ([f"-v{self.folder}:/qdrant/storage"], "chown"),
+            (["-eQDRANT__STORAGE__TEMP_PATH=/qdrant/tmp"], "TEMP_PATH"),
         ]:
             task = self.start(*options)
             assert docker("wait", task) in {"64", "69"}, log(task)
@@ -140,6 +174,40 @@ class Image(unittest.TestCase):
     def test_the_command_of_the_official_image(self) -> None:
         task = self.start("-eQDRANT__CLUSTER__ENABLED=true", command=("./qdrant", "--uri", "http://127.0.0.1:6335"))
         until("Qdrant is the leader", lambda: '"Leader"' in get(task, "/cluster"))
+
+    def test_a_command_that_only_starts_qdrant_runs_the_cluster(self) -> None:
+        (self.folder / "own.yaml").write_text(f"service: {{api_key: {KEY}}}")
+        options = [f"-v{self.make('volume')}:/qdrant/snapshots", f"-v{self.folder}/own.yaml:/own.yaml", "--init"]
+        options += ["--network-alias=qdrant", "-eENTRYPOINT_CLUSTER_SIZE=3", "-eENTRYPOINT_DNS_NAME=qdrant"]
+        programs = [("./qdrant",), ("./entrypoint.sh",), ()]
+        tasks = [self.start(*options, command=(*one, "--config-path", "/own.yaml")) for one in programs]
+        write(tasks[0])
+        for task in tasks:
+            assert has_the_point(task)
+            assert docker("exec", task, "./entrypoint", "backup", "create", "--wait")
+            assert status_of(task, "GET", "/collections", {}) == 401
+
+    def test_check_config_accepts_exactly_what_starts(self) -> None:
+        outcomes = set()
+        for setting in SETTINGS:
+            check = self.start(f"-e{setting}", command=("check-config",))
+            task = self.start(f"-e{setting}")
+            is_accepted = docker("wait", check) == "0"
+            assert starts(task) == is_accepted, (setting, log(check), log(task))
+            assert is_accepted or len(log(check).splitlines()) == 1, log(check)
+            docker("stop", "--time=0", task)
+            outcomes.add(is_accepted)
+        assert outcomes == {True, False}
+
+    def test_check_config_leaves_a_serving_qdrant_alone(self) -> None:
+        task = write(self.start("-eQDRANT__SERVICE__METRICS_PORT=6340", "--read-only"))
+        assert "not checked" not in docker("exec", task, "sh", "-c", "./entrypoint check-config 2>&1")
+        assert has_the_point(task)
+        assert "qdrant.exited" not in log(task)
+
+    def test_the_header_of_a_restore_counts_only_within_the_task(self) -> None:
+        settings = {"vectors": {"size": 1, "distance": "Dot"}, "hnsw_config": {"m": 1000}}
+        assert status_of(ready(self.start()), "PUT", "/collections/c", {"x-restore": "1"}, settings) == 422
 
     def test_a_volume_serves_one_task_and_then_the_next_at_another_address(self) -> None:
         volume = f"-v{self.make('volume')}:/qdrant/storage"

@@ -33,6 +33,7 @@ use crate::platform::disk::{Disk, DiskLock};
 use crate::platform::identity;
 use crate::platform::identity::Identity;
 use crate::platform::tls::Tls;
+use crate::qdrant::process::invocation::Invocation;
 use crate::qdrant::process::{Reaper, StopBudget, passthrough};
 use crate::qdrant::{self, Qdrant};
 use crate::repair::saved_points::SavedPoints;
@@ -74,8 +75,10 @@ pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
         }
     };
     let variable = |name: &str| std::env::var_os(name);
-    let code = match passthrough::detect(&args, variable) {
-        Some(through) => {
+    let after_command = match Invocation::of(&args, variable) {
+        Invocation::Command => runtime.block_on(cli::execute(args)),
+        Invocation::Node(flags) => cli::run_node(flags),
+        Invocation::Passthrough(through) => {
             if matches!(args.as_slice(), [flag] if flag == "--version" || flag == "-V") {
                 // Programs expect only Qdrant's version on stdout.
                 eprintln!("entrypoint {}", env!("CARGO_PKG_VERSION"));
@@ -83,12 +86,13 @@ pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
             log::start_for_passthrough();
             let program = variable("ENTRYPOINT_QDRANT_BIN")
                 .map_or_else(|| PathBuf::from(QDRANT_BIN), PathBuf::from);
-            exit_code(runtime.block_on(passthrough::run(through, program, variable)))
+            let code = runtime.block_on(passthrough::run(through, program, variable));
+            AfterCommand::Exit(exit_code(code))
         }
-        None => match runtime.block_on(cli::execute(args)) {
-            AfterCommand::Exit(code) => code,
-            AfterCommand::RunTask(config) => runtime.block_on(run(*config, runbook)),
-        },
+    };
+    let code = match after_command {
+        AfterCommand::Exit(code) => code,
+        AfterCommand::RunTask(config) => runtime.block_on(run(*config, runbook)),
     };
     // Do not wait for blocking threads: a hung store call would keep the process from exiting.
     runtime.shutdown_background();
@@ -159,6 +163,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
     qdrant::check_ports(&config).context("Qdrant cannot listen on its ports")?;
     let disk = Disk::open(config.qdrant.storage_path.clone())
         .context("cannot open the storage directory")?;
+    config.check_temp_path()?;
     let held = disk.lock(&identity.task, DISK_LOCK_TIMEOUT).await;
     let held = held.context("cannot lock the storage directory")?;
     disk.clear_foreign_ready_marker(&identity.task)

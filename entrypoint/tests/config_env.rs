@@ -954,3 +954,87 @@ fn an_empty_backup_password_warns_unless_a_file_has_the_password() {
     let path = file.path().to_str().unwrap();
     assert!(!warns(&[empty, ("ENTRYPOINT_BACKUP_PASSWORD_FILE", path)]));
 }
+
+#[test]
+fn a_password_may_be_any_line_of_text() {
+    let password = "Schl\u{fc}ssel 2027";
+    let config = read(&[
+        ("ENTRYPOINT_BACKUP_PASSWORD", password),
+        ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", password),
+        ("ENTRYPOINT_RESTORE_PASSWORD", &format!("{password}\n")),
+    ]);
+    assert!(!format!("{config:?}").contains(password));
+    for read in [
+        config.backup_password,
+        config.backup_password_previous,
+        config.restore_password,
+    ] {
+        assert_eq!(read.unwrap().expose(), password);
+    }
+    let line = error(&[("ENTRYPOINT_BACKUP_PASSWORD", "two\nlines")]);
+    assert!(line.contains("control character"), "{line}");
+}
+
+#[test]
+fn a_number_for_a_duration_is_told_that_it_needs_a_unit() {
+    let defaults = read(&[("ENTRYPOINT_BACKUP_INTERVAL", "15m")]).effective;
+    let durations = defaults.iter().filter(|variable| {
+        let value = variable.value.as_deref().unwrap_or_default();
+        humantime::parse_duration(value).is_ok() && value.parse::<u64>().is_err()
+    });
+    let names: Vec<_> = durations.map(|variable| variable.name).collect();
+    assert!(names.contains(&"ENTRYPOINT_BACKUP_INTERVAL"), "{names:?}");
+    for name in names {
+        let line = error(&[(name, "900")]);
+        assert!(
+            line.contains("unit is missing; expected a duration"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn the_patches_get_their_variables_in_one_spelling() {
+    let (reads, ordering) = ("QDRANT_FRESH_READS", "QDRANT_WRITE_ORDERING");
+    for (name, written, meant) in [
+        (reads, "off", "false"),
+        (reads, "No", "false"),
+        (reads, "\"false\"", "false"),
+        (reads, "ON", "true"),
+        (ordering, "'Weak'", "weak"),
+    ] {
+        assert_eq!(given(&[(name, written)])[name], meant, "{name}={written}");
+    }
+    for (name, value) in [(reads, "disabled"), (ordering, "strong")] {
+        assert!(error(&[(name, value)]).starts_with(name));
+        assert!(!given(&[(name, "")]).contains_key(name));
+    }
+}
+
+/// A new patch cannot read a variable that `check-config` knows nothing about.
+#[test]
+fn every_variable_that_a_patch_reads_is_checked_or_reported_as_ignored() {
+    let patches = Path::new(env!("CARGO_MANIFEST_DIR")).join("../patches");
+    let folders = patches
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let files = folders
+        .filter(|path| path.is_dir())
+        .flat_map(|folder| folder.read_dir().unwrap());
+    let sources = files.map(|entry| entry.unwrap().path());
+    let mut names = Vec::new();
+    for source in sources.filter(|path| path.extension().is_some_and(|it| it == "rs")) {
+        let text = std::fs::read_to_string(source).unwrap();
+        let is_variable = |word: &&str| word.starts_with("QDRANT_") && !word.contains(' ');
+        names.extend(text.split('"').filter(is_variable).map(str::to_owned));
+    }
+    assert!(names.iter().any(|name| name == "QDRANT_FRESH_READS"));
+    for name in names {
+        let lines = match Config::from_env(&map(&[(&name, "nonsense")])) {
+            Ok(config) => config.warnings,
+            Err(errors) => errors.iter().map(ConfigError::to_string).collect(),
+        };
+        assert!(lines.iter().any(|line| line.starts_with(&name)), "{name}");
+    }
+}

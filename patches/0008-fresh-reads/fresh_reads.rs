@@ -40,7 +40,7 @@ pub fn switch_on() -> bool {
 
 /// Any value but an explicit "off" enables the feature, because a user who sets the variable relies on it.
 fn means_yes(value: &OsStr) -> bool {
-    !["", "0", "false"]
+    !["", "0", "false", "no", "off"]
         .iter()
         .any(|no| value.eq_ignore_ascii_case(no))
 }
@@ -177,6 +177,8 @@ mod tests {
             ("1", true),
             ("on", true),
             ("False", false),
+            ("off", false),
+            ("No", false),
             ("0", false),
             ("", false),
         ] {

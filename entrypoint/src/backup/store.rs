@@ -24,7 +24,7 @@ use super::increment::LocalShard;
 use super::repository::{BackupRepository, FOLDER};
 use super::{BackupStoreError, FileError, key, record_blobs};
 use crate::config::Config;
-use crate::config::Secret;
+use crate::config::Password;
 use crate::log::error_chain;
 use crate::platform::priority;
 use crate::store::StoreHandle;
@@ -106,8 +106,11 @@ impl BackupStore {
 
     /// Opens the backups in `store` with the configured passwords and timeout.
     pub fn from_config(config: &Config, store: Arc<dyn Store>) -> Self {
-        let password = config.backup_password.as_ref().map(Secret::expose);
-        let previous = config.backup_password_previous.as_ref().map(Secret::expose);
+        let password = config.backup_password.as_ref().map(Password::expose);
+        let previous = config
+            .backup_password_previous
+            .as_ref()
+            .map(Password::expose);
         let restic =
             BackupRepository::new(Arc::clone(&store), password.unwrap_or(::repository::OPEN));
         Self::with_repository(
@@ -126,7 +129,7 @@ impl BackupStore {
 
     /// Opens the backups in another cluster's `store`, using the default password or one of `passwords`. The new handle
     /// shares only the counter of served bytes with `self`.
-    pub(crate) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Secret]) -> Self {
+    pub(crate) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Password]) -> Self {
         let passwords = passwords.iter().map(|it| it.expose().to_owned()).collect();
         let restic = BackupRepository::new(Arc::clone(&store), ::repository::OPEN)
             .with_fallback_passwords(passwords);

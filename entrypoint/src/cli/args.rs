@@ -114,6 +114,9 @@ pub(crate) enum Command {
         /// Print the reference of all variables as Markdown instead.
         #[arg(long, conflicts_with = "json")]
         markdown: bool,
+        /// The file that the container's command passes to Qdrant with this flag.
+        #[arg(long, value_name = "FILE", conflicts_with = "markdown")]
+        config_path: Option<PathBuf>,
     },
 }
 

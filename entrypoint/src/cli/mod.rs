@@ -5,6 +5,7 @@ mod backup;
 mod backup_create;
 mod backup_table;
 mod backup_verify;
+mod check_config;
 mod collections;
 mod control_port;
 mod download;
@@ -26,21 +27,18 @@ mod table;
 mod trust;
 
 use std::ffi::OsString;
-use std::path::Path;
 
 use axum::http::Method;
 use planner::names::CollectionName;
 
 use self::args::{BackupCommand, BackupOrLatest, Cli, Command};
 use self::control_port::{ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, with_operator_name_query};
-use self::output::{errln, out, outln, print_json};
+use self::output::{errln, out, outln};
 use self::remote::RemoteClusterClient;
 use crate::backup::pin::NewPin;
 use crate::backup::request::BackupRequestBody;
-use crate::config::{
-    Config, ProcessEnv, URL_VARIABLE, effective_config_json, render_effective_config,
-    render_markdown,
-};
+use crate::config::{Config, ConfigError, ProcessEnv, QdrantFlags, URL_VARIABLE, render_markdown};
+use crate::qdrant::process::invocation::Invocation;
 use crate::qdrant::process::passthrough;
 use crate::runtime::pause;
 
@@ -82,13 +80,20 @@ pub(crate) async fn execute(args: Vec<OsString>) -> AfterCommand {
     dispatch(command, url.as_deref(), json)
         .await
         .unwrap_or_else(|error| {
-            if let Some(InvalidConfig(lines)) = error.downcast_ref() {
-                lines.iter().for_each(|line| errln!("entrypoint: {line}"));
-                return AfterCommand::Exit(EX_USAGE);
+            if let Some(invalid) = error.downcast_ref::<InvalidConfig>() {
+                return invalid.report();
             }
             errln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
             AfterCommand::Exit(failure)
         })
+}
+
+/// Handles a command line that stands for `run`, with these flags for Qdrant.
+pub(crate) fn run_node(flags: QdrantFlags) -> AfterCommand {
+    match config_with(flags) {
+        Ok(config) => AfterCommand::RunTask(Box::new(config)),
+        Err(invalid) => invalid.report(),
+    }
 }
 
 /// Configuration errors, one line each.
@@ -96,9 +101,31 @@ pub(crate) async fn execute(args: Vec<OsString>) -> AfterCommand {
 #[error("invalid configuration")]
 struct InvalidConfig(Vec<String>);
 
+impl InvalidConfig {
+    fn of(errors: &[ConfigError]) -> Self {
+        Self(errors.iter().map(ToString::to_string).collect())
+    }
+
+    fn report(&self) -> AfterCommand {
+        self.0.iter().for_each(|line| errln!("entrypoint: {line}"));
+        AfterCommand::Exit(EX_USAGE)
+    }
+}
+
+/// The flags of this container's Qdrant. The file that they name may hold the API key, which the commands need.
+fn container_flags() -> QdrantFlags {
+    match Invocation::of_container() {
+        Some(Invocation::Node(flags)) => flags,
+        _ => QdrantFlags::default(),
+    }
+}
+
 fn config() -> Result<Config, InvalidConfig> {
-    Config::from_env(&ProcessEnv)
-        .map_err(|errors| InvalidConfig(errors.iter().map(ToString::to_string).collect()))
+    config_with(container_flags())
+}
+
+fn config_with(flags: QdrantFlags) -> Result<Config, InvalidConfig> {
+    Config::from_env(&ProcessEnv(flags)).map_err(|errors| InvalidConfig::of(&errors))
 }
 
 /// The client for `url`, which needs none of a task's configuration, or else for this task. The URL comes with the
@@ -171,7 +198,7 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         }
         // Pass-through mode has no control port, and Qdrant has its own health checks.
         Command::Health
-            if passthrough::is_pid_one_passthrough(Path::new("/proc/1/cmdline"), variable) => {}
+            if matches!(Invocation::of_container(), Some(Invocation::Passthrough(_))) => {}
         Command::Health => query::health(&port()?).await?,
         Command::Status { check, all } => code = status::run(&port()?, json, check, all).await?,
         Command::Collections { search } => {
@@ -229,9 +256,12 @@ async fn dispatch(command: Command, url: Option<&str>, json: bool) -> anyhow::Re
         Command::Restore(args) => restore::run(&port()?, args, json).await?,
         Command::SavedPoints { command } => saved_points::run(&port()?, command, json).await?,
         Command::Rescue { command } => rescue::run(&port()?, command, json).await?,
-        Command::CheckConfig { markdown: true } => out!("{}", render_markdown()),
-        Command::CheckConfig { .. } if json => print_json(&effective_config_json(&config()?)),
-        Command::CheckConfig { .. } => out!("{}", render_effective_config(&config()?)),
+        Command::CheckConfig { markdown: true, .. } => out!("{}", render_markdown()),
+        Command::CheckConfig { config_path, .. } => {
+            let mut flags = container_flags();
+            flags.config_path = config_path.or(flags.config_path);
+            check_config::run(flags, json).await?;
+        }
     }
     Ok(AfterCommand::Exit(code))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::error::{ConfigError, LogSafeText};
 use super::old_names::OLD_BACKUP_INTERVAL_NAME;
 use super::reader::Reader;
-use super::{BackupFormat, BackupInterval, Config, Secret, StoreUrl, vars};
+use super::{BackupFormat, BackupInterval, Config, Password, StoreUrl, vars};
 use anyhow::{Result, anyhow, bail};
 
 /// Network file systems, whose contents outlive this task.
@@ -81,14 +81,14 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
 }
 
 /// Reads the password as restic does: strips a byte order mark and surrounding whitespace.
-fn password_in(path: &Path, also_set: Option<&str>) -> Result<Secret> {
+fn password_in(path: &Path, also_set: Option<&str>) -> Result<Password> {
     if let Some(variable) = also_set {
         bail!("{variable} is set as well");
     }
     let text = std::fs::read_to_string(path).map_err(|error| anyhow!("{error:#}"))?;
     match text.trim_start_matches('\u{feff}').trim() {
         "" => Err(anyhow!("the file is empty")),
-        password => Ok(Secret::new(password)),
+        password => Ok(Password::new(password)),
     }
 }
 

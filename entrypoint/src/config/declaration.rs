@@ -113,25 +113,24 @@ pub(super) const fn with_dependent_default<T>(
     }
 }
 
-pub(super) const fn api_key_var(name: &'static str, doc: &'static str) -> Var<Option<Secret>> {
+/// Declares a variable for which an empty value counts as unset.
+pub(super) const fn optional_var<T>(
+    name: &'static str,
+    docs_section: DocsSection,
+    default: fn() -> T,
+    doc: &'static str,
+) -> Var<T> {
     Var {
-        name,
-        docs_section: DocsSection::Qdrant,
-        default: || None,
-        derived_default_doc: None,
         empty_is_unset: true,
-        doc,
+        ..var(name, docs_section, default, doc)
     }
+}
+
+pub(super) const fn api_key_var(name: &'static str, doc: &'static str) -> Var<Option<Secret>> {
+    optional_var(name, DocsSection::Qdrant, || None, doc)
 }
 
 /// Declares a standard AWS variable. An empty value counts as unset, because templates leave some of them empty.
 pub(super) const fn aws_var<T>(name: &'static str, doc: &'static str) -> Var<Option<T>> {
-    Var {
-        name,
-        docs_section: DocsSection::Ecs,
-        default: || None,
-        derived_default_doc: None,
-        empty_is_unset: true,
-        doc,
-    }
+    optional_var(name, DocsSection::Ecs, || None, doc)
 }

@@ -6,6 +6,8 @@ use std::{
     path::PathBuf,
 };
 
+use super::QdrantFlags;
+
 /// A set of environment variables, read once.
 pub trait Env {
     /// Returns all variables. Names and values are not necessarily UTF-8.
@@ -16,14 +18,20 @@ pub trait Env {
         None
     }
 
+    /// The flags that the container's command has for Qdrant.
+    fn qdrant_flags(&self) -> QdrantFlags {
+        QdrantFlags::default()
+    }
+
     /// The mount table in the format of `/proc/mounts`, or an empty string if it is unavailable.
     fn mounts(&self) -> String {
         String::new()
     }
 }
 
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ProcessEnv;
+/// The environment of this process.
+#[derive(Debug)]
+pub struct ProcessEnv(pub QdrantFlags);
 
 impl Env for ProcessEnv {
     fn entries(&self) -> BTreeMap<OsString, OsString> {
@@ -32,6 +40,10 @@ impl Env for ProcessEnv {
 
     fn directory(&self) -> Option<PathBuf> {
         std::env::current_dir().ok()
+    }
+
+    fn qdrant_flags(&self) -> QdrantFlags {
+        self.0.clone()
     }
 
     fn mounts(&self) -> String {

@@ -21,12 +21,21 @@ pub(super) struct FileSetting {
 }
 
 impl QdrantConfigFiles {
-    /// Reads the files in `config/` under Qdrant's working directory. `mode` is the value of `RUN_MODE`.
-    pub(super) fn read(directory: &Path, mode: &str) -> Result<Self, ConfigError> {
+    /// Reads the files in `config/` under Qdrant's working directory, and then the file of `--config-path`. `mode` is
+    /// the value of `RUN_MODE`.
+    pub(super) fn read(
+        directory: &Path,
+        mode: &str,
+        config_path: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
         let folder = directory.join("config");
         let mut all = Config::builder();
         for name in ["config", mode, "local"] {
             all = all.add_source(File::from(folder.join(name)).required(false));
+        }
+        // Qdrant would start without a missing file, and so perhaps without its API key.
+        if let Some(path) = config_path {
+            all = all.add_source(File::from(directory.join(path)));
         }
         let (file, problem) = match all.build() {
             Ok(all) => return Ok(Self(Some(all.cache))),
@@ -34,7 +43,10 @@ impl QdrantConfigFiles {
                 uri: Some(file),
                 cause,
             }) => (file, cause.to_string()),
-            Err(error) => (folder.display().to_string(), error.to_string()),
+            Err(error) => {
+                let place = config_path.unwrap_or(&folder);
+                (place.display().to_string(), error.to_string())
+            }
         };
         Err(ConfigError::UnreadableQdrantConfig {
             file: LogSafeText::new(&file),
@@ -68,7 +80,7 @@ mod tests {
             std::fs::create_dir_all(dir.path().join("config")).unwrap();
             std::fs::write(dir.path().join("config").join(name), text).unwrap();
         };
-        let read = |mode: &str| QdrantConfigFiles::read(dir.path(), mode);
+        let read = |mode: &str| QdrantConfigFiles::read(dir.path(), mode, None);
         assert_eq!(read("production").unwrap().get("SERVICE__API_KEY"), None);
         write(
             "config.yaml",

@@ -2,6 +2,8 @@
 //! that Qdrant would silently ignore.
 
 use super::nearest::most_similar_name;
+use super::patch_variables::SET_BY_ENTRYPOINT;
+use super::vars;
 
 /// The maximum edit distance at which a name resembles a setting.
 const MISTAKES: usize = 2;
@@ -109,6 +111,8 @@ pub(super) enum QdrantVariableClass {
     Valid,
     /// A misspelling of the given setting. Qdrant would ignore the variable.
     Misspelt(&'static str),
+    /// A variable through which the entrypoint controls a patch.
+    SetByEntrypoint,
     /// A setting that Qdrant added after 1.19.0.
     AddedInNewerQdrant,
     /// Not a setting of Qdrant 1.19.0, but possibly of a newer release. Holds the setting that it resembles, if any.
@@ -120,6 +124,17 @@ pub(super) fn classify(name: &str, has_key: bool) -> QdrantVariableClass {
     let setting = name.starts_with("QDRANT__");
     if setting && (KNOWN.contains(&name) || OPEN.iter().any(|part| name.starts_with(part))) {
         return QdrantVariableClass::Valid;
+    }
+    if SET_BY_ENTRYPOINT.contains(&name) {
+        return QdrantVariableClass::SetByEntrypoint;
+    }
+    let of_patches = [
+        vars::QDRANT_FRESH_READS.name,
+        vars::QDRANT_WRITE_ORDERING.name,
+    ];
+    let is_meant = |known: &&str| name != *known && resembles(name, known);
+    if let Some(meant) = of_patches.into_iter().find(is_meant) {
+        return QdrantVariableClass::Unknown(Some(meant));
     }
     let is_newer =
         |newer: &&str| name == *newer || (newer.ends_with("__") && name.starts_with(*newer));
@@ -232,6 +247,8 @@ mod tests {
         }
         for (name, similar) in [
             ("QDRANT__SERVICE__HTTPS_PORT", "QDRANT__SERVICE__HTTP_PORT"),
+            ("QDRANT__FRESH_READS", "QDRANT_FRESH_READS"),
+            ("QDRANT_FRESH_READ", "QDRANT_FRESH_READS"),
             (
                 "QDRANT__SERVICE__ENABLE_MTLS",
                 "QDRANT__SERVICE__ENABLE_TLS",

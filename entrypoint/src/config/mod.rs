@@ -10,12 +10,16 @@ mod declaration;
 mod docs;
 mod env;
 mod error;
+mod file_system;
 mod files;
+mod flags;
 mod known;
 mod nearest;
 mod old_names;
 mod parse;
 pub(crate) mod partition;
+pub(crate) mod patch_variables;
+mod paths;
 mod qdrant;
 mod reader;
 mod rules;
@@ -25,6 +29,7 @@ mod types;
 mod vars;
 
 use std::{
+    ffi::OsString,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
@@ -34,18 +39,30 @@ pub use self::check::render_effective_config;
 pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, LogSafeText};
+pub use self::flags::QdrantFlags;
 pub use self::old_names::OLD_NAMES;
 pub(crate) use self::parse::parse_duration;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    LogFormat, LogLevel, MinReplicationFactor, QuorumRecoveryMode, RepairMode, RestoreMode,
-    SafeName, Secret, StoreUrl,
+    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
+    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
 /// The default of the commands' `--url`. A node ignores it.
 pub(crate) const URL_VARIABLE: &str = "ENTRYPOINT_URL";
+
+/// Whether the environment has a setting that makes sense only if the entrypoint manages Qdrant.
+pub(crate) fn asks_for_cluster(env_get: impl Fn(&str) -> Option<OsString>) -> bool {
+    let value = |name: &str| env_get(name).filter(|value| !value.is_empty());
+    let is_one = |size: OsString| {
+        parse::parse_leniently::<u32>(&size.to_string_lossy()).is_ok_and(|size| size == 1)
+    };
+    value(vars::CLUSTER_SIZE.name).is_some_and(|size| !is_one(size))
+        || value(vars::DNS_NAME.name).is_some()
+        || value(vars::STORE.name).is_some()
+}
 
 /// A variable and its effective value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -75,19 +92,32 @@ impl Config {
     /// Every key and password.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &Secret> {
         let (qdrant, aws) = (&self.qdrant, &self.aws);
-        [
+        let keys = [
             &qdrant.api_key,
             &qdrant.alt_api_key,
             &qdrant.read_only_api_key,
-            &self.backup_password,
-            &self.backup_password_previous,
-            &self.restore_password,
             &aws.credentials_token,
             &aws.secret_key,
             &aws.session_token,
-        ]
-        .into_iter()
-        .flatten()
+        ];
+        let passwords = [
+            &self.backup_password,
+            &self.backup_password_previous,
+            &self.restore_password,
+        ];
+        let passwords = passwords.into_iter().flatten().map(Password::secret);
+        keys.into_iter().flatten().chain(passwords)
+    }
+
+    /// Whether any connection may use TLS.
+    fn uses_tls(&self) -> bool {
+        self.qdrant.tls || self.qdrant.p2p_tls || self.mixed_tls
+    }
+
+    /// The entry of Qdrant's snapshots directory that is the store or contains it.
+    pub(crate) fn store_among_snapshots(&self) -> Option<OsString> {
+        let below = paths::below(self.store.directory()?, &self.qdrant.snapshots_path)?;
+        below.iter().next().map(OsString::from)
     }
 
     #[must_use]
@@ -119,6 +149,7 @@ impl Config {
     pub fn from_env(env: &impl Env) -> Result<Self, Vec<ConfigError>> {
         let mut reader = reader::Reader::new(env, &vars::ALL);
         let mut config = Self::read(&mut reader);
+        config.qdrant.flags = env.qdrant_flags();
         let cluster_size = config.cluster_size;
         reader.apply_derived_default(&vars::READY_PEERS, &mut config.ready_peers, cluster_size);
         let linger = Duration::from_secs(if cluster_size == 1 { 0 } else { 5 });

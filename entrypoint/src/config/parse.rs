@@ -14,8 +14,8 @@ use planner::backup::schedule::Interval;
 use super::store_key::Prefix;
 use super::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    LogFormat, LogLevel, MinReplicationFactor, QuorumRecoveryMode, RepairMode, RestoreMode,
-    SafeName, Secret, StoreUrl,
+    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
+    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
@@ -130,7 +130,7 @@ impl VariableType for MinReplicationFactor {
 impl VariableType for BackupInterval {
     const KIND: &'static str = "duration or `off`";
     const FORM: &'static str =
-        "a whole number of seconds that divides 24h evenly, such as 15m or 1h, or off";
+        "a duration with its unit that divides 24h evenly, such as 15m or 1h, or off";
 
     fn parse(text: &str) -> Result<Self> {
         if is_off(text) {
@@ -232,6 +232,7 @@ impl VariableType for Duration {
         match parse_duration(text) {
             Ok(duration) if duration > LONGEST => Err(anyhow!("longer than 24h")),
             Ok(duration) => Ok(duration),
+            Err(_) if digits(text).is_ok() => Err(anyhow!("the unit is missing")),
             Err(_) => Err(anyhow!("not a duration")),
         }
     }
@@ -296,7 +297,7 @@ impl VariableType for PathBuf {
     }
 }
 
-/// Rejects control characters: paths are logged unescaped, and a line break in one is a mistake.
+/// Rejects control characters: paths are logged unescaped, and a line break in a value is a mistake.
 fn printable(text: &str) -> Result<&str> {
     if text.chars().any(char::is_control) {
         bail!("contains a control character (a trailing newline?)");
@@ -427,6 +428,24 @@ impl VariableType for Secret {
     }
 }
 
+impl VariableType for Password {
+    const KIND: &'static str = Secret::KIND;
+    const FORM: &'static str = "one line of text";
+    const SECRET: bool = true;
+    const QUOTES_COUNT: bool = true;
+
+    fn parse(text: &str) -> Result<Self> {
+        if printable(text)?.trim() != text {
+            bail!("begins or ends with a space");
+        }
+        Ok(Self::new(text))
+    }
+
+    fn show(&self) -> Option<String> {
+        self.secret().show()
+    }
+}
+
 impl VariableType for SafeName {
     const KIND: &'static str = "name";
     const FORM: &'static str = SafeName::EXPECTED_FORMAT;
@@ -499,6 +518,7 @@ words!(RestoreMode, "`auto`, `wait`", "auto or wait", "auto" => RestoreMode::Aut
 words!(RepairMode, "`act`, `dry-run`", "act or dry-run", "act" => RepairMode::Execute, "dry-run" => RepairMode::DryRun);
 words!(Auto, "`auto`, `off`", "auto or off", "auto" | "on" | "true" | "yes" | "1" => Auto::Auto,
     "off" | "false" | "no" | "0" => Auto::Off);
+words!(WriteOrdering, "`medium`, `weak`", "medium or weak", "medium" => WriteOrdering::Medium, "weak" => WriteOrdering::Weak);
 words!(LogFormat, "`json`, `text`", "json or text", "json" => LogFormat::Json, "text" => LogFormat::Text);
 words!(LogLevel, "`error`, `warn`, `info`, `debug`, `trace`", "error, warn, info, debug or trace",
     "error" => LogLevel::Error, "warn" | "warning" => LogLevel::Warn, "info" => LogLevel::Info,

@@ -65,7 +65,9 @@ impl Reader {
         if let Some(directory) = env.directory() {
             let mode = reader.entries.get(OsStr::new("RUN_MODE"));
             let mode = mode.and_then(|mode| mode.to_str());
-            match QdrantConfigFiles::read(&directory, mode.unwrap_or("development")) {
+            let mode = mode.unwrap_or("development");
+            let config_path = env.qdrant_flags().config_path;
+            match QdrantConfigFiles::read(&directory, mode, config_path.as_deref()) {
                 Ok(files) => reader.files = files,
                 Err(error) => reader.errors.push(error),
             }
@@ -269,6 +271,12 @@ impl Reader {
                 match known::classify(&upper, has_key) {
                     QdrantVariableClass::Valid => None,
                     QdrantVariableClass::Misspelt(meant) => Some(meant),
+                    QdrantVariableClass::SetByEntrypoint => {
+                        self.warnings.push(format!(
+                            "{upper}: only the entrypoint sets this variable, so it is ignored; remove it"
+                        ));
+                        None
+                    }
                     QdrantVariableClass::AddedInNewerQdrant => {
                         self.warnings.push(format!(
                             "{}: this setting requires a Qdrant newer than 1.19.0; older releases ignore it",

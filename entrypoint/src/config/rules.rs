@@ -68,24 +68,28 @@ static RULES: &[Rule] = &[
             }
         },
     },
-    // `ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC and p2p ports must all differ.
+    // `ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC, p2p and metrics ports must all differ.
     Rule {
         uses: &[
             vars::CONTROL_PORT.name,
             vars::QDRANT_HTTP_PORT.name,
             vars::QDRANT_GRPC_PORT.name,
             vars::QDRANT_P2P_PORT.name,
+            vars::QDRANT_METRICS_PORT.name,
         ],
         check: |config, findings| {
             let qdrant = &config.qdrant;
-            let mut earlier = vec![(&vars::QDRANT_HTTP_PORT, qdrant.http_port)];
-            for (var, port) in [
-                (&vars::QDRANT_GRPC_PORT, qdrant.grpc_port),
-                (&vars::QDRANT_P2P_PORT, qdrant.p2p_port),
-                (&vars::CONTROL_PORT, config.control_port),
-            ] {
+            let ports: [(&dyn ErasedVar, _); 5] = [
+                (&vars::QDRANT_HTTP_PORT, Some(qdrant.http_port)),
+                (&vars::QDRANT_GRPC_PORT, Some(qdrant.grpc_port)),
+                (&vars::QDRANT_P2P_PORT, Some(qdrant.p2p_port)),
+                (&vars::CONTROL_PORT, Some(config.control_port)),
+                (&vars::QDRANT_METRICS_PORT, qdrant.metrics_port),
+            ];
+            let mut earlier: Vec<(&dyn ErasedVar, _)> = Vec::new();
+            for (var, port) in ports {
                 if let Some((other, _)) = earlier.iter().find(|(_, taken)| *taken == port) {
-                    let problem = format!("the same port as {}", other.name);
+                    let problem = format!("the same port as {}", other.name());
                     findings.reject(var, config, problem, "use a different port for each");
                 }
                 earlier.push((var, port));
@@ -172,16 +176,12 @@ static RULES: &[Rule] = &[
             vars::QDRANT_TLS_CA.name,
         ],
         check: |config, findings| {
-            let files = &config.qdrant.certificates;
-            let files = [
-                (&vars::QDRANT_TLS_CERT, &files.cert),
-                (&vars::QDRANT_TLS_KEY, &files.key),
-                (&vars::QDRANT_TLS_CA, &files.ca),
-            ];
-            let uses_tls = config.qdrant.tls || config.qdrant.p2p_tls || config.mixed_tls;
+            let files = config.qdrant.certificates.files();
             let given = files.iter().find(|(_, file)| file.is_some());
             let missing = files.iter().find(|(_, file)| file.is_none());
-            if let (true, Some((given, _)), Some((missing, _))) = (uses_tls, given, missing) {
+            if let (true, Some((given, _)), Some((missing, _))) =
+                (config.uses_tls(), given, missing)
+            {
                 findings.errors.push(ConfigError::Missing {
                     variable: missing.name,
                     problem: format!("{} is set, and TLS needs all three files", given.name),

@@ -42,6 +42,26 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// The password of a backup repository. Unlike a key, it is never sent in an HTTP header.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Password(Secret);
+
+impl Password {
+    /// Wraps a password.
+    pub fn new(text: impl Into<String>) -> Self {
+        Self(Secret::new(text))
+    }
+
+    /// Returns the plain text. Use it only to open a repository, never to log it.
+    pub fn expose(&self) -> &str {
+        self.0.expose()
+    }
+
+    pub(super) fn secret(&self) -> &Secret {
+        &self.0
+    }
+}
+
 /// A name that is safe as a file name and in a log line: 1 to 255 of `A-Z a-z 0-9 . _ -`, without a leading dot.
 /// ECS service names and task IDs have this form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -147,6 +167,15 @@ pub enum BackupInterval {
     Off,
     /// Backups are scheduled at this interval.
     Every(Interval),
+}
+
+/// The ordering of writes that name none (`patches/0014-ordered-writes`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteOrdering {
+    /// All replicas apply writes in the same order.
+    Medium,
+    /// Upstream's default, with which concurrent writes can leave replicas different.
+    Weak,
 }
 
 /// How the shards of a backup are stored.

@@ -4,9 +4,7 @@
 use std::ffi::{OsStr, OsString};
 use std::net::{IpAddr, SocketAddr};
 
-use super::ALLOW_BOOTSTRAP_VARIABLE;
-use super::start::EXPECTS_RECOVERY_VARIABLE;
-use crate::config::{Config, uppercase_if_qdrant_setting};
+use crate::config::{Config, patch_variables, uppercase_if_qdrant_setting};
 
 /// The private and link-local networks, which bypass the proxy. They contain the tasks and the services of their hosts.
 const PRIVATE: &str = "localhost,127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,169.254.0.0/16,::1,fc00::/7,fe80::/10";
@@ -20,8 +18,6 @@ const PROXIES: [&str; 6] = [
     "all_proxy",
 ];
 
-/// Tells Qdrant where to hand over a client's snapshot (`patches/0027-cluster-snapshots`).
-const UPLOADS_VARIABLE: &str = "QDRANT_UPLOADS_URL";
 pub(crate) const UPLOADS_ROUTE: &str = "/v1/uploads";
 
 /// Environment variables. If a name occurs twice, the last value wins.
@@ -56,24 +52,24 @@ pub(super) fn for_task(
         "http://{}{UPLOADS_ROUTE}",
         SocketAddr::new(address, config.control_port)
     );
-    env.push((UPLOADS_VARIABLE.into(), uploads.into()));
+    env.push((patch_variables::UPLOADS_URL.into(), uploads.into()));
+    if config.mixed_tls {
+        env.push((patch_variables::MIXED_TLS.into(), "true".into()));
+    }
+    if let Some(directory) = config.store_among_snapshots() {
+        env.push((patch_variables::STORE_DIRECTORY.into(), directory));
+    }
     let set = config.qdrant_env_overrides().iter();
     env.extend(set.map(|(name, value)| (name.into(), value.into())));
     env
 }
 
-/// Whether a variable is hidden from Qdrant. `QDRANT_URI` and `QDRANT_BOOTSTRAP` would conflict with the arguments, and
-/// `QDRANT_FOUNDER`, if set on all tasks, would let each of them bootstrap its own cluster.
+/// Whether a variable is hidden from Qdrant. `QDRANT_URI` and `QDRANT_BOOTSTRAP` would conflict with the arguments.
 fn is_withheld(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     name.starts_with("ENTRYPOINT_")
-        || [
-            "QDRANT_URI",
-            "QDRANT_BOOTSTRAP",
-            ALLOW_BOOTSTRAP_VARIABLE,
-            EXPECTS_RECOVERY_VARIABLE,
-        ]
-        .contains(&&*name)
+        || ["QDRANT_URI", "QDRANT_BOOTSTRAP"].contains(&&*name)
+        || patch_variables::SET_BY_ENTRYPOINT.contains(&&*name)
 }
 
 /// Returns the `NO_PROXY` value if a proxy is configured. Qdrant fetches shard snapshots from other tasks and sends
@@ -114,6 +110,29 @@ mod tests {
             .into_iter()
             .map(|(name, value)| (text(name), text(value)))
             .collect()
+    }
+
+    #[test]
+    fn qdrant_learns_which_of_its_snapshot_directories_has_the_store() {
+        for (store, directory) in [
+            ("/efs/snapshots/.cluster", Some(".cluster")),
+            ("/efs/snapshots/backups/production", Some("backups")),
+            ("/efs/store", None),
+            ("s3://bucket/efs/snapshots/store", None),
+        ] {
+            let env = env(&[
+                (
+                    "QDRANT__STORAGE__SNAPSHOTS_PATH",
+                    "/efs/other/../snapshots/",
+                ),
+                ("ENTRYPOINT_STORE", store),
+                ("QDRANT_STORE_DIRECTORY", "set-by-the-user"),
+                ("AWS_REGION", "eu-central-1"),
+                ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/role"),
+            ]);
+            let told = env.get("QDRANT_STORE_DIRECTORY");
+            assert_eq!(told.map(String::as_str), directory, "{store}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod start;
 pub(crate) mod suspension;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trial_start;
 mod watch;
 
 use std::ffi::OsString;
@@ -31,7 +32,7 @@ use planner::records::ClusterIdentity;
 use planner::restart::{QdrantExitTracker, RestartPolicy};
 use qdrant_api::{ApiKey, BaseUrl, Client, ClusterInfo};
 
-use crate::config::Config;
+use crate::config::{Config, QdrantFlags};
 use crate::events;
 use crate::platform::tls::Tls;
 use crate::qdrant::process::recovery::{self, RecoveryModeSettings};
@@ -44,7 +45,6 @@ use self::watch::{CommitProbe, ReadyzPoller};
 pub use self::build::Build;
 pub(crate) use self::env::UPLOADS_ROUTE;
 pub(crate) use self::ports::check_bindable as check_ports;
-pub(crate) use self::start::ALLOW_BOOTSTRAP_VARIABLE;
 pub(crate) use self::start::StartMode;
 pub(crate) use self::watch::probe_commit;
 
@@ -75,6 +75,7 @@ pub(crate) enum QdrantError {
 struct Program {
     program: PathBuf,
     uri: String,
+    flags: QdrantFlags,
     env: Vec<(OsString, OsString)>,
 }
 
@@ -160,11 +161,6 @@ impl Qdrant {
         );
         let mut env = env::for_task(config, address, std::env::vars_os());
         env.extend(tls.iter().flat_map(Tls::qdrant_env));
-        env.extend(
-            config
-                .mixed_tls
-                .then(|| ("QDRANT_MIXED_TLS".into(), "true".into())),
-        );
         let api_key = config
             .qdrant
             .api_key
@@ -190,6 +186,7 @@ impl Qdrant {
             start: Program {
                 program: config.qdrant_bin.clone(),
                 uri,
+                flags: config.qdrant.flags.clone(),
                 env,
             },
             build: Err(anyhow::anyhow!("the binary has not been checked yet")),
@@ -206,7 +203,10 @@ impl Qdrant {
                 stable_after: config.restart_max * 2,
             },
             backoff_until: None,
-            recovery: RecoveryModeSettings::from_env(|name| std::env::var_os(name)),
+            recovery: RecoveryModeSettings {
+                allowed: config.qdrant.allow_recovery_mode,
+                ..RecoveryModeSettings::from_env(|name| std::env::var_os(name))
+            },
             recover_next: None,
             recovering: false,
             restoring: false,

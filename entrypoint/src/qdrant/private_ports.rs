@@ -22,6 +22,11 @@ impl IsolatedPorts {
         })
     }
 
+    /// The URI of a peer that listens on these ports.
+    pub(super) fn uri(&self) -> String {
+        format!("http://{}:{}", Ipv4Addr::LOCALHOST, self.p2p)
+    }
+
     /// Returns the variables that override the user's settings. The API keys are replaced too, because the task's other
     /// containers share loopback and may know the user's keys.
     pub(super) fn env(&self, key: &str) -> Vec<(OsString, OsString)> {

@@ -10,19 +10,13 @@ use qdrant_api::{ApiKey, Client};
 use super::private_ports::{HiddenClientPorts, IsolatedPorts};
 use super::process::{self, Environment, Output, SpawnSpec, recovery};
 use super::{Endpoint, Qdrant, QdrantError, env};
+use crate::config::patch_variables::{ALLOW_BOOTSTRAP, EXPECTS_RECOVERY};
 use crate::events;
-
-/// Allows a Qdrant with the `no-accidental-founder` patch to bootstrap a cluster from an empty disk. An unpatched
-/// Qdrant ignores the variable and needs no permission to bootstrap.
-pub(crate) const ALLOW_BOOTSTRAP_VARIABLE: &str = "QDRANT_FOUNDER";
 
 /// The setting that lets Qdrant recover snapshots from URLs. A restore needs it, because Qdrant downloads the snapshots
 /// from the entrypoint.
 pub(super) const SNAPSHOT_URL_RECOVERY_VARIABLE: &str =
     "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
-
-/// Makes a Qdrant with the `closed-for-restore` patch refuse writes before it has the record of the disaster recovery.
-pub(super) const EXPECTS_RECOVERY_VARIABLE: &str = "QDRANT_EXPECTS_RECOVERY";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartMode<'a> {
@@ -66,7 +60,8 @@ impl<'a> StartMode<'a> {
 impl Qdrant {
     /// Starts Qdrant, unless it would join peers with an incompatible TLS setting.
     pub(crate) async fn start(&mut self, how: StartMode<'_>) -> Result<(), QdrantError> {
-        let args = how.args(&self.start.uri);
+        let mut args = how.args(&self.start.uri);
+        args.extend(self.start.flags.to_args());
         let bootstrap = how.bootstrap();
         let unlike = bootstrap
             .filter(|uri| !self.supports_mixed_tls() && !agree_on_tls(uri, &self.start.uri));
@@ -105,10 +100,10 @@ impl Qdrant {
 
     /// Returns the environment for a start in mode `how`.
     pub(super) fn env(&self, how: StartMode<'_>) -> env::Variables {
-        let bootstraps = (how == StartMode::Bootstrap).then_some(ALLOW_BOOTSTRAP_VARIABLE);
+        let bootstraps = (how == StartMode::Bootstrap).then_some(ALLOW_BOOTSTRAP);
         let restores = self.restoring.then_some(SNAPSHOT_URL_RECOVERY_VARIABLE);
         // Any peer can start before the leader has written the record, and a client can create a collection before that.
-        let closes = self.restoring.then_some(EXPECTS_RECOVERY_VARIABLE);
+        let closes = self.restoring.then_some(EXPECTS_RECOVERY);
         let allowed = [bootstraps, closes, restores].into_iter().flatten();
         let mut env = self.start.env.clone();
         env.extend(allowed.map(|name| (name.into(), "true".into())));

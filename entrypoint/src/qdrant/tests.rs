@@ -47,7 +47,7 @@ fn every_start_during_a_recovery_refuses_writes() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let closed = (
-        super::start::EXPECTS_RECOVERY_VARIABLE.into(),
+        crate::config::patch_variables::EXPECTS_RECOVERY.into(),
         "true".into(),
     );
     let join = StartMode::Join {

@@ -14,7 +14,7 @@ use planner::restore::request::Refusal;
 use tokio::time::Instant;
 
 use crate::backup::BackupStore;
-use crate::config::{Aws, Config, Secret, StoreUrl};
+use crate::config::{Aws, Config, Password, StoreUrl};
 use crate::log::error_chain;
 use crate::store::records::{StoreRecordError, StoreRecords};
 use crate::store::{self, Op, StoreError, StoreHandle};
@@ -30,7 +30,7 @@ pub struct RestoreSources {
     own: BackupStore,
     aws: Arc<Aws>,
     timeout: Duration,
-    passwords: Arc<[Secret]>,
+    passwords: Arc<[Password]>,
     /// The currently open store of another cluster, and when it was last used.
     cache: Arc<Cache>,
 }

@@ -13,8 +13,8 @@ use anyhow::{Result, bail};
 use qdrant_api::{ApiKey, BaseUrl, Client, Cluster};
 
 use super::scratch_folder::{ScratchFolder, ScratchFolderError};
+use crate::config::patch_variables::ALLOW_BOOTSTRAP;
 use crate::log::error_chain;
-use crate::qdrant::ALLOW_BOOTSTRAP_VARIABLE;
 use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, SpawnSpec};
 
 /// How long the temporary Qdrant may take to respond and become its own Raft leader.
@@ -244,7 +244,7 @@ fn own_env(
     let text = |text: &str| OsString::from(text);
     [
         // Deliberately bootstraps a separate single-node cluster.
-        (ALLOW_BOOTSTRAP_VARIABLE, text("true")),
+        (ALLOW_BOOTSTRAP, text("true")),
         ("QDRANT__SERVICE__HOST", text("127.0.0.1")),
         ("QDRANT__SERVICE__HTTP_PORT", text(&http.to_string())),
         ("QDRANT__SERVICE__GRPC_PORT", text(&grpc.to_string())),

@@ -6,6 +6,7 @@ mod everyday;
 mod golden;
 mod layers;
 mod remote;
+mod starting;
 
 use std::io::{Read, Write};
 use std::process::{Command, Output, Stdio};

@@ -1,8 +1,9 @@
 //! Rules for the store and for Qdrant's directories.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use super::{ConfigError, ErasedVar, Rule, vars};
+use crate::config::paths::inside;
 
 /// The subdirectory that Qdrant deletes from its directories at startup (1.19, `toc/temp_directories.rs:17`).
 const CLEARED: &str = "tmp";
@@ -219,29 +220,4 @@ pub(super) static RULES: &[Rule] = &[
 /// Like [`inside`], for an optional path.
 fn is_in(path: Option<&Path>, directory: &Path) -> bool {
     path.is_some_and(|path| inside(path, directory))
-}
-
-/// Whether `path` is `directory` or below it, compared lexically. Relative paths are resolved against the working
-/// directory, which Qdrant inherits.
-fn inside(path: &Path, directory: &Path) -> bool {
-    match (std::path::absolute(path), std::path::absolute(directory)) {
-        (Ok(path), Ok(directory)) => plain(&path).starts_with(plain(&directory)),
-        // Either a path is empty (which is rejected elsewhere) or the working directory does not exist.
-        _ => false,
-    }
-}
-
-/// Resolves `.` and `..` lexically.
-fn plain(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::CurDir => {}
-            Component::ParentDir => {
-                plain.pop();
-            }
-            part => plain.push(part),
-        }
-    }
-    plain
 }

@@ -13,6 +13,7 @@ mod child;
 mod error;
 mod exit;
 mod fork;
+pub(crate) mod invocation;
 mod orphans;
 pub mod passthrough;
 pub mod recovery;

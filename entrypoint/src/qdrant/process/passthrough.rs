@@ -10,12 +10,12 @@ use super::{
     recovery::{Decision, RECOVERY_MODE_VARIABLE, RecoveryModeSettings},
     spawn,
 };
-use crate::qdrant::ALLOW_BOOTSTRAP_VARIABLE;
+use crate::config::patch_variables::ALLOW_BOOTSTRAP;
+use crate::events;
 use nix::sys::signal::Signal;
 use std::{
     ffi::{OsStr, OsString},
     fmt, future, io,
-    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -29,6 +29,8 @@ const VARIABLES: [&str; 2] = ["QDRANT_URI", "QDRANT_BOOTSTRAP"];
 const PROGRAMS: [&str; 2] = ["qdrant", "entrypoint.sh"];
 /// Flags that the entrypoint handles itself instead of passing them through.
 const OURS: [&str; 5] = ["-h", "--help", "--help-all", "--json", "--url"];
+/// Flags with which Qdrant only prints something.
+const QUERIES: [&str; 4] = ["-V", "--version", "-h", "--help"];
 
 /// An invocation that was meant for Qdrant rather than for the entrypoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +38,28 @@ pub struct Passthrough {
     /// Qdrant's arguments, byte for byte.
     pub args: Vec<OsString>,
     pub trigger: Trigger,
+}
+
+impl Passthrough {
+    /// Names what is off, unless Qdrant does not serve at all.
+    fn warning(&self) -> Option<String> {
+        if self
+            .args
+            .iter()
+            .any(|arg| QUERIES.iter().any(|flag| arg == flag))
+        {
+            return None;
+        }
+        let advice = match self.trigger {
+            Trigger::EnvVariable(_) => "remove QDRANT_URI and QDRANT_BOOTSTRAP",
+            _ => "start the container without a command, QDRANT_URI and QDRANT_BOOTSTRAP",
+        };
+        Some(format!(
+            "The entrypoint only supervises Qdrant, because {}. Cluster management, backups, restores, monitoring and \
+             the control port are off. To turn them on, {advice}",
+            self.trigger
+        ))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,16 +75,15 @@ pub enum Trigger {
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnhandledFlag(flag) => write!(f, "first argument is Qdrant's {}", flag.display()),
-            Self::QdrantProgramName(name) => {
-                write!(f, "first argument is the program {}", name.display())
+            Self::UnhandledFlag(word) | Self::QdrantProgramName(word) => {
+                write!(f, "the command begins with {word:?}")
             }
             Self::EnvVariable(name) => write!(f, "{name} is set"),
         }
     }
 }
 
-/// Decides whether to run in pass-through mode. `args` excludes the program name. Any other first argument is treated
+/// Recognizes a command line that is meant for Qdrant. `args` excludes the program name. Any other first argument is treated
 /// as an entrypoint subcommand, and the command line parser reports it if it is unknown.
 #[must_use]
 pub fn detect(
@@ -92,26 +115,6 @@ pub fn detect(
         })
 }
 
-/// Whether PID 1 is an entrypoint in pass-through mode, given the path of its `cmdline` file. Returns false if the file
-/// is unreadable or PID 1 is another program.
-pub fn is_pid_one_passthrough(
-    command_line: &Path,
-    env_get: impl Fn(&str) -> Option<OsString>,
-) -> bool {
-    let Ok(line) = std::fs::read(command_line) else {
-        return false;
-    };
-    let mut words = line
-        .split(|byte| *byte == 0)
-        .map(|word| OsStr::from_bytes(word).to_owned());
-    let program = words.next().unwrap_or_default();
-    let mut args: Vec<OsString> = words.collect();
-    // The last argument is NUL-terminated too, which yields an empty trailing element.
-    args.pop();
-    Path::new(&program).file_name() == Some(OsStr::new("entrypoint"))
-        && detect(&args, env_get).is_some()
-}
-
 /// Returns the first of `QDRANT_URI` and `QDRANT_BOOTSTRAP` that is set.
 pub fn find_trigger_variable(env_get: impl Fn(&str) -> Option<OsString>) -> Option<&'static str> {
     VARIABLES.into_iter().find(|name| env_get(name).is_some())
@@ -127,10 +130,13 @@ pub async fn run(
     program: PathBuf,
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> i32 {
+    if let Some(warning) = passthrough.warning() {
+        tracing::warn!(event = events::WARNING, "{warning}");
+    }
     // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
-    let bootstrap_env = match env_get(ALLOW_BOOTSTRAP_VARIABLE) {
+    let bootstrap_env = match env_get(ALLOW_BOOTSTRAP) {
         Some(_) => Vec::new(),
-        None => vec![(ALLOW_BOOTSTRAP_VARIABLE.into(), "true".into())],
+        None => vec![(ALLOW_BOOTSTRAP.into(), "true".into())],
     };
     let recovery = RecoveryModeSettings::from_env(env_get);
     // Install the handlers before starting the child, so that no signal is lost during its startup.
@@ -249,33 +255,6 @@ fn listen() -> io::Result<Listening> {
 
 #[cfg(test)]
 mod tests {
-    #[test]
-    fn pid_one_is_known_by_its_command_line() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for (line, uri, passes) in [
-            (
-                &b"/qdrant/entrypoint\0--uri\0http://a:6335\0"[..],
-                false,
-                true,
-            ),
-            (b"/qdrant/entrypoint\0", true, true),
-            (b"/qdrant/entrypoint\0", false, false),
-            (b"/qdrant/entrypoint\0run\0", false, false),
-            (b"/sbin/init\0--uri\0", true, false),
-            (b"", true, false),
-        ] {
-            std::fs::write(file.path(), line).unwrap();
-            let env = |name: &str| (uri && name == "QDRANT_URI").then(OsString::new);
-            assert_eq!(
-                is_pid_one_passthrough(file.path(), env),
-                passes,
-                "{}",
-                line.escape_ascii()
-            );
-        }
-        assert!(!is_pid_one_passthrough(Path::new("/nonexistent"), |_| None));
-    }
-
     use super::*;
     use std::os::unix::ffi::OsStringExt;
 
