@@ -5,6 +5,10 @@
 #
 # SOURCE is the source tree of QDRANT's release. PYTHON names an interpreter with the dependencies of its
 # tests/pyproject.toml. Needs root, because the suites run in a network namespace that has only loopback.
+#
+# It takes about 25 minutes on two cores with TMPDIR=/dev/shm. Run it on an idle machine: some tests have timeouts of
+# one second, and two of the API tests fail if they last longer than the flush interval. Fifteen tests skip themselves,
+# most of them because they need Qdrant's `staging` feature.
 set -euo pipefail
 refuse() { echo "$0: $*" >&2; exit 2; }
 if [ "$#" -lt 3 ] || [ ! -d "$1/tests/consensus_tests" ] || [ ! -x "$2" ] || [ ! -x "$3" ]; then
