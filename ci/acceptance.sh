@@ -33,4 +33,4 @@ fi
 
 container="$("$rehearsal" --template deploy/cluster.yaml --container)"
 IMAGE="$image" CONTAINER="$container" SCREENSHOTS="$screenshots" PYTHONPATH=deploy:deploy/tests PYTHONDONTWRITEBYTECODE=1 \
-    "$python" -m pytest --verbose -p no:cacheprovider ci/acceptance "$@"
+    "$python" -m pytest --verbose -rs -p no:cacheprovider ci/acceptance "$@"

@@ -98,7 +98,7 @@ export PYTHONDONTWRITEBYTECODE=1
 if is_finished_image || [ -n "${QDRANT_BIN:-}" ]; then
     IMAGE="$image" python3 deploy/tests/as_people_run_it.py
 else
-    echo "tests with typical user volumes, networks and settings: skipped because QDRANT_BIN is not set"
+    echo "tests with typical user volumes, networks and settings: skipped: QDRANT_BIN is not set"
 fi
 for program in "$rehearsal" haproxy python3; do
     command -v "$program" >/dev/null || skip "the load balancer test needs $program"

@@ -82,7 +82,7 @@ jobs:
           if-no-files-found: error
           retention-days: 3
 
-  # The commands of docs/getting-started.md, which use the official image's Qdrant.
+  # The quick look of docs/getting-started.md, which uses the official image's Qdrant.
   compose:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -125,21 +125,18 @@ jobs:
           name: qdrant-amd64
           path: out
       # The linters are pinned apart from the Dockerfile, so that a new base image brings no new lints.
-      - name: Install the workspace's Rust version and the tools of the lanes
+      - name: Install the workspace's Rust version
         run: |
           rust="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
           rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
           rustup default "$rust"
-          cargo install --locked --features cli "$(grep -o 'cargo-about@[0-9.]*' Dockerfile)"
           # A runner has only 14 GB of free disk space; delete unused toolchains to get more.
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends fuse3 haproxy libunwind8 nftables prometheus rclone restic strace
-          # If user-mode-linux cannot be installed, the NFS lane is skipped.
-          sudo apt-get install --yes --no-install-recommends kmod nfs-kernel-server user-mode-linux ||
-            echo "::warning::could not install user-mode-linux; the NFS lane will be skipped"
+          sudo apt-get install --yes --no-install-recommends libunwind8 rclone
           chmod 0755 out/qdrant
           out/qdrant --version
+      # A runner has no micromamba. With these and rclone, .ci/run can install everything else.
       - name: Install the page's linters
         run: | # zizmor: ignore[adhoc-packages] both versions are exact, and neither has third-party dependencies
           npm install --prefix "$RUNNER_TEMP/linters" --ignore-scripts typescript@5.9.3 @biomejs/biome@2.4.10
@@ -151,15 +148,11 @@ jobs:
       # Partitions, full disks and PID namespaces need root. sudo resets PATH and HOME, which lead to the Rust toolchain.
       - name: Run the lanes as root, including the real Qdrant and the image
         run: |
-          sudo --preserve-env=IMAGE_PULL,SCENARIOS,NO_SKIP env PATH="$PATH" HOME="$HOME" \
+          sudo --preserve-env=CI,IMAGE_PULL,SCENARIOS env PATH="$PATH" HOME="$HOME" \
             PYTHON="$RUNNER_TEMP/acceptance/bin/python" QDRANT_BIN="$PWD/out/qdrant" .ci/run
         env:
           IMAGE_PULL: "1"
           SCENARIOS: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag') && 'all' || '' }}
-          # Scenarios are listed by name, because some are meant for only one kind of Qdrant and skip on the other.
-          NO_SKIP: "^rehearse (partition|returns|majority-returns|scale-to-zero|tight-disks|smaller-tasks|uneven-sizes|grow|chaos|store-hangs|released)\
-            (/.*)?, real Qdrant$\
-            |^(lint the page|type-check the page|license notices|image|browser and remote commands|extreme requests|templates)$"
 
   # The exhaustive model checks need all cores, so they get their own runner.
   model:

@@ -45,7 +45,7 @@ def _token(draw: random.Random) -> str:
 
 def test_generated_tokens_have_the_access_that_qdrant_gives(cluster: Cluster) -> None:
     if "standin" in docker("exec", cluster.tasks[0], "qdrant", "--version"):
-        pytest.skip("only the real Qdrant validates tokens")
+        pytest.skip("requires a real Qdrant, which validates tokens")
     host, draw, seen = address_of(cluster.tasks[0]), random.Random(1), {"none": 0, "read": 0, "manage": 0}  # noqa: S311
     with requests.Session() as session:
         for _ in range(TOKENS):

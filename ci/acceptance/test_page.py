@@ -218,7 +218,7 @@ def test_a_manual_backup_is_downloaded_given_an_expiry_and_deleted(cluster: Clus
 
 def test_a_collection_that_crashes_every_task_is_set_aside(cluster: Cluster, page: Page) -> None:
     if "crash-causes" not in docker("exec", cluster.tasks[0], "qdrant", "--version"):
-        pytest.skip("only a patched Qdrant records what it crashes on")
+        pytest.skip("requires a real Qdrant with our patches, which records what it crashes on")
     cluster.write("notes", 100)
     cluster.write("tags", 7)
     corrupt = "truncate --size=0 storage/collections/tags/*/segments/*/segment.json"
