@@ -76,8 +76,9 @@ FROM ours AS qdrant-patched
 ARG QDRANT_PATCHED=1
 ARG QDRANT_SKIP_PATCHES=
 COPY --from=qdrant-src / /qdrant
-RUN --mount=type=cache,id=ours-registry,target=/usr/local/cargo/registry \
-    --mount=type=cache,id=ours,target=/target,sharing=locked \
+# Not the entrypoint's caches: Qdrant's build would wait for their lock while one core compiles the entrypoint.
+RUN --mount=type=cache,id=patcher-registry,target=/usr/local/cargo/registry \
+    --mount=type=cache,id=patcher,target=/target,sharing=locked \
     find . -type f -exec touch {} + \
     && { [ "$QDRANT_PATCHED" = 0 ] \
         || cargo ci patch apply --any-release --tree /qdrant ${QDRANT_SKIP_PATCHES:+--skip "$QDRANT_SKIP_PATCHES"}; } \
