@@ -1,6 +1,7 @@
 # Runs the service on one machine: six identical containers of one Compose service form a Qdrant cluster.
 #
-#   docker compose up --build --detach
+#   docker build --tag qdrant-ecs:local .                or set QDRANT_ECS_IMAGE to an image that you have
+#   docker compose up --detach                           with --build, or without an image, it uses the official Qdrant
 #   docker compose port --index 1 qdrant 6333            address of container 1; the dashboard is at /dashboard
 #   docker compose exec --index 2 qdrant /qdrant/entrypoint status
 #

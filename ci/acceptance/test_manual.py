@@ -11,13 +11,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-# The image under test replaces Compose's build, and Compose's network replaces the load balancer.
+# The image under test replaces the build, and Compose's network replaces the load balancer.
 DOCKER = r"""
 compose=(docker compose)
 command docker compose version >/dev/null 2>&1 || compose=(docker-compose)
 docker() {
     case "$1" in
-    compose) shift && command "${compose[@]}" "${@/#--build/--no-build}" ;;
+    build) ;;
+    compose) shift && command "${compose[@]}" "$@" ;;
     run) shift && command docker run --network "${COMPOSE_PROJECT_NAME}_default" "$@" ;;
     *) command docker "$@" ;;
     esac
