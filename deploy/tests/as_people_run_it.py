@@ -27,6 +27,9 @@ QUICK = [
 # A good and a bad value for each reader: the entrypoint, the file system, our patches and Qdrant.
 SETTINGS = [
     "ENTRYPOINT_BACKUP_PASSWORD=Schlüssel-2027",
+    "ENTRYPOINT_MIXED_TLS=true",
+    "QDRANT__CLUSTER__P2P__ENABLE_TLS=true",
+    "QDRANT__SERVICE__METRICS_PORT=0",
     "QDRANT__SERVICE__METRICS_PORT=6336",
     "QDRANT__STORAGE__TEMP_PATH=/tmp/qdrant",
     "QDRANT__STORAGE__TEMP_PATH=/qdrant/tmp",

@@ -45,8 +45,8 @@ pub(crate) use self::parse::parse_duration;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
-    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
+    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 

@@ -14,8 +14,8 @@ use planner::backup::schedule::Interval;
 use super::store_key::Prefix;
 use super::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
-    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
+    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
@@ -183,6 +183,20 @@ impl VariableType for u16 {
 
     fn show(&self) -> Option<String> {
         Some(self.to_string())
+    }
+}
+
+impl VariableType for ListenPort {
+    const KIND: &'static str = u16::KIND;
+    const FORM: &'static str = "a port from 0 to 65535";
+
+    fn parse(text: &str) -> Result<Self> {
+        let port = digits(text)?.parse().map_err(|_| anyhow!("not a port"))?;
+        Ok(Self(port))
+    }
+
+    fn show(&self) -> Option<String> {
+        self.0.show()
     }
 }
 

@@ -84,7 +84,10 @@ static RULES: &[Rule] = &[
                 (&vars::QDRANT_GRPC_PORT, Some(qdrant.grpc_port)),
                 (&vars::QDRANT_P2P_PORT, Some(qdrant.p2p_port)),
                 (&vars::CONTROL_PORT, Some(config.control_port)),
-                (&vars::QDRANT_METRICS_PORT, qdrant.metrics_port),
+                (
+                    &vars::QDRANT_METRICS_PORT,
+                    qdrant.metrics_port.map(|it| it.0),
+                ),
             ];
             let mut earlier: Vec<(&dyn ErasedVar, _)> = Vec::new();
             for (var, port) in ports {

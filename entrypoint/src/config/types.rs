@@ -169,6 +169,10 @@ pub enum BackupInterval {
     Every(Interval),
 }
 
+/// A port to listen on, or 0 for any free one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListenPort(pub u16);
+
 /// The ordering of writes that name none (`patches/0014-ordered-writes`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteOrdering {

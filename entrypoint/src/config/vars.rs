@@ -15,8 +15,8 @@ use super::declaration::{
 use super::reader::Reader;
 use super::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
-    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
+    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 use super::{EffectiveVariable, QdrantFlags};
 
@@ -299,7 +299,7 @@ variables! {
         "The port of Qdrant's gRPC API. The entrypoint uses it only to detect port conflicts.");
     p2p_port: u16 = QDRANT_P2P_PORT var("QDRANT__CLUSTER__P2P__PORT", DocsSection::Qdrant, || 6335,
         "The peer-to-peer port, which is part of this peer's URI.");
-    metrics_port: Option<u16> = QDRANT_METRICS_PORT var("QDRANT__SERVICE__METRICS_PORT", DocsSection::Qdrant, || None,
+    metrics_port: Option<ListenPort> = QDRANT_METRICS_PORT var("QDRANT__SERVICE__METRICS_PORT", DocsSection::Qdrant, || None,
         "A second port for Qdrant's metrics. The entrypoint uses it only to detect port conflicts.");
     storage_path: PathBuf = QDRANT_STORAGE_PATH var("QDRANT__STORAGE__STORAGE_PATH", DocsSection::Qdrant,
         || PathBuf::from("./storage"),

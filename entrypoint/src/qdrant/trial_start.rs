@@ -14,7 +14,7 @@ use super::env;
 use super::private_ports::IsolatedPorts;
 use super::process::{self, Environment, Output, SpawnSpec};
 use crate::config::Config;
-use crate::config::patch_variables::ALLOW_BOOTSTRAP;
+use crate::config::patch_variables::{ALLOW_BOOTSTRAP, MIXED_TLS};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -68,7 +68,9 @@ fn overrides(config: &Config, directory: &Path) -> env::Variables {
     let mut variables: Vec<(&str, OsString)> = vec![
         (ALLOW_BOOTSTRAP, "true".into()),
         ("QDRANT__TELEMETRY_DISABLED", "true".into()),
+        // Generated certificates exist only in a task.
         ("QDRANT__CLUSTER__P2P__ENABLE_TLS", "false".into()),
+        (MIXED_TLS, "false".into()),
         ("QDRANT__STORAGE__STORAGE_PATH", path("storage")),
         ("QDRANT__STORAGE__SNAPSHOTS_PATH", path("snapshots")),
         ("QDRANT__STORAGE__TEMP_PATH", path("temp")),
