@@ -311,14 +311,20 @@ impl Store for DirectoryStore {
 
 /// The maximum number of attempts to read a file that other tasks keep replacing.
 const TRIES: u32 = 30;
+/// The backoff grows by this much with each attempt, to less than half a second in total.
+const BACKOFF_STEP: Duration = Duration::from_millis(1);
 
 /// Retries a read that failed with ESTALE, which NFS returns when the open file was replaced. The replacement under
-/// the same name is always complete.
+/// the same name is always complete. Without a backoff, all attempts can meet one replacement, or keep step with the
+/// writer.
 fn retry_on_estale<T>(read: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
     let mut tried = 1;
     loop {
         match read() {
-            Err(error) if error.is_stale_nfs_handle() && tried < TRIES => tried += 1,
+            Err(error) if error.is_stale_nfs_handle() && tried < TRIES => {
+                std::thread::sleep(BACKOFF_STEP * tried);
+                tried += 1;
+            }
             done => return done,
         }
     }
