@@ -28,6 +28,7 @@ QUICK = [
 SETTINGS = [
     "ENTRYPOINT_BACKUP_PASSWORD=Schlüssel-2027",
     "ENTRYPOINT_MIXED_TLS=true",
+    "ENTRYPOINT_QDRANT_BIN=/absent",
     "QDRANT__CLUSTER__P2P__ENABLE_TLS=true",
     "QDRANT__SERVICE__METRICS_PORT=0",
     "QDRANT__SERVICE__METRICS_PORT=6336",
@@ -202,9 +203,20 @@ class Image(unittest.TestCase):
             outcomes.add(is_accepted)
         assert outcomes == {True, False}
 
+    def test_check_config_refuses_what_starts_but_cannot_work(self) -> None:
+        for setting, named in [
+            ("ENTRYPOINT_STORE=/store", "ENTRYPOINT_STORE"),
+            ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB=0", "wal_capacity_mb"),
+        ]:
+            check = self.start(f"-e{setting}", command=("check-config",))
+            assert docker("wait", check) == "64", log(check)
+            assert named in log(check), log(check)
+
     def test_check_config_leaves_a_serving_qdrant_alone(self) -> None:
         task = write(self.start("-eQDRANT__SERVICE__METRICS_PORT=6340", "--read-only"))
-        assert "not checked" not in docker("exec", task, "sh", "-c", "./entrypoint check-config 2>&1")
+        output = docker("exec", task, "sh", "-c", "./entrypoint check-config 2>&1")
+        assert "not checked" not in output
+        assert "warning" not in output
         assert has_the_point(task)
         assert "qdrant.exited" not in log(task)
 
@@ -260,7 +272,7 @@ class Image(unittest.TestCase):
         docker("kill", write([ready(task) for task in tasks][-1]))
         new = ready(self.start(*options, also_in=other))
         copies = json.loads(get(new, "/collections/c/cluster"))["result"]["local_shards"]
-        assert [copy["state"] for copy in copies] == ["Active", "Active"]
+        assert [copy["state"] for copy in copies] == ["Active", "Active"], (copies, log(new))
         assert has_the_point(new)
 
 

@@ -14,7 +14,7 @@
 mod child_support;
 
 use child_support::{TIMEOUT, until, until_dead};
-use entrypoint::qdrant::process::passthrough::{self, Passthrough, Trigger};
+use entrypoint::qdrant::process::passthrough::{self, Passthrough};
 use entrypoint::qdrant::process::{Environment, Reaper, SpawnSpec, spawn};
 use nix::{
     errno::Errno,
@@ -108,10 +108,7 @@ async fn pass_through() -> i32 {
     let mut args = vec!["-c".into(), std::env::var_os(SCRIPT).unwrap(), "sh".into()];
     args.extend(odd_args());
     let program = std::env::var_os(PROGRAM).unwrap_or_else(|| "/bin/sh".into());
-    let all = Passthrough {
-        args,
-        trigger: Trigger::UnhandledFlag("-c".into()),
-    };
+    let all = Passthrough { args };
     passthrough::run(all, program.into(), |name| std::env::var_os(name)).await
 }
 

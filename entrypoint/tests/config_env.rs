@@ -500,6 +500,26 @@ impl Env for EnvWithFiles {
 }
 
 #[test]
+fn a_setting_that_qdrant_ignores_in_its_files_is_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("config")).unwrap();
+    let text = "api_key: sesame\nservice: {apikey: sesame, http_port: 7333, unset: null}\naudit: {enabled: false}";
+    std::fs::write(dir.path().join("config/local.yaml"), text).unwrap();
+    let config = Config::from_env(&EnvWithFiles(Map::new(), dir.path().to_owned())).unwrap();
+    let [misplaced, misspelled] = config.warnings.as_slice() else {
+        panic!("{:?}", config.warnings);
+    };
+    assert!(misplaced.starts_with("api_key in "), "{misplaced}");
+    assert!(
+        misspelled.ends_with("did you mean service.api_key?"),
+        "{misspelled}"
+    );
+    for warning in [misplaced, misspelled] {
+        assert!(warning.contains("local.yaml") && !warning.contains("sesame"));
+    }
+}
+
+#[test]
 fn qdrants_files_are_read_in_its_order() {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {

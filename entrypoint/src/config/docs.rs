@@ -20,7 +20,7 @@ entrypoint check-config
 If a value is invalid or empty, two values conflict or a name is misspelled, the entrypoint prints one line per error
 and exits with code 64. Durations need a unit (`250ms`, `5s`, `4m`) and are limited to `24h`.
 
-Run `check-config` in the image, with the task's volumes. It also checks Qdrant's directories, and starts a temporary
+Run `check-config` in the image, with the task's volumes. It also checks the directories, and starts a temporary
 Qdrant to check the remaining settings.
 
 The container needs no command. If a cluster size above 1, a DNS name or a store is set, `./qdrant`, `./entrypoint.sh`,
@@ -62,7 +62,7 @@ const QDRANT: &str = "
 All `QDRANT__` variables are passed to Qdrant. The entrypoint reads them as Qdrant does: they override the files
 `config/config.yaml`, `config/$RUN_MODE.yaml` (`production` in the image), `config/local.yaml` and that of
 `--config-path`. A name is an error if it differs from a Qdrant setting only in separators or swapped letters, or if it resembles an API key setting. Any other
-unknown name is a warning, because a newer Qdrant may define it.
+unknown name, and any in a file, is a warning.
 
 | Variable | Notes |
 |---|---|

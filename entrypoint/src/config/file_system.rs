@@ -1,4 +1,4 @@
-//! Checks that Qdrant can use the directories and files that the configuration names. Nothing is created.
+//! Checks that the task can use the directories and files that the configuration names. Nothing is created.
 //!
 //! These are not among the `rules`, which every command evaluates: a health check must not fail because of a disk.
 
@@ -8,9 +8,25 @@ use std::path::Path;
 use nix::unistd::{AccessFlags, access, getegid, geteuid};
 
 use super::error::{ConfigError, LogSafeText};
-use super::{Config, vars};
+use super::{Certificates, Config, vars};
+
+/// The certificate path in Qdrant's default configuration file, which is set whether or not the file exists.
+const DEFAULT_CERT_PATH: &str = "./tls/cert.pem";
+
+impl Certificates {
+    /// `None` if the task generates its certificate.
+    pub(crate) fn user_provided(&self) -> Option<&Self> {
+        let cert = self.cert.as_deref()?;
+        (cert != Path::new(DEFAULT_CERT_PATH) || cert.exists()).then_some(self)
+    }
+}
 
 impl Config {
+    /// Whether the image's Qdrant is absent, and no other is named. The paths are then not this machine's.
+    pub(crate) fn is_outside_image(&self) -> bool {
+        self.qdrant_bin == (vars::QDRANT_BIN.default)() && !self.qdrant_bin.exists()
+    }
+
     /// The paths that would keep the task from starting.
     pub(crate) fn unusable_paths(&self) -> Vec<ConfigError> {
         let qdrant = &self.qdrant;
@@ -19,15 +35,18 @@ impl Config {
             Need::Present.check(vars::QDRANT_SNAPSHOTS_PATH.name, &qdrant.snapshots_path),
             self.check_temp_path(),
         ];
-        for (var, file) in qdrant.certificates.files() {
-            let file = file.as_deref().filter(|_| self.uses_tls());
-            checks.extend(file.map(|file| Need::Readable.check(var.name, file)));
+        let store = self.store.directory();
+        checks.extend(store.map(|store| Need::Writable.check(vars::STORE.name, store)));
+        if let (true, Some(certificates)) = (self.uses_tls(), qdrant.certificates.user_provided()) {
+            for (var, file) in certificates.files() {
+                checks.extend(file.iter().map(|file| Need::Readable.check(var.name, file)));
+            }
         }
         checks.into_iter().filter_map(Result::err).collect()
     }
 
     /// The part of [`Self::unusable_paths`] for a starting task. It opens the storage directory and the certificates
-    /// anyway, and must not wait for the snapshots directory, whose file server may hang.
+    /// anyway, and must not wait for the store or the snapshots directory, whose file server may hang.
     pub(crate) fn check_temp_path(&self) -> Result<(), ConfigError> {
         let path = self.qdrant.temp_path.as_deref();
         path.map_or(Ok(()), |path| {
@@ -97,7 +116,7 @@ mod tests {
 
     /// Nothing can be created below a file, not even by root.
     #[test]
-    fn each_path_that_qdrant_needs_is_checked() {
+    fn each_path_that_the_task_needs_is_checked() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name).display().to_string();
         std::fs::write(at("file"), "").unwrap();
@@ -105,6 +124,7 @@ mod tests {
             ("QDRANT__STORAGE__STORAGE_PATH", at("new/storage")),
             ("QDRANT__STORAGE__TEMP_PATH", at("temp")),
             ("QDRANT__STORAGE__SNAPSHOTS_PATH", at("snapshots")),
+            ("ENTRYPOINT_STORE", at("store")),
             ("QDRANT__TLS__CERT", at("file")),
             ("QDRANT__TLS__KEY", at("file")),
             ("QDRANT__TLS__CA_CERT", at("file")),
@@ -116,6 +136,9 @@ mod tests {
         };
         assert_eq!(rejected(usable.clone()), [""; 0]);
         assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+        let mut generated = usable.clone();
+        generated.insert("QDRANT__TLS__CERT", DEFAULT_CERT_PATH.to_owned());
+        assert_eq!(rejected(generated), [""; 0]);
         for name in usable.keys() {
             let mut env = usable.clone();
             env.insert(name, at("file/below"));

@@ -1,6 +1,7 @@
 //! Loads and merges Qdrant's configuration files with the same library, file names and order as Qdrant (1.19,
 //! `src/settings.rs`, `Settings::new`).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use ::config::{Config, File, Value, ValueKind};
@@ -66,6 +67,28 @@ impl QdrantConfigFiles {
         let file = value.origin().unwrap_or("config").to_owned();
         let text = value.clone().into_string().ok()?;
         Some(FileSetting { text, file })
+    }
+
+    /// The path of each setting that has a value, such as `service.api_key`, with its file. Sorted by path.
+    pub(super) fn paths(&self) -> BTreeMap<String, String> {
+        let mut paths = BTreeMap::new();
+        let mut open: Vec<(Vec<&str>, &Value)> =
+            Vec::from_iter(self.0.iter().map(|root| (Vec::new(), root)));
+        while let Some((path, value)) = open.pop() {
+            match &value.kind {
+                ValueKind::Nil => {}
+                ValueKind::Table(table) => open.extend(
+                    table
+                        .iter()
+                        .map(|(key, value)| ([path.as_slice(), &[key.as_str()]].concat(), value)),
+                ),
+                _ => {
+                    let file = value.origin().unwrap_or("config");
+                    paths.insert(path.join("."), file.to_owned());
+                }
+            }
+        }
+        paths
     }
 }
 

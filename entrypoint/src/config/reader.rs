@@ -73,6 +73,7 @@ impl Reader {
             }
         }
         reader.check_names();
+        reader.check_names_in_files();
         reader
     }
 
@@ -248,6 +249,30 @@ impl Reader {
             source,
             qdrant_config_file,
         });
+    }
+
+    /// Warns of the settings in Qdrant's files that it ignores. Earlier releases start with them, so they are no errors.
+    fn check_names_in_files(&mut self) {
+        for (path, file) in self.files.paths() {
+            let name = format!(
+                "{QDRANT_PREFIX}{}",
+                path.replace('.', "__").to_ascii_uppercase()
+            );
+            let advice = match known::classify(&name, true) {
+                QdrantVariableClass::Misspelt(meant)
+                | QdrantVariableClass::Unknown(Some(meant)) => {
+                    let meant = meant.trim_start_matches(QDRANT_PREFIX).replace("__", ".");
+                    format!("did you mean {}?", meant.to_ascii_lowercase())
+                }
+                QdrantVariableClass::Unknown(None) => "check its name and section".to_owned(),
+                _ => continue,
+            };
+            self.warnings.push(format!(
+                "{} in {}: Qdrant 1.19.0 has no such setting, so it is ignored unless a newer release defines it; {advice}",
+                LogSafeText::new(&path),
+                LogSafeText::new(&file)
+            ));
+        }
     }
 
     /// Rejects unknown `ENTRYPOINT_` variables, and misspelled Qdrant variables that Qdrant would silently ignore.

@@ -12,7 +12,7 @@ use qdrant_api::{BaseUrl, Client, Readiness};
 
 use super::env;
 use super::private_ports::IsolatedPorts;
-use super::process::{self, Environment, Output, SpawnSpec};
+use super::process::{self, Environment, Output, SpawnError, SpawnSpec};
 use crate::config::Config;
 use crate::config::patch_variables::{ALLOW_BOOTSTRAP, MIXED_TLS};
 
@@ -21,17 +21,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How Qdrant reports why it cannot start (1.19, `src/main.rs` and `src/startup.rs`).
 const FAILURES: [&str; 3] = ["Error: ", "Error while starting", "Panic occurred"];
+/// Qdrant starts despite a value outside its range, and logs this. The next line names the setting.
+const OUT_OF_RANGE: &str = "has validation errors";
 
 /// The outcome of a trial start.
 #[derive(Debug)]
 pub(crate) enum TrialStart {
     Ready,
-    /// Qdrant has exited or has not become ready, and logged this line.
-    Failed(String),
+    /// Qdrant has exited, has not become ready or has found a value invalid, and logged this line.
+    Refused(String),
+    NotSpawned(SpawnError),
 }
 
 /// # Errors
-/// The trial itself cannot run, for example outside the image, which has the binary.
+/// The trial itself cannot be set up, which says nothing about the settings.
 pub(crate) async fn run(config: &Config) -> Result<TrialStart> {
     let directory = tempfile::tempdir().context("cannot create a directory in TMPDIR")?;
     let ports = IsolatedPorts::find().context("cannot find free ports")?;
@@ -46,7 +49,10 @@ pub(crate) async fn run(config: &Config) -> Result<TrialStart> {
     let log = directory.path().join("log");
     let mut spec = SpawnSpec::new(config.qdrant_bin.clone(), args, Environment::Exactly(env));
     spec.output = Output::Redirected(File::create(&log).context("cannot create a log")?.into());
-    let child = process::spawn(spec).await?;
+    let child = match process::spawn(spec).await {
+        Ok(child) => child,
+        Err(error) => return Ok(TrialStart::NotSpawned(error)),
+    };
 
     let is_ready = tokio::select! {
         ready = tokio::time::timeout(TIMEOUT, until_ready(&client)) => ready.is_ok(),
@@ -54,12 +60,10 @@ pub(crate) async fn run(config: &Config) -> Result<TrialStart> {
     };
     child.kill();
     child.wait().await;
-    if is_ready {
-        return Ok(TrialStart::Ready);
-    }
     let log = fs::read(&log).context("cannot read Qdrant's log")?;
     let log = String::from_utf8_lossy(&log);
-    Ok(TrialStart::Failed(reason(&log).to_owned()))
+    let refusal = refusal(&log, is_ready).map(str::to_owned);
+    Ok(refusal.map_or(TrialStart::Ready, TrialStart::Refused))
 }
 
 /// Keeps the trial away from the files and ports of a Qdrant that is serving in the same container.
@@ -68,6 +72,7 @@ fn overrides(config: &Config, directory: &Path) -> env::Variables {
     let mut variables: Vec<(&str, OsString)> = vec![
         (ALLOW_BOOTSTRAP, "true".into()),
         ("QDRANT__TELEMETRY_DISABLED", "true".into()),
+        ("QDRANT__LOG_LEVEL", "WARN".into()),
         // Generated certificates exist only in a task.
         ("QDRANT__CLUSTER__P2P__ENABLE_TLS", "false".into()),
         (MIXED_TLS, "false".into()),
@@ -91,11 +96,33 @@ async fn until_ready(client: &Client) {
     }
 }
 
-/// The first failure in the log, or else its last line.
-fn reason(log: &str) -> &str {
+/// The line that says why Qdrant does not work, if it does not.
+fn refusal(log: &str, is_ready: bool) -> Option<&str> {
     let lines = || log.lines().map(str::trim).filter(|line| !line.is_empty());
+    let out_of_range = lines()
+        .skip_while(|line| !line.contains(OUT_OF_RANGE))
+        .nth(1);
+    if is_ready || out_of_range.is_some() {
+        return out_of_range;
+    }
     let failure = lines().find(|line| FAILURES.iter().any(|words| line.contains(words)));
     failure
-        .or_else(|| lines().next_back())
-        .unwrap_or("it has logged nothing")
+        .or(lines().next_back())
+        .or(Some("it has logged nothing"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ready_qdrant_is_refused_only_for_a_value_that_it_calls_invalid() {
+        let invalid = "WARN - storage.wal.wal_capacity_mb: value 0 invalid, must be 1 or larger";
+        let log = format!(
+            "WARN Settings configuration file has validation errors:\n{invalid}\nWARN no key"
+        );
+        assert_eq!(refusal(&log, true), Some(invalid));
+        assert_eq!(refusal("WARN no key", true), None);
+        assert_eq!(refusal("WARN no key\n\n", false), Some("WARN no key"));
+    }
 }

@@ -17,20 +17,21 @@ fn write(directory: &Path, name: &str, text: &str) -> String {
 fn passing_through_warns_of_what_is_off() {
     let echo = ("ENTRYPOINT_QDRANT_BIN", "/bin/echo");
     let cluster = ("ENTRYPOINT_CLUSTER_SIZE", "3");
-    for (args, env, cause) in [
-        (&["./qdrant"][..], &[echo][..], "./qdrant"),
-        (&["--uri", "http://a"], &[echo, cluster], "--uri"),
+    let uri = ("QDRANT_URI", "http://a");
+    for (args, env, remedy) in [
+        (&["./qdrant"][..], &[echo][..], "disk, set ENTRYPOINT_STORE"),
         (
-            &[],
-            &[echo, ("QDRANT_URI", "http://a")],
-            "QDRANT_URI is set",
+            &["./qdrant", "--reinit"],
+            &[echo, cluster],
+            "disk, remove Qdrant's flags",
         ),
+        (&[], &[echo, cluster, uri], "disk, remove QDRANT_URI"),
     ] {
         let output = entrypoint(args, env);
         let warning = stderr(&output);
         assert!(output.status.success(), "{warning}");
         assert_eq!(warning.lines().count(), 1, "{warning}");
-        for part in ["WARN", cause, "backups", "are off"] {
+        for part in ["WARN", remedy, "backups", "are off"] {
             assert!(warning.contains(part), "{part}: {warning}");
         }
     }
@@ -58,6 +59,7 @@ fn an_unwritable_temporary_path_is_refused_by_the_check_and_by_the_task() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let storage = directory.path().join("storage").display().to_string();
     let env = [
+        ("ENTRYPOINT_QDRANT_BIN", "/bin/false"),
         ("ENTRYPOINT_ADDRESS", "127.76.1.1"),
         ("QDRANT__SERVICE__HOST", "127.76.1.1"),
         ("QDRANT__STORAGE__STORAGE_PATH", &storage),
@@ -78,9 +80,14 @@ fn the_check_reports_why_qdrant_does_not_start_or_that_it_could_not_try() {
     let script = "#!/bin/sh\necho greeting; echo \"Error: $QDRANT__SERVICE__MAX_WORKERS $3\"; echo backtrace; exit 1";
     let program = write(directory.path(), "qdrant", script);
     let file = write(directory.path(), "own.yaml", "{}");
+    let store = directory.path().join("store").display().to_string();
     let check = |program| {
         let workers = ("QDRANT__SERVICE__MAX_WORKERS", "many");
-        let env = [("ENTRYPOINT_QDRANT_BIN", program), workers];
+        let env = [
+            ("ENTRYPOINT_QDRANT_BIN", program),
+            ("ENTRYPOINT_STORE", store.as_str()),
+            workers,
+        ];
         let output = entrypoint(&["check-config", "--config-path", &file], &env);
         assert_eq!(stderr(&output).lines().count(), 1, "{}", stderr(&output));
         (output.status.code(), stderr(&output))
@@ -89,5 +96,14 @@ fn the_check_reports_why_qdrant_does_not_start_or_that_it_could_not_try() {
     let reason = format!("(Error: many --config-path={file})");
     assert!(code == Some(64) && line.contains(&reason), "{line}");
     let (code, line) = check("/no/qdrant");
-    assert!(code == Some(0) && line.contains("not checked"), "{line}");
+    assert!(code == Some(64) && line.contains("no such file"), "{line}");
+    let outside_the_image = entrypoint(
+        &["check-config"],
+        &[("ENTRYPOINT_STORE", "/dev/null/store")],
+    );
+    let line = stderr(&outside_the_image);
+    assert!(
+        outside_the_image.status.success() && line.contains("not checked"),
+        "{line}"
+    );
 }

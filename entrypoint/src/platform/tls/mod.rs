@@ -29,8 +29,6 @@ use crate::platform::disk::DiskError;
 use crate::store::authority::CertificateAuthority;
 use crate::store::records::{StoreRecordError, StoreRecords};
 
-/// The certificate path in Qdrant's default configuration file, which is set whether or not the file exists.
-const DEFAULT_CERT_PATH: &str = "./tls/cert.pem";
 /// How long to wait for the store, which holds the CA that is needed to issue a certificate.
 const STORE_TIMEOUT: Duration = Duration::from_secs(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -160,16 +158,12 @@ impl Tls {
 
 /// Returns the certificate files that the user configured, if any.
 fn user_provided(files: &Certificates) -> Option<Files> {
-    let Certificates {
-        cert: Some(cert),
-        key: Some(key),
-        ca: Some(ca),
-    } = files.clone()
-    else {
-        return None;
-    };
-    let is_unused_default = cert == Path::new(DEFAULT_CERT_PATH) && !cert.exists();
-    (!is_unused_default).then_some(Files { cert, key, ca })
+    let files = files.user_provided()?.clone();
+    Some(Files {
+        cert: files.cert?,
+        key: files.key?,
+        ca: files.ca?,
+    })
 }
 
 /// Issues a certificate for `address`, signed by the cluster's CA. An existing valid certificate is kept, even if the

@@ -11,11 +11,12 @@ use super::{
     spawn,
 };
 use crate::config::patch_variables::ALLOW_BOOTSTRAP;
+use crate::config::{QdrantFlags, asks_for_cluster};
 use crate::events;
 use nix::sys::signal::Signal;
 use std::{
     ffi::{OsStr, OsString},
-    fmt, future, io,
+    future, io,
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -37,72 +38,48 @@ const QUERIES: [&str; 4] = ["-V", "--version", "-h", "--help"];
 pub struct Passthrough {
     /// Qdrant's arguments, byte for byte.
     pub args: Vec<OsString>,
-    pub trigger: Trigger,
 }
 
 impl Passthrough {
-    /// Names what is off, unless Qdrant does not serve at all.
-    fn warning(&self) -> Option<String> {
-        if self
-            .args
-            .iter()
-            .any(|arg| QUERIES.iter().any(|flag| arg == flag))
-        {
+    /// Names what is off and why, unless Qdrant does not serve at all.
+    fn warning(&self, env_get: impl Fn(&str) -> Option<OsString>) -> Option<String> {
+        let is_query = |arg: &OsString| QUERIES.iter().any(|flag| arg == flag);
+        if self.args.iter().any(is_query) {
             return None;
         }
-        let advice = match self.trigger {
-            Trigger::EnvVariable(_) => "remove QDRANT_URI and QDRANT_BOOTSTRAP",
-            _ => "start the container without a command, QDRANT_URI and QDRANT_BOOTSTRAP",
-        };
+        let mut remedies = Vec::new();
+        if QdrantFlags::parse(&self.args).is_none() {
+            remedies.push("remove Qdrant's flags from the command, except --config-path and --disable-telemetry");
+        }
+        if find_trigger_variable(&env_get).is_some() {
+            remedies.push("remove QDRANT_URI and QDRANT_BOOTSTRAP");
+        }
+        if !asks_for_cluster(&env_get) {
+            remedies.push("set ENTRYPOINT_STORE or ENTRYPOINT_DNS_NAME");
+        }
         Some(format!(
-            "The entrypoint only supervises Qdrant, because {}. Cluster management, backups, restores, monitoring and \
-             the control port are off. To turn them on, {advice}",
-            self.trigger
+            "The entrypoint only supervises Qdrant: cluster management, backups, restores, monitoring and the control \
+             port are off. To turn them on for a new, empty disk, {}",
+            remedies.join(", and ")
         ))
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trigger {
-    /// The first argument is a flag that the entrypoint does not handle.
-    UnhandledFlag(OsString),
-    /// The first argument names Qdrant or the official script, as `command` in a compose file does.
-    QdrantProgramName(OsString),
-    /// There are no arguments, and the named environment variable is set.
-    EnvVariable(&'static str),
-}
-
-impl fmt::Display for Trigger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnhandledFlag(word) | Self::QdrantProgramName(word) => {
-                write!(f, "the command begins with {word:?}")
-            }
-            Self::EnvVariable(name) => write!(f, "{name} is set"),
-        }
-    }
-}
-
-/// Recognizes a command line that is meant for Qdrant. `args` excludes the program name. Any other first argument is treated
-/// as an entrypoint subcommand, and the command line parser reports it if it is unknown.
+/// Recognizes a command line that is meant for Qdrant. `args` excludes the program name. Any other first argument is
+/// treated as an entrypoint subcommand, and the command line parser reports it if it is unknown.
 #[must_use]
 pub fn detect(
     args: &[OsString],
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> Option<Passthrough> {
     let Some((first, rest)) = args.split_first() else {
-        let name = find_trigger_variable(env_get)?;
-        return Some(Passthrough {
-            args: Vec::new(),
-            trigger: Trigger::EnvVariable(name),
-        });
+        return find_trigger_variable(env_get).map(|_| Passthrough { args: Vec::new() });
     };
     if first.as_encoded_bytes().starts_with(b"-") {
         let ours = OURS.iter().any(|flag| first == OsStr::new(flag))
             || first.as_encoded_bytes().starts_with(b"--url=");
         return (!ours).then(|| Passthrough {
             args: args.to_vec(),
-            trigger: Trigger::UnhandledFlag(first.clone()),
         });
     }
     let name = Path::new(first).file_name()?;
@@ -111,7 +88,6 @@ pub fn detect(
         .any(|p| name == OsStr::new(p))
         .then(|| Passthrough {
             args: rest.to_vec(),
-            trigger: Trigger::QdrantProgramName(first.clone()),
         })
 }
 
@@ -130,7 +106,7 @@ pub async fn run(
     program: PathBuf,
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> i32 {
-    if let Some(warning) = passthrough.warning() {
+    if let Some(warning) = passthrough.warning(&env_get) {
         tracing::warn!(event = events::WARNING, "{warning}");
     }
     // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
@@ -287,7 +263,6 @@ mod tests {
         ] {
             let p = on(&[flag, "check-config", ""], &[]).unwrap_or_else(|| panic!("{flag}"));
             assert_eq!(p.args, [flag, "check-config", ""]);
-            assert_eq!(p.trigger, Trigger::UnhandledFlag(flag.into()));
         }
         let odd = OsString::from_vec(b"--uri=\xff\xfe".to_vec());
         assert_eq!(
@@ -301,17 +276,13 @@ mod tests {
         for name in ["./qdrant", "qdrant", "/qdrant/qdrant", "./entrypoint.sh"] {
             let p = on(&[name, "--uri", "http://a b:6335"], &[]).unwrap();
             assert_eq!(p.args, ["--uri", "http://a b:6335"]);
-            assert_eq!(p.trigger, Trigger::QdrantProgramName(name.into()));
         }
     }
 
     #[test]
     fn variables_count_only_without_a_sub_command() {
         let p = on(&[], &["QDRANT_BOOTSTRAP"]).unwrap();
-        assert_eq!(
-            (p.args, p.trigger),
-            (vec![], Trigger::EnvVariable("QDRANT_BOOTSTRAP"))
-        );
+        assert!(p.args.is_empty());
         assert!(on(&[], &["QDRANT_URI", "QDRANT_BOOTSTRAP"]).is_some());
         assert_eq!(on(&["check-config"], &["QDRANT_URI"]), None);
     }
