@@ -35,7 +35,6 @@ SETTINGS = [
     "QDRANT__STORAGE__TEMP_PATH=/tmp/qdrant",
     "QDRANT__STORAGE__TEMP_PATH=/qdrant/tmp",
     "QDRANT__STORAGE__STORAGE_PATH=/data",
-    "QDRANT__STORAGE__SNAPSHOTS_PATH=/snapshots",
     "QDRANT_FRESH_READS=off",
     "QDRANT_WRITE_ORDERING=strong",
     "QDRANT__STORAGE__WAL__WAL_CAPACITY_MB=64",
@@ -77,10 +76,11 @@ def status_of(task: str, method: str, path: str, headers: dict[str, str], body: 
 
 
 def starts(task: str) -> bool:
-    """Whether the task becomes ready before it or its Qdrant exits."""
+    """Whether the task becomes ready before it exits or its Qdrant fails."""
 
     def has_failed() -> bool:
-        return docker("inspect", "--format={{.State.Running}}", task) == "false" or '"qdrant.exited"' in log(task)
+        has_exited = docker("inspect", "--format={{.State.Running}}", task) == "false"
+        return has_exited or any(words in log(task) for words in ('"qdrant.exited"', "Failed to start Qdrant"))
 
     until("the task is ready or has failed", lambda: has_failed() or '"event":"ready"' in log(task))
     return not has_failed()
@@ -206,6 +206,7 @@ class Image(unittest.TestCase):
     def test_check_config_refuses_what_starts_but_cannot_work(self) -> None:
         for setting, named in [
             ("ENTRYPOINT_STORE=/store", "ENTRYPOINT_STORE"),
+            ("QDRANT__STORAGE__SNAPSHOTS_PATH=/snapshots", "SNAPSHOTS_PATH"),
             ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB=0", "wal_capacity_mb"),
         ]:
             check = self.start(f"-e{setting}", command=("check-config",))
