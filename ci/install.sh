@@ -52,7 +52,7 @@ if [ "${#wanted[@]}" != 0 ]; then
     done
 fi
 
-# No registry has it built. It runs for seconds, so optimizing it would cost more time than it saves.
+# No registry has it built. Unoptimized it runs for a few minutes, but beside the other lanes.
 if ! command -v cargo-about >/dev/null; then
     CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$tools" --features cli \
         "$(grep -o 'cargo-about@[0-9.]*' Dockerfile)"
