@@ -6,7 +6,7 @@
 #   ci/acceptance.sh --image IMAGE SCREENSHOT_DIRECTORY [PYTEST_ARGUMENT…]
 #
 # The `rehearsal` binary must be next to ENTRYPOINT, or in target/debug for a finished image. PYTHON (default python3)
-# needs ci/acceptance/requirements.txt.
+# needs testing/acceptance/requirements.txt.
 # A missing prerequisite prints a line that starts with `skipped:` and is not an error.
 set -euo pipefail
 # shellcheck source=ci/test_image.sh
@@ -23,7 +23,7 @@ for program in "$rehearsal" "$python" chromium curl haproxy jq openssl; do
 done
 docker compose version >/dev/null 2>&1 || command -v docker-compose >/dev/null || skip "the acceptance test needs Docker Compose"
 "$python" -c 'import playwright, pytest, requests, schemathesis, yaml' 2>/dev/null ||
-    skip "$python lacks the packages in ci/acceptance/requirements.txt"
+    skip "$python lacks the packages in testing/acceptance/requirements.txt"
 if ! is_finished_image; then
     find_docker
     find_base
@@ -33,4 +33,4 @@ fi
 
 container="$("$rehearsal" --template deploy/cluster.yaml --container)"
 IMAGE="$image" CONTAINER="$container" SCREENSHOTS="$screenshots" PYTHONPATH=deploy:deploy/tests PYTHONDONTWRITEBYTECODE=1 \
-    "$python" -m pytest --verbose -rs -p no:cacheprovider ci/acceptance "$@"
+    "$python" -m pytest --verbose -rs -p no:cacheprovider testing/acceptance "$@"

@@ -25,4 +25,4 @@ find_docker
 find_base
 trap 'remove_image >/dev/null' EXIT
 build_image "$entrypoint" "$qdrant"
-PYTHONPATH=deploy:deploy/tests PYTHONDONTWRITEBYTECODE=1 python3 ci/extremes/main.py "$name" "$description" "$@"
+PYTHONPATH=deploy:deploy/tests PYTHONDONTWRITEBYTECODE=1 python3 testing/extremes/main.py "$name" "$description" "$@"

@@ -50,4 +50,4 @@ kill "$task"
 wait "$task" || refuse "the single task has failed; see $work/task.log"
 
 QDRANT_FOUNDER=true suite consensus_tests --numprocesses=2 --dist=loadfile
-"$python" "$here/upstream/compare.py" "$list" openapi.xml consensus_tests.xml
+"$python" "$here/../testing/upstream/compare.py" "$list" openapi.xml consensus_tests.xml

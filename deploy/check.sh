@@ -39,13 +39,13 @@ policies() {
 # Runs in parallel, because it takes as long as all the other checks together.
 policies &
 bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.txt cannot be installed"
-"$bin/ruff" check --no-cache --quiet deploy ci/acceptance ci/extremes ci/upstream
-"$bin/ruff" format --no-cache --quiet --check deploy ci/acceptance ci/extremes ci/upstream
+"$bin/ruff" check --no-cache --quiet deploy testing/acceptance testing/extremes testing/upstream
+"$bin/ruff" format --no-cache --quiet --check deploy testing/acceptance testing/extremes testing/upstream
 # W1030 flags the empty default of FileSystemId, but the conditions ensure that it is never used.
 "$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster*.yaml deploy/single.yaml
 if [ "${SCENARIOS:-}" = all ]; then
     AWS_CLI="$(tools deploy/tests/requirements-guide.txt)/aws" || skip "the AWS CLI cannot be installed"
     export AWS_CLI
 fi
-PYTHONPATH=deploy "$bin/pytest" --quiet -rs -p no:cacheprovider deploy/tests ci/upstream
+PYTHONPATH=deploy "$bin/pytest" --quiet -rs -p no:cacheprovider deploy/tests testing/upstream
 wait $!

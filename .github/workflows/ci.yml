@@ -144,7 +144,7 @@ jobs:
       - name: Install the packages of the browser test
         run: |
           python3 -m venv "$RUNNER_TEMP/acceptance"
-          "$RUNNER_TEMP/acceptance/bin/pip" install --requirement ci/acceptance/requirements.txt
+          "$RUNNER_TEMP/acceptance/bin/pip" install --requirement testing/acceptance/requirements.txt
       # Partitions, full disks and PID namespaces need root. sudo resets PATH and HOME, which lead to the Rust toolchain.
       - name: Run the lanes as root, including the real Qdrant and the image
         run: |

@@ -21,6 +21,6 @@ fn the_rehearsal_enables_the_same_features_as_the_tests() {
     let rebuilt: Vec<_> = rehearsal.lines().filter(is_rebuilt).collect();
     assert!(
         rebuilt.is_empty(),
-        "enable the tests' features of these crates in rehearsal/Cargo.toml: {rebuilt:#?}"
+        "enable the tests' features of these crates in testing/rehearsal/Cargo.toml: {rebuilt:#?}"
     );
 }

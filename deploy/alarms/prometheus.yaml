@@ -1,4 +1,4 @@
-# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from planner/src/alarms.rs: edit that file
+# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from crates/planner/src/alarms.rs: edit that file
 # and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 groups:
   - name: qdrant-on-fargate

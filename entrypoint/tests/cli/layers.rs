@@ -75,7 +75,7 @@ fn check(layers: Layers, module: &str, path: &Path, upward: &mut Vec<String>) {
 #[test]
 fn imports_point_down() {
     let mut upward = Vec::new();
-    for (source, layers) in [("src", ENTRYPOINT), ("../planner/src", PLANNER)] {
+    for (source, layers) in [("src", ENTRYPOINT), ("../crates/planner/src", PLANNER)] {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
         for entry in source.read_dir().unwrap() {
             let path = entry.unwrap().path();

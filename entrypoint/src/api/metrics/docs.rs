@@ -120,7 +120,7 @@ pub fn updated_runbook(page: &str) -> Option<String> {
 /// `deploy/source/alarms.yaml`, the alarms of the CloudFormation templates.
 pub fn render_cloudformation_alarms() -> String {
     let mut text = "\
-# CloudWatch alarms for the alarms in docs/runbook.md. Generated from planner/src/alarms.rs:
+# CloudWatch alarms for the alarms in docs/runbook.md. Generated from crates/planner/src/alarms.rs:
 # UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 Resources:
 "

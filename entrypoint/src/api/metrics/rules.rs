@@ -158,7 +158,7 @@ fn title(name: &str) -> String {
 /// Renders the Prometheus rules file. Strings are quoted as JSON, which is valid YAML.
 pub fn render_prometheus_rules() -> String {
     let mut text = "\
-# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from planner/src/alarms.rs: edit that file
+# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from crates/planner/src/alarms.rs: edit that file
 # and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 groups:
   - name: qdrant-on-fargate

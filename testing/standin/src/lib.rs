@@ -3,7 +3,7 @@
 //! is not Qdrant's, so it cannot join a real cluster.
 //!
 //! The stand-in must not be more forgiving than Qdrant: it must reject, lose and delay the same operations. The
-//! conformance suite (`rehearsal/tests/conformance.rs`) runs the same tests against it and the real binary.
+//! conformance suite (`testing/rehearsal/tests/conformance.rs`) runs the same tests against it and the real binary.
 
 mod aliases;
 mod client;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::resolve::{Resolver, resource_of, text};
 use super::{at, list, number, string, yaml};
 
-const CLUSTER: &str = include_str!("../../../deploy/cluster.yaml");
+const CLUSTER: &str = include_str!("../../../../deploy/cluster.yaml");
 /// Name prefixes of the resources that tasks need during shutdown, to write a final backup or to report its failure.
 const NEEDED_WHILE_STOPPING: [&str; 6] = [
     "AccessPoint",
@@ -150,7 +150,7 @@ mod tests {
     fn a_deletion_leaves_stopping_tasks_all_that_they_need() {
         let on_efs = Stack::default_cluster().unwrap();
         let on_s3 = on_efs.updated(&[("Store", "s3")]).unwrap();
-        let single = stack(include_str!("../../../deploy/single.yaml"));
+        let single = stack(include_str!("../../../../deploy/single.yaml"));
         for stack in [on_efs, on_s3, single] {
             assert_eq!(stack.deletion().unwrap(), Deletion::default());
         }

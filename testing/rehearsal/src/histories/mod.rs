@@ -17,7 +17,7 @@
 //! may take effect until the next check, on any of the replicas.
 //!
 //! A failing history is shrunk for two minutes, or for the time in `--for`, and saved to a file. Copy it to
-//! `rehearsal/histories/` to make it a regression test: `histories/regressions-one` and `histories/regressions-three`
+//! `testing/rehearsal/histories/` to make it a regression test: `histories/regressions-one` and `histories/regressions-three`
 //! play each file there `--times` times, and `--fault TEXT` selects files by name.
 //!
 //! A run fails if Qdrant has a gRPC method that is neither generated nor listed with a reason in `routes`. A unit test

@@ -289,8 +289,8 @@ fn seconds(value: &Value, path: &str) -> Result<Duration> {
 mod tests {
     use super::*;
 
-    const CLUSTER: &str = include_str!("../../../deploy/cluster.yaml");
-    const SINGLE: &str = include_str!("../../../deploy/single.yaml");
+    const CLUSTER: &str = include_str!("../../../../deploy/cluster.yaml");
+    const SINGLE: &str = include_str!("../../../../deploy/single.yaml");
 
     #[test]
     fn a_cluster_starts_new_tasks_before_stopping_old_ones() {

@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 use crate::sample::{SLOT, backup_id, manifest, name};
 
 fn schema() -> Value {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/manifest.schema.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/manifest.schema.json");
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 

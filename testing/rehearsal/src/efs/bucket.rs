@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 use self::moto::Moto;
 use super::Fault;
 
-#[path = "../../../entrypoint/src/store/testing/moto.rs"]
+#[path = "../../../../entrypoint/src/store/testing/moto.rs"]
 mod moto;
 
 /// The cluster's key prefix in the bucket.

@@ -34,7 +34,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     }],
 };
 
-const SCRIPT: &str = include_str!("../../../deploy/smoke_test.py");
+const SCRIPT: &str = include_str!("../../../../deploy/smoke_test.py");
 /// A fake AWS CLI that passes its arguments to [`answer`].
 const AWS: &str = "import json, socket, sys
 with socket.socket(socket.AF_UNIX) as line:
