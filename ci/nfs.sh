@@ -2,8 +2,6 @@
 # Runs the directory store's tests on a real NFSv4.1 mount, the protocol that EFS uses. The NFS server and client run in
 # a guest of Debian's user-mode-linux, which needs no KVM and boots in seconds.
 #
-#   ci/nfs.sh [PROGRAM]     the entrypoint's unit test binary; built if omitted
-#
 # The guest mounts the host's files read-only. A missing prerequisite prints a line that starts with `skipped:` and is
 # not an error.
 set -euo pipefail
@@ -32,7 +30,7 @@ if [ "${1:-}" = inside ]; then
     grep ' nfs4 .*vers=4.1' /proc/mounts
     echo "$up"
     # The other tests fill a mount, change its permissions or depend on the host's clock.
-    "$2" store::directory backup::tests::increments backup::tests::repository && echo "$passed"
+    "$2" directory:: && "$3" backup::tests::increments backup::tests::repository && echo "$passed"
     exit
 fi
 
@@ -43,19 +41,18 @@ for program in linux.uml modprobe ip exportfs rpc.mountd rpc.nfsd mount.nfs4; do
 done
 here="$(realpath "${BASH_SOURCE[0]}")"
 cd "$(dirname "$here")/.."
-program="${1:-}"
-if [ -z "$program" ]; then
-    built="$(cargo test --workspace --locked --no-run 2>&1)" || { echo "$built" >&2; exit 1; }
-    program="$(sed -n 's/.*src\/lib.rs (\(.*\/entrypoint-[0-9a-f]*\))$/\1/p' <<<"$built")"
-fi
-[ -x "$program" ] || { echo "ci/nfs.sh: ${program:-the test binary} is missing or not executable" >&2; exit 1; }
+built="$(cargo test --package store --package entrypoint --lib --locked --no-run 2>&1)" || { echo "$built" >&2; exit 1; }
+# unit_tests CRATE: prints the path of its test binary.
+unit_tests() { realpath -e "$(sed -n "s/.*src\/lib.rs (\(.*\/$1-[0-9a-f]*\))\$/\1/p" <<<"$built")"; }
+store="$(unit_tests store)"
+entrypoint="$(unit_tests entrypoint)"
 
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 # Start the guest in its own process group, so that all of its processes can be killed together.
 set -m
 linux.uml mem=768M root=/dev/root rootfstype=hostfs rootflags=/ ro quiet panic=1 \
-    con=null con0=null,fd:1 init="$here" -- inside "$(realpath "$program")" </dev/null >"$log" 2>&1 &
+    con=null con0=null,fd:1 init="$here" -- inside "$store" "$entrypoint" </dev/null >"$log" 2>&1 &
 guest=$!
 set +m
 trap 'kill -KILL -- "-$guest" 2>/dev/null || true; rm -f "$log"' EXIT

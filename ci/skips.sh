@@ -9,8 +9,7 @@ page="$(dirname "${BASH_SOURCE[0]}")/../docs/development/testing.md"
 
 # Each piece of code in the table's first column is a part of a reason.
 mapfile -t listed < <(sed -n '/^## What is skipped/,/^## /s/^| \([^|]*\) |.*/\1/p' "$page" | grep -o '`[^`]*`' | tr -d '`')
-# Our scripts and tests print `skipped: REASON`, and pytest `SKIPPED [COUNT] FILE:LINE: REASON`.
-mapfile -t skips < <(sed -nE 's/^(.* )?skipped: //p; s/^SKIPPED \[[0-9]+\] [^ ]+ //p' "$1")
+mapfile -t skips < <(sed -nE 's/^(.* )?skipped: //p' "$1")
 
 declare -A counts=()
 status=0

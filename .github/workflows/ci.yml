@@ -1,5 +1,5 @@
-# Builds and starts the image on both architectures, and runs .ci/run with its Qdrant. The long lanes (every scenario
-# and the exhaustive model checks) run nightly, for releases and on request.
+# Builds and starts the image on both architectures, and runs .ci/run with its Qdrant. Tier 3
+# and the exhaustive model checks run nightly, for releases and on request.
 name: ci
 
 on:

@@ -1,5 +1,5 @@
 # CloudWatch alarms for the alarms in docs/runbook.md. Generated from crates/planner/src/alarms.rs:
-# UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+# UPDATE_DOCS=1 cargo test -p entrypoint watching_docs
 Resources:
   QdrantNoTaskAnswers: {Type: AWS::CloudWatch::Alarm, Properties: {AlarmDescription: "No task has reported metrics for two minutes.", Namespace: !Ref AWS::StackName, MetricName: entrypoint_ready, Statistic: Maximum, ComparisonOperator: LessThanThreshold, Threshold: 1, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: breaching}}
   QdrantNoTaskReady: {Type: AWS::CloudWatch::Alarm, Properties: {AlarmDescription: "No task has been ready for two minutes.", Namespace: !Ref AWS::StackName, MetricName: entrypoint_ready, Statistic: Maximum, ComparisonOperator: LessThanThreshold, Threshold: 1, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching}}

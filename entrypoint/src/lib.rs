@@ -3,7 +3,7 @@
 //! The modules are listed by layer, and each imports only from lower layers (`docs/development/architecture.md`). Each job has the
 //! same name as the `planner` module whose decisions it executes.
 //!
-//! Items are public only for the tests and the rehearsal. They are not a stable API.
+//! Items are public only for the binary and the tests. They are not a stable API.
 
 #![allow(
     missing_docs,
@@ -40,12 +40,10 @@ pub mod qdrant;
 
 pub mod platform;
 
-pub mod store;
+mod store;
 
 mod clock;
 mod log;
 
 pub mod config;
 pub mod events;
-
-pub use runtime::status::Outcome as CanaryOutcome;

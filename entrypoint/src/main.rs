@@ -1,13 +1,12 @@
 //! The container's PID 1. All logic is in the library.
 
-use std::process::ExitCode;
+mod assets;
 
-/// Included here, so that editing it does not rebuild the library.
-const RUNBOOK: &str = include_str!("../../docs/runbook.md");
+use std::process::ExitCode;
 
 fn main() -> ExitCode {
     ExitCode::from(entrypoint::run::main(
         std::env::args_os().skip(1).collect(),
-        RUNBOOK,
+        assets::ASSETS,
     ))
 }

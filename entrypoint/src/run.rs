@@ -59,7 +59,7 @@ const LIVENESS_FLOOR: Duration = Duration::from_secs(60);
 const WAITING_ORDERS: usize = 4;
 
 /// Runs the program and returns its exit code. `args` excludes the program name.
-pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
+pub fn main(args: Vec<OsString>, assets: page::Assets) -> u8 {
     crate::platform::heap::use_single_arena();
     if let Err(error) = crate::platform::descriptors::raise_limit() {
         eprintln!("entrypoint: cannot raise the open file limit: {error}");
@@ -92,7 +92,7 @@ pub fn main(args: Vec<OsString>, runbook: &'static str) -> u8 {
     };
     let code = match after_command {
         AfterCommand::Exit(code) => code,
-        AfterCommand::RunTask(config) => runtime.block_on(run(*config, runbook)),
+        AfterCommand::RunTask(config) => runtime.block_on(run(*config, assets)),
     };
     // Do not wait for blocking threads: a hung store call would keep the process from exiting.
     runtime.shutdown_background();
@@ -104,9 +104,9 @@ fn exit_code(code: i32) -> u8 {
 }
 
 /// Runs the task until it is stopped, and returns the exit code.
-async fn run(config: Config, runbook: &'static str) -> u8 {
+async fn run(config: Config, assets: page::Assets) -> u8 {
     let _flushed_at_the_end = log::start(config.log, config.log_level);
-    match run_task(Arc::new(config), runbook).await {
+    match run_task(Arc::new(config), assets).await {
         Ok(code) => {
             tracing::info!(event = events::STOPPED, code, "Exiting with code {code}");
             exit_code(code)
@@ -118,7 +118,7 @@ async fn run(config: Config, runbook: &'static str) -> u8 {
     }
 }
 
-async fn run_task(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<i32> {
+async fn run_task(config: Arc<Config>, assets: page::Assets) -> anyhow::Result<i32> {
     // Install the handlers first, so that a signal during setup causes a clean exit.
     let mut term = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
     let mut int = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
@@ -126,7 +126,7 @@ async fn run_task(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<
     for warning in &config.warnings {
         tracing::warn!(event = events::WARNING, "{warning}");
     }
-    let set_up = set_up(Arc::clone(&config), runbook);
+    let set_up = set_up(Arc::clone(&config), assets);
     let (mut task, _held) = tokio::select! {
         task = set_up => task?,
         _ = term.recv() => return Ok(0),
@@ -154,7 +154,7 @@ async fn run_task(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<
     }
 }
 
-async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(Task, DiskLock)> {
+async fn set_up(config: Arc<Config>, assets: page::Assets) -> anyhow::Result<(Task, DiskLock)> {
     let http = Wire::new(Connections::single(), None).context("cannot create the HTTP client")?;
     let identity = identity::discover(&config, &http, METADATA_LIMIT)
         .await
@@ -265,7 +265,7 @@ async fn set_up(config: Arc<Config>, runbook: &'static str) -> anyhow::Result<(T
         restore_requests,
         restore_sources,
         monitoring: control_port::MonitoringState {
-            page: page::Page::new(runbook),
+            page: page::Page::new(assets),
             config: Arc::clone(&config),
             links,
             read_only_key: config.qdrant.read_only_api_key.clone(),

@@ -201,7 +201,9 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut sources = String::new();
         for folder in ["conformance", "conformance/patches"] {
-            for entry in std::fs::read_dir(root.join("testing/rehearsal/tests").join(folder)).unwrap() {
+            for entry in
+                std::fs::read_dir(root.join("testing/rehearsal/tests").join(folder)).unwrap()
+            {
                 let path = entry.unwrap().path();
                 if path.is_file() {
                     sources += &std::fs::read_to_string(path).unwrap();

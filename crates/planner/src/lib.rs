@@ -2,7 +2,7 @@
 //!
 //! The crate has no I/O, no clock and no async code. [`decide`] takes one [`observation::Observation`] and the time
 //! since the previous one, updates a [`membership::memory::MembershipState`] and returns one [`decision::Decision`]. The
-//! same code runs in PID 1 and under the model checker (`tests/model`).
+//! same code runs in PID 1 and under the model checker (`tests/models/model`).
 //!
 //! | module | responsibility |
 //! |---|---|

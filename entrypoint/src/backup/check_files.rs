@@ -7,11 +7,11 @@ use planner::records::backup::{
     BackupManifest, ManifestCollection, ManifestSnapshotEntry, VerificationLevel,
 };
 
-use super::archive::Verifier;
 use super::throttle::ReadThrottle;
 use super::{BackupStore, FileError};
 use crate::log::error_chain;
 use crate::store::StreamDigest;
+use archive::Verifier;
 
 /// How long to wait for a free reader thread while other backup files are being read.
 const WAIT: Duration = Duration::from_secs(600);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use planner::records::backup::refusal;
 
-use crate::backup::archive;
 use crate::store::blocking::NotStartedReason;
 use crate::store::{HungCall, Op, StoreError, StoredBlob};
 

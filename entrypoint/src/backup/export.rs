@@ -18,11 +18,11 @@ use tar::{EntryType, Header};
 use tokio::sync::mpsc;
 
 use super::BackupStore;
-use super::archive::write::{BLOCK_BYTES, append, finish};
-use super::archive::{EntryPart, Splitter};
 use super::error::RequestRejection::{Conflict, NotFound};
 use crate::events;
 use crate::store::StreamDigest;
+use archive::write::{BLOCK_BYTES, append, finish};
+use archive::{EntryPart, Splitter};
 
 /// The version of Qdrant's `collection` crate, which it checks when it starts from a snapshot.
 const STORAGE_VERSION: &str = "0.4.2";

@@ -16,8 +16,8 @@ use ::repository::{Error, Span, Writer, Written};
 use planner::records::backup::ids::Sha256;
 use qdrant_api::{KnownFiles, SegmentManifest};
 
-use super::archive::{EntryPart, Splitter};
 use crate::store::StreamDigest;
+use archive::{EntryPart, Splitter};
 
 /// Segment files below this size are fetched from Qdrant for every backup, and share chunks with other small files.
 const LARGE: u64 = 64 * 1024;

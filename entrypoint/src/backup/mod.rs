@@ -37,7 +37,6 @@
 //! | [`write_log`] | ships the writes between backups, and folds them into a backup |
 //! | [`pin`] | protects a backup from deletion |
 
-pub mod archive;
 pub(crate) mod catalog;
 pub(crate) mod check_files;
 pub(crate) mod cluster_settings;

@@ -14,10 +14,11 @@ use planner::records::backup::ids::BackupId;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::BackupStore;
-use super::repository::{BackupRepository, to_store_error};
+use super::repository::BackupRepository;
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::due::{Progress, ProgressDeadline};
+use crate::store::restic::to_store_error;
 use crate::store::{Op, StoreError};
 
 /// The interval between prunes. A prune also rewrites the restic index, which grows by one file for each shard of each

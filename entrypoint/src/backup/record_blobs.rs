@@ -1,7 +1,6 @@
 //! Reads and writes large records of a backup.
 
-use crate::store::read_back::check_size;
-use crate::store::{CreateOutcome, Key, Op, Store, StoreError, read_and_checksum};
+use crate::store::{CreateOutcome, Key, Op, Store, StoreError, check_size, read_and_checksum};
 
 /// The maximum size of a record, for writing and reading. It bounds the memory use of PID 1. A plan needs a few
 /// kilobytes per collection, mostly for the collection's configuration.

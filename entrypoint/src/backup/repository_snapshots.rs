@@ -11,9 +11,10 @@ use serde::Serialize;
 
 use super::BackupStore;
 use super::cluster_settings::{ClusterSettings, FILE_NAME};
-use super::repository::{BackupRepository, to_store_error};
+use super::repository::BackupRepository;
 use crate::events;
 use crate::log::error_chain;
+use crate::store::restic::to_store_error;
 use crate::store::{Op, StoreError};
 
 impl BackupStore {

@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use super::file::{FileReader, FileWriter, Opener, WriteDestination};
 use super::increment::LocalShard;
-use super::repository::{BackupRepository, FOLDER};
+use super::repository::BackupRepository;
 use super::{BackupStoreError, FileError, key, record_blobs};
 use crate::config::Config;
 use crate::config::Password;
@@ -30,6 +30,7 @@ use crate::platform::priority;
 use crate::store::StoreHandle;
 use crate::store::blocking::{Call, Job, Pool};
 use crate::store::records::StoreRecords;
+use crate::store::restic::FOLDER;
 use crate::store::{
     Cipher, CreateOutcome, HungCall, Key, Op, Prefix, Store, StoreError, remove_unfinished_blobs,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ::repository::Kind;
 
 use crate::backup::BackupStore;
-use crate::backup::repository::FOLDER;
+use crate::store::restic::FOLDER;
 use crate::store::{Op, Prefix, StoreError};
 
 impl BackupStore {

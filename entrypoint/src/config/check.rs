@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::{Config, EffectiveVariable, OLD_NAMES, ValueSource, vars::ALL};
+use planner::release::OLD_VARIABLE_NAMES;
+
+use super::{Config, EffectiveVariable, ValueSource, vars::ALL};
 
 /// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
 pub fn render_effective_config(config: &Config) -> String {
@@ -46,7 +48,7 @@ pub fn render_effective_config(config: &Config) -> String {
 /// The JSON form of [`render_effective_config`].
 pub(crate) fn effective_config_json(config: &Config) -> serde_json::Value {
     // Include the old variable names too, because programs written for earlier releases look them up.
-    let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
+    let aliases = OLD_VARIABLE_NAMES.iter().filter_map(|(old, new)| {
         let effective = config
             .effective
             .iter()

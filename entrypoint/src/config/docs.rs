@@ -9,7 +9,7 @@ use super::{
 const HEAD: &str = "\
 # Configuration
 
-<!-- Generated from entrypoint/src/config: UPDATE_DOCS=1 cargo test -p entrypoint --test config_docs -->
+<!-- Generated from entrypoint/src/config: UPDATE_DOCS=1 cargo test -p entrypoint config_docs -->
 
 The entrypoint is configured with environment variables. To print the effective values, run:
 

@@ -23,7 +23,6 @@ mod paths;
 mod qdrant;
 mod reader;
 mod rules;
-pub(crate) mod store_key;
 mod summary;
 mod types;
 mod vars;
@@ -40,7 +39,6 @@ pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, LogSafeText};
 pub use self::flags::QdrantFlags;
-pub use self::old_names::OLD_NAMES;
 pub(crate) use self::parse::parse_duration;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{

@@ -11,12 +11,12 @@ use std::{
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::schedule::Interval;
 
-use super::store_key::Prefix;
 use super::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
     ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
     RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
+use store::Prefix;
 
 /// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);

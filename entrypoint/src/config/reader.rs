@@ -6,6 +6,8 @@ use std::{
     ffi::{OsStr, OsString},
 };
 
+use planner::release::OLD_VARIABLE_NAMES;
+
 use super::{
     EffectiveVariable, URL_VARIABLE, ValueSource,
     declaration::{DocsSection, ENTRYPOINT_PREFIX, ErasedVar, QDRANT_PREFIX, Var},
@@ -14,7 +16,7 @@ use super::{
     files::{FileSetting, QdrantConfigFiles},
     known::{self, QdrantVariableClass},
     nearest::most_similar_name,
-    old_names::{OLD_NAMES, current_name},
+    old_names::current_name,
     parse::{VariableType, parse_leniently, unquoted},
     qdrant::QDRANT_DEFAULTS,
 };
@@ -163,7 +165,8 @@ impl Reader {
                     .map_err(|error| error.to_string()),
             )
         };
-        let Some(&(old, variable)) = OLD_NAMES.iter().find(|(_, new)| *new == var.name) else {
+        let Some(&(old, variable)) = OLD_VARIABLE_NAMES.iter().find(|(_, new)| *new == var.name)
+        else {
             return Ok(var.name);
         };
         match (meaning(old), meaning(variable)) {
@@ -287,7 +290,7 @@ impl Reader {
             let meant = if upper.starts_with(ENTRYPOINT_PREFIX) {
                 let ours = self.declared.iter().map(|var| var.name());
                 let ours = ours.filter(|known| known.starts_with(ENTRYPOINT_PREFIX));
-                let old = OLD_NAMES.iter().map(|(old, _)| *old);
+                let old = OLD_VARIABLE_NAMES.iter().map(|(old, _)| *old);
                 match ours.clone().chain(old.clone()).any(|known| known == name) {
                     true => None,
                     false => most_similar_name(&name, ours.chain(old)).map(current_name),

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, bail};
 use planner::backup::schedule::Interval;
 
-use super::store_key::Prefix;
+use store::Prefix;
 
 /// A credential. Never printed: `Debug` hides it and there is no `Display`.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,22 +1,19 @@
 //! Identifies the Qdrant binary: its version, and which of this project's patches it contains. The binary prints both
 //! for `--version` (see patches/0000-build-marker) without touching a disk or a port.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{PipeReader, pipe};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use serde::Serialize;
+use planner::release::Build;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::timeout;
 
 use crate::qdrant::process::{self, Environment, Output, SpawnSpec};
 
-/// Precedes the patch names in the `--version` output.
-const PATCHES_PREFIX: &str = "qdrant-ecs patches: ";
 /// Limits on the duration and the output of `--version`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
@@ -158,75 +155,24 @@ const EFFECTS_IF_MISSING: [(&str, &str); 33] = [
     ),
 ];
 
-/// The version and patches of a Qdrant binary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Build {
-    /// The Qdrant version, such as `1.19.0`.
-    pub version: String,
-    /// The names of this project's patches that the binary contains.
-    pub patches: BTreeSet<String>,
-    /// A hash over the text of all the binary's patches; `None` for an unpatched Qdrant.
-    #[serde(rename = "fingerprint")]
-    pub patches_hash: Option<String>,
+/// Describes the build for the log, such as `Qdrant 1.19.0 with 3 of 19 patches`.
+pub(super) fn summary(build: &Build) -> String {
+    let (version, all) = (&build.version, EFFECTS_IF_MISSING.len());
+    match missing_patch_effects(build).len() {
+        0 => format!("Qdrant {version} with all {all} patches"),
+        missing => format!(
+            "Qdrant {version} with {} of {all} patches; /v1/status lists the effects of the missing ones",
+            all - missing
+        ),
+    }
 }
 
-impl Build {
-    /// Describes the build for the log, such as `Qdrant 1.19.0 with 3 of 19 patches`.
-    pub(super) fn summary(&self) -> String {
-        let (version, all) = (&self.version, EFFECTS_IF_MISSING.len());
-        match self.missing_patch_effects().len() {
-            0 => format!("Qdrant {version} with all {all} patches"),
-            missing => format!(
-                "Qdrant {version} with {} of {all} patches; /v1/status lists the effects of the missing ones",
-                all - missing
-            ),
-        }
-    }
-
-    /// Describes the effect of each missing patch.
-    pub fn missing_patch_effects(&self) -> Vec<&'static str> {
-        let missing = EFFECTS_IF_MISSING
-            .iter()
-            .filter(|(name, _)| !self.patches.contains(*name));
-        missing.map(|(_, without)| *without).collect()
-    }
-
-    /// Parses `--version` output such as `qdrant 1.19.0`. A patched build appends its patches in parentheses.
-    ///
-    /// # Errors
-    /// The output has another format.
-    pub fn parse(stdout: &str) -> Result<Self> {
-        let line = stdout.lines().next().unwrap_or_default().trim();
-        let unexpected = || anyhow!("unexpected output from Qdrant's --version: {line:?}");
-        let rest = line.strip_prefix("qdrant ").ok_or_else(unexpected)?;
-        let (version, patched) = match rest.split_once(" (") {
-            None => (rest, None),
-            Some((version, more)) => (
-                version,
-                Some(more.strip_suffix(')').ok_or_else(unexpected)?),
-            ),
-        };
-        if version.is_empty() || version.contains(' ') {
-            return Err(unexpected());
-        }
-        // Qdrant builds from other sources may print unrelated text in parentheses.
-        let Some(patched) = patched.and_then(|more| more.strip_prefix(PATCHES_PREFIX)) else {
-            return Ok(Self {
-                version: version.to_owned(),
-                patches: BTreeSet::new(),
-                patches_hash: None,
-            });
-        };
-        let (names, fingerprint) = patched.split_once("; ").ok_or_else(unexpected)?;
-        Ok(Self {
-            version: version.to_owned(),
-            patches: names
-                .split(',')
-                .map(|name| name.trim().to_owned())
-                .collect(),
-            patches_hash: Some(fingerprint.to_owned()),
-        })
-    }
+/// Describes the effect of each missing patch.
+pub(crate) fn missing_patch_effects(build: &Build) -> Vec<&'static str> {
+    let missing = EFFECTS_IF_MISSING
+        .iter()
+        .filter(|(name, _)| !build.patches.contains(*name));
+    missing.map(|(_, without)| *without).collect()
 }
 
 /// Runs `program --version` and parses its output.
@@ -251,7 +197,7 @@ pub(super) async fn read_version(program: &Path, env: Vec<(OsString, OsString)>)
     let stdout =
         stdout.map_err(|error| anyhow!("cannot read the output of --version: {error:#}"))?;
     match exit.is_clean() {
-        true => Build::parse(&stdout),
+        true => Ok(Build::parse(&stdout)?),
         false => {
             let line = stdout.lines().next().unwrap_or_default();
             Err(anyhow!("--version: {exit}: {line}"))
@@ -271,6 +217,8 @@ async fn read(answer: PipeReader) -> std::io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -282,7 +230,7 @@ mod tests {
                 ("1.19.0", &None)
             );
             assert_eq!(
-                build.missing_patch_effects().len(),
+                missing_patch_effects(&build).len(),
                 EFFECTS_IF_MISSING.len()
             );
         }
@@ -296,25 +244,9 @@ mod tests {
         .unwrap();
         assert_eq!(build.patches_hash.as_deref(), Some("0a1b"));
         assert_eq!(build.patches.len(), 4);
-        let missing = build.missing_patch_effects();
+        let missing = missing_patch_effects(&build);
         assert_eq!(missing.len(), EFFECTS_IF_MISSING.len() - 3);
         assert!(missing[0].contains("stable storage"), "{missing:?}");
-    }
-
-    #[test]
-    fn unexpected_output_is_rejected() {
-        for output in [
-            "",
-            "qdrant",
-            "qdrant ",
-            "Qdrant 1.19.0",
-            "qdrant one two",
-            "qdrant 1.19.0 (qdrant-ecs patches: build-marker)",
-            "qdrant 1.19.0 (qdrant-ecs patches: build-marker; 0a1b",
-        ] {
-            let why = Build::parse(output).unwrap_err().to_string();
-            assert!(why.contains("--version"), "{output:?}: {why}");
-        }
     }
 
     /// The build marker lists the names from each patch's `patch.toml` (see ci/src/patch).

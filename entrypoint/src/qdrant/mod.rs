@@ -29,6 +29,7 @@ use nix::sys::signal::Signal;
 use planner::membership::mixed_tls::tls_incompatible_peer;
 use planner::observation::Observation;
 use planner::records::ClusterIdentity;
+use planner::release::Build;
 use planner::restart::{QdrantExitTracker, RestartPolicy};
 use qdrant_api::{ApiKey, BaseUrl, Client, ClusterInfo};
 
@@ -42,7 +43,6 @@ use crate::qdrant::suspension::Suspension;
 use self::inspector::Inspector;
 use self::watch::{CommitProbe, ReadyzPoller};
 
-pub use self::build::Build;
 pub(crate) use self::env::UPLOADS_ROUTE;
 pub(crate) use self::ports::check_bindable as check_ports;
 pub(crate) use self::start::StartMode;
@@ -235,7 +235,7 @@ impl Qdrant {
                 patches = build.patches.iter().cloned().collect::<Vec<_>>().join(","),
                 fingerprint = build.patches_hash,
                 "{}",
-                build.summary()
+                build::summary(build)
             ),
             Err(why) => tracing::warn!(
                 event = events::QDRANT_BUILD,
@@ -481,7 +481,7 @@ impl Qdrant {
             "restarts": self.restarts.total_exits(),
             "build": self.build.as_ref().ok(),
             "lacks": match &self.build {
-                Ok(build) => serde_json::json!(build.missing_patch_effects()),
+                Ok(build) => serde_json::json!(build::missing_patch_effects(build)),
                 Err(why) => format!("unknown: {why:#}").into(),
             },
             "inspection_error": self.inspector.failure(),

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use super::read_only::ReadOnlyStore;
-use super::{DirectoryStore, S3Store, Store, StoreError};
+use super::{DirectoryStore, ReadOnlyStore, S3Store, Store, StoreError};
 use crate::config::partition;
 use crate::config::{AsciiWord, Aws, Secret, StoreUrl};
 

@@ -11,7 +11,6 @@ use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT, Veri
 use planner::verify::plan::VerifiableBackup;
 use serde_json::json;
 
-use crate::backup::archive::tests::small;
 use crate::backup::tests::sample;
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::throttle::ReadThrottle;
@@ -19,6 +18,7 @@ use crate::backup::{BackupRepository, OPEN};
 use crate::store::{DirectoryStore, sha256};
 use crate::verify::read::{BackupReadOutcome, read_backup_files, records_per_level};
 use crate::verify::restore::download_and_check_file;
+use archive::testing::small;
 
 const FILE: &str = "c000/s0-1.shard";
 

@@ -1,6 +1,7 @@
 //! The command line of `cargo rehearse`. The verdict is the last line of its output.
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use crate::bench;
 use crate::ecs::process;
 use crate::report;
 use crate::run;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Tier};
 use crate::scenarios::ALL;
 use crate::template::Template;
+use crate::tiers;
 use crate::tools::{self, Qdrant};
 use crate::world::Plan;
 
@@ -29,6 +31,15 @@ pub(crate) struct Args {
     /// List the scenarios
     #[arg(long)]
     pub list: bool,
+    /// Run a whole tier: 2 is the gate without its lints, 3 is everything
+    #[arg(long, conflicts_with_all = ["scenario", "template", "env", "repeat", "tasks", "json", "keep"])]
+    pub tier: Option<Tier>,
+    /// Keep what has passed in earlier runs of the tier
+    #[arg(long, requires = "tier")]
+    pub resume: bool,
+    /// Run only the tier's jobs whose name contains this text; may be repeated
+    #[arg(long, value_name = "TEXT", requires = "tier")]
+    pub only: Vec<String>,
     /// Cluster size
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=60))]
     pub tasks: u16,
@@ -155,13 +166,11 @@ fn exit_code(result: Result<ExitCode>) -> ExitCode {
 async fn rehearse(mut args: Args) -> Result<ExitCode> {
     args.scenario = todays_name(&args.scenario);
     if args.list {
-        for scenario in ALL {
-            println!("{:<26} {}", scenario.name, scenario.about);
-            for case in scenario.cases.iter().filter(|case| !case.name.is_empty()) {
-                println!("  {}/{}", scenario.name, case.name);
-            }
-        }
-        return Ok(ExitCode::SUCCESS);
+        return match list() {
+            // The reader, such as `head`, has seen enough.
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+            _ => Ok(ExitCode::SUCCESS),
+        };
     }
     let folder = tempfile::Builder::new()
         .prefix("rehearse-")
@@ -177,26 +186,16 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         }
         args.tasks = template.tasks;
     }
-    let plan = Plan {
-        qdrant: Qdrant::choose(args.qdrant.as_deref(), folder.path())?,
-        entrypoint: tools::entrypoint(args.entrypoint.as_deref(), args.release)?,
-        zones: args.zones.into(),
-        seed: args.seed,
-        quiet: args.quiet || args.repeat > 1,
-        keep: args.keep,
-        store_in: args.store_in.clone(),
-        times: args.times.map(usize::from),
-        faults: args.faults.into(),
-        fault_filter: args.fault_filter.clone(),
-        lasting: args.lasting,
-        rate: args.rate,
-        env: args.env.clone(),
-        template,
-    };
+    let qdrant = Qdrant::choose(args.qdrant.as_deref(), folder.path())?;
+    let entrypoint = tools::entrypoint(args.entrypoint.as_deref(), args.release)?;
+    let plan = plan(&args, qdrant, entrypoint, template);
     println!(
         "Qdrant: {}; {} tasks in {} zones; seed {}",
         plan.qdrant.label, args.tasks, args.zones, args.seed
     );
+    if let Some(tier) = args.tier {
+        return tiers::run(tier, &args, &plan);
+    }
     let (tasks, runs, json) = (args.tasks.into(), args.runs.into(), args.json.as_deref());
     let points = args.points.unwrap_or(match args.scenario.as_str() {
         "bench-verification" => bench::verification::POINTS,
@@ -242,6 +241,41 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     report.print();
     println!("{}", report.verdict);
     Ok(report::exit_code(&report.cases).into())
+}
+
+fn list() -> io::Result<()> {
+    let mut output = io::stdout().lock();
+    for scenario in ALL {
+        writeln!(output, "{:<26} {}", scenario.name, scenario.about)?;
+        for case in scenario.cases.iter().filter(|case| !case.name.is_empty()) {
+            writeln!(output, "  {}/{}", scenario.name, case.name)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn plan(
+    args: &Args,
+    qdrant: Qdrant,
+    entrypoint: PathBuf,
+    template: Option<Arc<Template>>,
+) -> Plan {
+    Plan {
+        qdrant,
+        entrypoint,
+        zones: args.zones.into(),
+        seed: args.seed,
+        quiet: args.quiet || args.repeat > 1,
+        keep: args.keep,
+        store_in: args.store_in.clone(),
+        times: args.times.map(usize::from),
+        faults: args.faults.into(),
+        fault_filter: args.fault_filter.clone(),
+        lasting: args.lasting,
+        rate: args.rate,
+        env: args.env.clone(),
+        template,
+    }
 }
 
 /// Maps the scenario and benchmark names of the first release to the current ones.

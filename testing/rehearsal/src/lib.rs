@@ -1,14 +1,14 @@
 //! A local ECS simulator that runs real entrypoints and Qdrants on loopback addresses and injects faults.
 //!
 //! `ecs` starts and replaces tasks, `dns` and `efs` simulate the services they depend on, `observe` samples their
-//! state, `scenarios` inject faults, `verdict` checks invariants, and `report` presents the results.
+//! state, `scenarios` inject faults, `verdict` checks invariants, and `report` presents the results. `tiers` runs
+//! many cases and the other checks side by side.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod bench;
 pub mod cli;
 mod direct;
-pub mod dns;
 mod ecs;
 mod efs;
 mod histories;
@@ -19,6 +19,7 @@ mod run;
 mod scenario;
 mod scenarios;
 mod template;
+mod tiers;
 mod timeline;
 pub mod timing;
 mod tools;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use entrypoint::qdrant::Build;
+use planner::release::Build;
 use planner::release::is_older_version;
 use standin::{STANDIN_NAME, version_of};
 
@@ -13,7 +13,13 @@ use crate::tools::Qdrant;
 /// Environment variable with the path of the older Qdrant.
 const VARIABLE: &str = "QDRANT_BIN_OLD";
 /// Environment variable with the path of a released entrypoint.
-const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
+pub(crate) const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
+/// The commit of the release whose tasks run beside ours in the gate.
+pub(crate) const NEWEST_RELEASE: &str = "9928525f";
+/// The gate recovers a recorded store of each of these.
+pub(crate) const OLDER_RELEASES: [&str; 4] = ["452adb7", "ba80017", LAST_WITHOUT_LOG, "3b1e0b45"];
+/// The last release that has no write log.
+pub(crate) const LAST_WITHOUT_LOG: &str = "30ada13c";
 /// The version that the stand-in reports when it acts as the older Qdrant.
 const PRETENDED: &str = "1.18.3";
 

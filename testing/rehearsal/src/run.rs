@@ -12,6 +12,7 @@ use crate::older;
 use crate::report::figures::{Figures, figures};
 use crate::scenario::{Case, Scenario, Setup};
 use crate::timeline::{Event, Kind};
+use crate::tools::is_installed;
 use crate::verdict::{Failure, FailureKind, visible};
 use crate::world::balancer::Balancer;
 use crate::world::{Plan, World};
@@ -171,9 +172,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         report.outcome = Outcome::Skipped("requires the stand-in: pass --qdrant standin".into());
         return report;
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let installed = |name: &str| std::env::split_paths(&path).any(|at| at.join(name).exists());
-    if let Some(name) = setup.programs.iter().find(|name| !installed(name)) {
+    if let Some(name) = setup.programs.iter().find(|name| !is_installed(name)) {
         report.outcome = Outcome::Skipped(format!("requires {name} on PATH"));
         return report;
     }
@@ -183,7 +182,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         report.outcome = Outcome::Skipped(why);
         return report;
     }
-    if setup.released
+    if setup.released.is_some()
         && let Err(why) = older::entrypoint()
     {
         report.outcome = Outcome::Skipped(format!("{why:#}"));

@@ -22,13 +22,43 @@ pub(crate) struct Scenario {
     pub cases: &'static [Case],
 }
 
+/// The first tier of `docs/development/testing.md` that runs a case. Tier 1 runs none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub(crate) enum Tier {
+    /// Before every merge. Between them, these cases run every job of the entrypoint.
+    #[value(name = "2")]
+    Gate,
+    /// Everything, meant for the real Qdrant.
+    #[value(name = "3")]
+    Full,
+}
+
+impl Tier {
+    pub(crate) fn number(self) -> &'static str {
+        match self {
+            Self::Gate => "2",
+            Self::Full => "3",
+        }
+    }
+}
+
 pub(crate) struct Case {
     /// The part after the slash in `scenario/case`; empty for an unnamed case.
     pub name: &'static str,
+    pub tier: Tier,
     /// Adjusts the default setup.
     pub setup: fn(&mut Setup),
     /// The test body. The case passes if this succeeds and no invariant was violated.
     pub run: for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>,
+}
+
+impl Case {
+    pub(crate) const fn in_the_gate(self) -> Self {
+        Self {
+            tier: Tier::Gate,
+            ..self
+        }
+    }
 }
 
 impl std::fmt::Debug for Case {
@@ -72,8 +102,12 @@ pub(crate) struct Setup {
     pub programs: &'static [&'static str],
     /// Whether the case needs a second, older Qdrant.
     pub older: bool,
-    /// Whether the case needs the entrypoint of a released version.
-    pub released: bool,
+    /// The commit of the released entrypoint that the case needs, unless `ENTRYPOINT_BIN_OLD` names another.
+    pub released: Option<&'static str>,
+    /// Whether the case needs an otherwise idle machine.
+    pub alone: bool,
+    /// The second byte of the case's addresses, if a recorded store names them.
+    pub network: Option<u8>,
     /// Whether the case tests repair: replicas are monitored and the controller's timeouts are shortened.
     pub repairs: bool,
     /// Whether the scenario keeps running after an invariant violation, so that it can report all of them at the end.
@@ -136,7 +170,9 @@ impl Setup {
             standin: false,
             programs: &[],
             older: false,
-            released: false,
+            released: None,
+            alone: false,
+            network: None,
             repairs: false,
             collects_violations: false,
             policy: POLICY,

@@ -4,9 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use entrypoint::qdrant::Build;
+use planner::release::Build;
 use serde::Serialize;
 use standin::STANDIN_NAME;
+
+/// The repository's root.
+pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// Whether this program name denotes the stand-in, with or without a version suffix.
 pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {
@@ -99,12 +102,8 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
             .canonicalize()
             .with_context(|| format!("find {}", path.display()));
     }
-    let this = std::env::current_exe().context("locate the current executable")?;
-    let profile_folder = this.parent().context("locate the executable's directory")?;
-    let release = release || profile_folder.ends_with("release");
-    let target = profile_folder
-        .parent()
-        .context("locate the target directory")?;
+    let release = release || profile_folder()?.ends_with("release");
+    let target = target()?;
     let profile = if release { "release" } else { "debug" };
     let built = target.join(profile).join("entrypoint");
     // These two variables are set only when running under `cargo run`.
@@ -114,27 +113,19 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
     ) {
         println!("building the entrypoint ({profile})");
         let mut build = Command::new(cargo);
-        build.args(["build", "--package=entrypoint", "--bin=entrypoint"]);
+        build.args(["build", "--package=entrypoint", "--bins"]);
         build
             .arg("--target-dir")
-            .arg(target)
+            .arg(&target)
             .current_dir(crate_folder);
-        // Debug builds reuse the library already compiled with this crate's features. Release builds are benchmarked,
+        // Debug builds share this crate's features, and so its dependencies. Release builds are benchmarked,
         // so they use the image's features.
         build.arg(if release {
             "--release"
         } else {
             "--package=rehearsal"
         });
-        // Remove the variables that `cargo run` sets for this crate. Build scripts that watch them (ring's does) would
-        // otherwise rerun, and rebuild all their dependents, on every invocation.
-        let of_this_crate =
-            |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-        for (name, _) in std::env::vars_os() {
-            if name.to_str().is_some_and(of_this_crate) {
-                build.env_remove(name);
-            }
-        }
+        leave_cargo_run(&mut build);
         let status = build
             .status()
             .context("run cargo build --package entrypoint")?;
@@ -149,4 +140,35 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
         );
     }
     Ok(built)
+}
+
+/// Whether the program is on `PATH`.
+pub(crate) fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
+}
+
+fn profile_folder() -> Result<PathBuf> {
+    let this = std::env::current_exe().context("locate the current executable")?;
+    let folder = this.parent().context("locate the executable's directory")?;
+    Ok(folder.to_owned())
+}
+
+/// Cargo's target directory.
+pub(crate) fn target() -> Result<PathBuf> {
+    let folder = profile_folder()?;
+    let target = folder.parent().context("locate the target directory")?;
+    Ok(target.to_owned())
+}
+
+/// Removes the variables that `cargo run` sets for this crate. Build scripts that watch them (ring's does) would
+/// otherwise rerun in every `cargo` that the command starts, and rebuild all their dependents.
+pub(crate) fn leave_cargo_run(command: &mut Command) {
+    let of_this_crate =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(of_this_crate) {
+            command.env_remove(name);
+        }
+    }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rehearsal::dns::{Registry, Server};
+use cloud_map::{Registry, Server};
 use rehearsal::timing;
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ const INSIDE: &str = "IPV6_TEST_INSIDE";
 const NETWORK: &str = "ip link set lo up; ip address delete 127.0.0.1/8 dev lo; \
     for n in 1 2 3 53; do ip address add fd00:77::$n/64 dev lo nodad; done";
 const NAME: &str = "qdrant.test";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a shell command in a new network namespace.
 fn within(then: &str) -> Command {
@@ -136,7 +136,7 @@ fn form() {
             if seen.as_ref().is_ok_and(settled) {
                 break;
             }
-            assert!(began.elapsed() < PATIENCE, "{}: {seen:?}", task.address);
+            assert!(began.elapsed() < TIMEOUT, "{}: {seen:?}", task.address);
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -25,7 +25,7 @@
 //! | [`report`] | the summary of one iteration, for status output and metrics |
 //!
 //! The planner must never act on unknown state, drop a last replica, remove a peer that may be alive, or make two
-//! concurrent changes to one shard. `tests/repair` checks these invariants.
+//! concurrent changes to one shard. `tests/models/repair` checks these invariants.
 //!
 //! # Thresholds
 //!

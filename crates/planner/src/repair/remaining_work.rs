@@ -1,7 +1,7 @@
 //! A termination measure: how far the cluster is from its desired state. Every repair action decreases it.
 //!
 //! The fields are compared lexicographically: an action decreases one field and increases none before it. All are
-//! non-negative integers, so without external events the controller converges. `tests/repair` property-tests this.
+//! non-negative integers, so without external events the controller converges. `tests/models/repair` property-tests this.
 
 use std::collections::BTreeMap;
 

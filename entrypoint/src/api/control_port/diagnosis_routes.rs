@@ -15,12 +15,12 @@ use tar::EntryType;
 use super::other_tasks::{ask_others, conflict_response};
 use super::overview_routes::{cluster_overview, own_plan};
 use super::{Caller, OperatorNameQuery, Shared};
-use crate::backup::archive::write::{append, finish};
 use crate::config::{Config, render_effective_config};
 use crate::events;
 use crate::log::recent_events::{self, LoggedEvent};
 use crate::log::recent_output;
 use crate::platform::vitals::LoadSample;
+use archive::write::{append, finish};
 
 pub(super) const LOAD_ROUTE: &str = "/v1/task-load";
 pub(super) const FILES_ROUTE: &str = "/v1/task-files";

@@ -57,7 +57,7 @@ async fn start(
 /// State for the monitoring routes, with a control port on which no other task listens.
 pub(crate) fn watching(qdrant: &Client) -> MonitoringState {
     MonitoringState {
-        page: crate::api::page::Page::new("# Runbook"),
+        page: crate::api::page::Page::new(Default::default()),
         config: Arc::new(config(&[])),
         links: Vec::new(),
         read_only_key: Some(Secret::new("reader")),
@@ -290,7 +290,7 @@ async fn the_page_needs_no_key_and_contains_no_data() {
         (
             200,
             &String::from_utf8(
-                crate::api::page::Page::new("# Runbook")
+                crate::api::page::Page::new(Default::default())
                     .html_and_policy()
                     .0
                     .into()

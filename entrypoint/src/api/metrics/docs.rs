@@ -13,7 +13,7 @@ const HEAD: &str = "\
 # Metrics
 
 <!-- Generated from entrypoint/src/api/metrics. To change it, edit the lists there and run
-UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs -->
+UPDATE_DOCS=1 cargo test -p entrypoint watching_docs -->
 
 `GET /metrics` on the control port (6336) returns the metrics below in the Prometheus text format. Authenticate with
 Qdrant's API key or its read-only key, as `api-key: KEY` or `Authorization: Bearer KEY`. A metric whose value is
@@ -121,7 +121,7 @@ pub fn updated_runbook(page: &str) -> Option<String> {
 pub fn render_cloudformation_alarms() -> String {
     let mut text = "\
 # CloudWatch alarms for the alarms in docs/runbook.md. Generated from crates/planner/src/alarms.rs:
-# UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+# UPDATE_DOCS=1 cargo test -p entrypoint watching_docs
 Resources:
 "
     .to_owned();

@@ -159,7 +159,7 @@ fn title(name: &str) -> String {
 pub fn render_prometheus_rules() -> String {
     let mut text = "\
 # Prometheus alerts, one for each alarm in docs/runbook.md. Generated from crates/planner/src/alarms.rs: edit that file
-# and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+# and run UPDATE_DOCS=1 cargo test -p entrypoint watching_docs
 groups:
   - name: qdrant-on-fargate
     rules:

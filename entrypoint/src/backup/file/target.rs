@@ -6,7 +6,8 @@ use planner::records::backup::ids::Sha256;
 use qdrant_api::KnownFiles;
 
 use crate::backup::increment::{IncrementalUpload, LocalShard};
-use crate::backup::repository::{BackupRepository, to_store_error};
+use crate::backup::repository::BackupRepository;
+use crate::store::restic::to_store_error;
 use crate::store::{BlobWriter, Key, Store, StoreError};
 
 pub(in crate::backup) enum WriteDestination {

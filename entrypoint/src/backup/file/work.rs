@@ -7,9 +7,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::target::{OpenShardWrite, StoredShard, WriteDestination};
 use crate::backup::FileError;
-use crate::backup::archive::{ArchiveDefect, Verifier};
 use crate::store::blocking::StepWatchdog;
 use crate::store::{Key, Op, Store, StoreError, StoredBlob, read_and_checksum};
+use archive::{ArchiveDefect, Verifier};
 
 /// Input for the writer thread. Closing the channel without `Finish` aborts the write.
 #[derive(Debug)]

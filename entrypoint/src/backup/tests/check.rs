@@ -4,10 +4,10 @@ use planner::records::backup::BackupManifest;
 
 use super::sample;
 use super::{Bench, LONG, SHORT, bench};
-use crate::backup::archive::tests::small;
 use crate::backup::check_files::{FileCheckSummary, check};
 use crate::store::testing::{Fault, Gate};
 use crate::store::{Op, sha256};
+use archive::testing::small;
 
 const FILE: &str = "c000/s0-1.shard";
 

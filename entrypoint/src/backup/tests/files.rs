@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
-use crate::backup::archive::DefectKind as Broken;
-use crate::backup::archive::tests::small;
 use crate::backup::file::FileWriter;
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::{Fault, Gate, key};
 use crate::store::{Op, Store as _, StoreError, StoredBlob, sha256};
+use archive::DefectKind as Broken;
+use archive::testing::small;
 
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 

@@ -13,10 +13,10 @@ use tempfile::TempDir;
 use super::repository::{manifest, read};
 use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, bench};
-use crate::backup::archive::verify;
 use crate::backup::file::{FileWriter, StoredShard};
 use crate::backup::{FileError, LocalShard};
 use crate::log::error_chain;
+use archive::verify;
 
 const SEGMENT: &str = "00000000-0000-4000-8000-000000000001";
 const SIZE: u64 = 100_001;

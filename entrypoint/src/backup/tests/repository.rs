@@ -15,13 +15,13 @@ use super::sample::{self, PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::backup::BackupStore;
 use crate::backup::FileError;
-use crate::backup::archive::tests::small;
 use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::file::StoredShard;
 use crate::config::Config;
 use crate::log::error_chain;
 use crate::store::testing::Fault;
 use crate::store::{DirectoryStore, Op};
+use archive::testing::small;
 
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 

@@ -8,10 +8,10 @@ use planner::records::backup::layout::BackupFolderEntry;
 use super::LONG;
 use super::files::{begin, write};
 use super::sample::{self, SET, backup};
-use crate::backup::archive::tests::small;
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::moto::Moto;
 use crate::store::{CreateOutcome, Prefix, S3Store, sha256};
+use archive::testing::small;
 
 #[tokio::test]
 async fn backup_round_trips_through_s3() {

@@ -19,10 +19,10 @@ use super::object::entries;
 use super::read::Log;
 use super::vector_filter::VectorFilter;
 use super::wal::WalFile;
-use crate::backup::archive::write::{BLOCK_BYTES, append, finish};
 use crate::backup::increment::SHARD;
-use crate::backup::repository::to_store_error;
+use crate::store::restic::to_store_error;
 use crate::store::{Op, StoreError};
+use archive::write::{BLOCK_BYTES, append, finish};
 
 /// The size of the log files, each of which is built in memory.
 const FILE_BYTES: usize = 8 << 20;

@@ -10,8 +10,8 @@ use planner::records::write_log::{Block, FORMAT, Millis, ObjectHeader, Poll, sec
 use planner::time::Utc;
 use repository::Repository;
 
-use crate::backup::repository::FOLDER as REPOSITORY;
 use crate::events;
+use crate::store::restic::FOLDER as REPOSITORY;
 use crate::store::{Key, Prefix, Store, StoreError};
 
 pub(super) const FOLDER: &str = "log";

@@ -13,7 +13,6 @@ use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
 use serde_json::json;
 
 use crate::api::control_port::tests::config;
-use crate::backup::archive::tests::small;
 use crate::backup::restore_records::backup_in_use;
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
@@ -28,6 +27,7 @@ use crate::restore::sources::RestoreSources;
 use crate::restore::{serve_file, serve_other_store};
 use crate::runtime::operations;
 use crate::store::DirectoryStore;
+use archive::testing::small;
 
 const COLLECTION: &str = "collection-0000";
 

@@ -23,7 +23,7 @@ use planner::restore::protection::RestoreSupport;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backups::{Backup, BackupBytes, summary};
-pub use self::canary::Outcome;
+pub(crate) use self::canary::Outcome;
 pub(crate) use self::canary::{Step, StepName};
 pub(crate) use self::jobs::{
     BackupStatus, BackupSummary, CanaryStatus, ComparisonStatus, ControllerStatus, RestoreStatus,

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use entrypoint::CanaryOutcome as Outcome;
 
 use super::managed::Managed;
 use super::placement::Collections;
@@ -109,7 +108,7 @@ async fn monitoring(leader: &Task) -> Result<()> {
     }
     for _ in 0..5 {
         let answer = ask::canary(leader).await?;
-        let canary: Outcome = serde_json::from_str(&answer).context(answer)?;
+        let canary: ask::Canary = serde_json::from_str(&answer).context(answer)?;
         canaries.push(canary.succeeded().then_some(canary.seconds));
     }
     let scrape = Spread::of(scrapes).context("scrapes")?.median;

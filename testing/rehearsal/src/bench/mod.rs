@@ -25,9 +25,8 @@ use crate::verdict::{Allowed, Failure};
 
 /// A benchmark saturates the machine, so it tolerates every warning and alarm. A crash of Qdrant still ends it.
 fn any_warning() -> Allowed {
-    let events = entrypoint::events::ALL.iter().map(|(name, _)| *name);
     Allowed {
-        events: events.filter(|name| *name != "qdrant.exited").collect(),
+        any_event: true,
         alarms: AlarmName::ALL.to_vec(),
         ..Allowed::default()
     }

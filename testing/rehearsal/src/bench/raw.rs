@@ -101,7 +101,7 @@ impl<'a> Bench<'a> {
                 .prefix("rehearsal-raw-")
                 .tempdir()
                 .context("create a temporary directory")?,
-            network: Network::claim()?,
+            network: Network::claim(None)?,
             spawner: Spawner::start(
                 std::env::current_exe().context("locate the current executable")?,
             )?,

@@ -23,14 +23,15 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Locks the first loopback range that no other rehearsal is using.
+    /// Locks the first loopback range that no other rehearsal is using, or else only the `wanted` one.
     ///
     /// # Errors
     /// When all ranges are taken or the lock directory cannot be made.
-    pub(crate) fn claim() -> Result<Self> {
+    pub(crate) fn claim(wanted: Option<u8>) -> Result<Self> {
         let folder = std::env::temp_dir().join("qdrant-rehearsal-networks");
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-        for second in 64..=250u8 {
+        let (first, last) = wanted.map_or((64, 250), |second| (second, second));
+        for second in first..=last {
             let path = folder.join(second.to_string());
             let Ok(file) = OpenOptions::new()
                 .create(true)
@@ -54,7 +55,7 @@ impl Network {
             }
         }
         bail!(
-            "every range 127.64.0.0/16 to 127.250.0.0/16 is taken: see {}",
+            "every range 127.{first}.0.0/16 to 127.{last}.0.0/16 is taken: see {}",
             folder.display()
         )
     }
@@ -99,6 +100,10 @@ impl Network {
     /// An address in this range that is never assigned to a task.
     pub(crate) fn stranger(&self) -> Ipv4Addr {
         self.address(240, 7)
+    }
+
+    pub(crate) fn contains(&self, address: Ipv4Addr) -> bool {
+        address.octets().starts_with(&[127, self.second])
     }
 
     fn address(&self, third: u8, fourth: u8) -> Ipv4Addr {

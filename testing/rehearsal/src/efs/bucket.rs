@@ -12,14 +12,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use entrypoint::store::{Key, Prefix, S3Store, Store, read_and_checksum};
 use nix::sys::signal::Signal;
+use store::testing::moto::Moto;
+use store::{Key, Prefix, S3Store, Store, read_and_checksum};
 
-use self::moto::Moto;
 use super::Fault;
-
-#[path = "../../../../entrypoint/src/store/testing/moto.rs"]
-mod moto;
 
 /// The cluster's key prefix in the bucket.
 const FOLDER: &str = "cluster";

@@ -101,6 +101,25 @@ pub(crate) async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
     anyhow::Context::context(response, "pause or resume the controller").map(drop)
 }
 
+/// The answer to [`canary`], if the run took place.
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct Canary {
+    pub seconds: f64,
+    pub nodes: usize,
+    pub steps: Vec<CanaryStep>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct CanaryStep {
+    problems: Vec<String>,
+}
+
+impl Canary {
+    pub(crate) fn succeeded(&self) -> bool {
+        self.steps.iter().all(|step| step.problems.is_empty())
+    }
+}
+
 /// Triggers a canary run and returns the raw response body.
 pub(crate) async fn canary(task: &Task) -> reqwest::Result<String> {
     let request = client()?.post(format!("http://{}:{CONTROL}/v1/canary", task.address));

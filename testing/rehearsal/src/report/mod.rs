@@ -11,8 +11,8 @@ use crate::world::Plan;
 
 use self::figures::Spread;
 
-/// The exit code of a run whose only failures are missed deadlines: `EX_TEMPFAIL`. `.ci/run` retries no other.
-const MISSED_DEADLINE: u8 = 75;
+/// The exit code of a run whose only failures are missed deadlines: `EX_TEMPFAIL`. A tier retries no other.
+pub(crate) const MISSED_DEADLINE: u8 = 75;
 
 /// The report, as `--json` writes it.
 #[derive(Debug, Clone, Serialize)]

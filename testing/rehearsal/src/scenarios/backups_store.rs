@@ -21,16 +21,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "full",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(misbehaves(world, Fault::Full, "the store is full")),
         },
         Case {
             name: "hangs",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(misbehaves(world, Fault::Hang, "the store hangs")),
         },
         Case {
             name: "slow",
+            tier: Tier::Full,
             setup,
             run: |world| {
                 let slow = Fault::Slow(Duration::from_millis(10));
@@ -39,11 +42,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "read-only",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(misbehaves(world, Fault::ReadOnly, "the store is read-only")),
         },
         Case {
             name: "source-dies-mid-stream",
+            tier: Tier::Full,
             setup: |files| {
                 setup(files);
                 files.archives();
@@ -52,6 +57,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "left-over",
+            tier: Tier::Full,
             setup: frequent_backups_with_faults,
             run: |world| Box::pin(left_over(world)),
         },

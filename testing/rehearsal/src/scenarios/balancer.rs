@@ -21,6 +21,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "a rolling update behind a load balancer without retries: no request fails",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |balanced| {
             setup(balanced, 100, 117);
             balanced.balancer = true;

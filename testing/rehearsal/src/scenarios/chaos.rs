@@ -83,6 +83,7 @@ fn with_losses(losing: &mut Setup) {
 fn setup(setup: &mut Setup) {
     super::rolling::setup(setup, 100, 117);
     setup.real = true;
+    setup.alone = true;
     setup.at_least = 6;
     setup.collects_violations = true;
     // The run needs no tight time limit, because every wait within a fault has its own deadline.

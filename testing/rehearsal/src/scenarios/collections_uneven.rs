@@ -11,6 +11,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "collections created during bootstrap or a failure get all their replicas, spread over the zones",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |uneven| {
             setup(uneven);
             // `ENTRYPOINT_COPIES=off` stops the controller from raising the replication factor of the test's

@@ -8,7 +8,7 @@ use planner::records::backup::VerificationLevel;
 use super::lose_everything::{lose, restored};
 use super::prelude::*;
 use super::repairing::{begin, setup_of_several};
-use crate::world::backups::{self, Backup};
+use crate::world::backups::{self, Backup, made};
 use crate::world::damage::Damage;
 use crate::world::points::Points;
 
@@ -17,6 +17,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "backups are corrupted in the store: verification detects it, and the restore uses the intact one",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup,
         run: |world| Box::pin(corrupted(world)),
     }],
@@ -181,33 +182,6 @@ fn misjudged(world: &World, backup: &Backup, late: Failure) -> Failure {
 fn reload(world: &World, backup: &Backup) -> Option<Backup> {
     let all = backups::all(world).ok()?;
     all.into_iter().find(|now| now.id == backup.id)
-}
-
-/// Takes a complete on-demand backup, retrying if a slow disk leaves it incomplete.
-pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
-    for _ in 0..TRIES {
-        let backup = request_backup(world).await?;
-        let mut all = backup.manifest.iter().flat_map(|made| &made.collections);
-        if backup.manifest.is_some() && all.all(|entry| entry.has_all_shards) {
-            return Ok(backup);
-        }
-    }
-    let detail = format!("all {TRIES} attempts were incomplete");
-    Err(Failure::new("an on-demand backup is complete", detail))
-}
-
-async fn request_backup(world: &World) -> Result<Backup, Failure> {
-    let leader = world.leader()?;
-    let token = backups::ask(&leader, None).await?;
-    let finished = || {
-        let all = backups::all(world).ok()?;
-        all.into_iter().find(|backup| {
-            backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
-        })
-    };
-    // Scenarios with many collections take the collection count from `--times`, so scale the timeout with it.
-    let timeout = TIMEOUT + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
-    world.aim("an on-demand backup", timeout, finished).await
 }
 
 /// Checks that test restores delete their temporary directories. Only the task that is running one may have such a

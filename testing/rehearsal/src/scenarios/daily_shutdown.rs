@@ -19,11 +19,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Gate,
             setup,
             run: |world| Box::pin(days(world)),
         },
         Case {
             name: "killed",
+            tier: Tier::Full,
             setup: |killed| {
                 setup(killed);
                 allow_unclean_end(killed);
@@ -38,6 +40,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "dry-run",
+            tier: Tier::Full,
             setup: |dry_run| {
                 setup(dry_run);
                 dry_run.env.extend([
@@ -51,16 +54,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "start-first",
+            tier: Tier::Full,
             setup: |setup| overlapping(setup, agent::Mode::Ecs, api::Mode::Answers),
             run: |world| Box::pin(start_first(world)),
         },
         Case {
             name: "start-first-unprotected",
+            tier: Tier::Full,
             setup: |setup| overlapping(setup, agent::Mode::Absent, api::Mode::Absent),
             run: |world| Box::pin(start_first(world)),
         },
         Case {
             name: "same-disk",
+            tier: Tier::Full,
             setup: |same| {
                 setup(same);
 
@@ -71,6 +77,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "store-hangs",
+            tier: Tier::Full,
             setup: |hangs| {
                 setup(hangs);
                 hangs.breakable_store = true;

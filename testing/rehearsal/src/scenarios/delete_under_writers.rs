@@ -15,6 +15,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "collections are deleted while clients write to them through every task",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup,
         run: |world| Box::pin(run(world)),
     }],

@@ -20,16 +20,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "forced",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(forced(world)),
         },
         Case {
             name: "retirement",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(retirement(world)),
         },
         Case {
             name: "slow-scale-in",
+            tier: Tier::Full,
             setup: |scaled| {
                 setup(scaled);
                 scaled.allowed.events.push("steward.paused");
@@ -42,6 +45,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "key-rotation",
+            tier: Tier::Full,
             setup: |rotated| {
                 setup(rotated);
                 rotated.longest *= 2;
@@ -50,11 +54,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "frozen-for-good",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(frozen_for_good(world)),
         },
         Case {
             name: "single-too-slow",
+            tier: Tier::Full,
             setup: |slow| {
                 setup_single(slow);
                 slow.standin = true;
@@ -65,6 +71,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "single-replacement-hangs",
+            tier: Tier::Full,
             setup: |hangs| {
                 setup_single(hangs);
 

@@ -37,7 +37,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("contended", setup, contended),
         case!("limits", setup, limits),
         case!("resumed", setup, resumed),
-        case!("copied", setup, copied),
+        case!("copied", setup, copied).in_the_gate(),
         case!("overwritten", setup_with_failures, overwritten),
         case!("interrupted", setup, ahead, 1),
         case!("unacknowledged", setup, ahead, 60),

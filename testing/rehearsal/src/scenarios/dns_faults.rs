@@ -2,8 +2,8 @@
 
 use super::prelude::*;
 use super::repairing::{begin, end, followers, kill_and_repair, setup_of_several};
-use crate::dns::Mode;
 use crate::efs::Fault;
+use cloud_map::Mode;
 
 fn set_dns(world: &World, mode: Mode, text: &str) {
     world.dns.change(|behaviour| behaviour.mode = mode);

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "early-writes",
     about: "a client writes during disaster recovery: no acknowledged write is lost",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: quiet_setup,
         run: |world| Box::pin(run(world)),
     }],

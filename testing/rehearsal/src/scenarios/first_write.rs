@@ -12,6 +12,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "a restored shard gets its first write during a transfer: both replicas have the point",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |setup| {
             (setup.size, setup.real) = (2, true);
             // Disable automatic repair, because the scenario starts the shard transfers itself.

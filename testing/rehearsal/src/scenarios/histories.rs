@@ -146,7 +146,7 @@ async fn make_first_backup(player: &mut Player<'_>) -> Result<(), Failure> {
     let creation = Vec::from_iter(Generator::new(0, "", Scope::Requests).take(1));
     match player.play(&creation).await? {
         Some(stop) => Err(stop.failure),
-        None => super::corrupt_backup::made(world).await.map(drop),
+        None => crate::world::backups::made(world).await.map(drop),
     }
 }
 

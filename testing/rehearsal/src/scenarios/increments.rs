@@ -5,10 +5,10 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::corrupt_backup::made;
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::API_KEY;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "increments",
@@ -16,11 +16,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "changes",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(changes(world)),
         },
         Case {
             name: "deleted-while-optimized",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(deleted_while_optimized(world)),
         },

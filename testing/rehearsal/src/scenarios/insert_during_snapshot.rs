@@ -23,16 +23,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "backup",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(backup_holds_a_prefix(world, false)),
         },
         Case {
             name: "increment",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(backup_holds_a_prefix(world, true)),
         },
         Case {
             name: "collection-snapshot",
+            tier: Tier::Full,
             setup: |real| {
                 setup(real);
                 real.real = true;

@@ -8,17 +8,18 @@ use anyhow::{Context, Result};
 use planner::records::backup::VerificationLevel;
 use serde_json::Value;
 
-use super::corrupt_backup::made;
 use super::prelude::*;
 use super::repairing::{self, end};
 use super::restore_beside::{asked, finished, under};
 use crate::observe::ask;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "interface",
     about: "routes, stored records, metrics and alarms keep their names and types",
     cases: &[Case {
         name: "",
+        tier: Tier::Gate,
         setup: |setup| {
             repairing::setup(setup);
             (setup.size, setup.at_least) = (4, 4);

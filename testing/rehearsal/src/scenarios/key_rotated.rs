@@ -10,6 +10,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "new tasks have a different API key: they wait, report why, and do not bootstrap",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |setup| {
             setup.at_least = 3;
             setup.allowed.events = vec!["peer.gone"];

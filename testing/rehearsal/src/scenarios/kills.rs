@@ -61,7 +61,7 @@ pub(super) const KILL_FIRST: Scenario = Scenario {
 pub(super) const KILL_LEADER: Scenario = Scenario {
     name: "kill-leader",
     about: "the Raft leader and its controller die under load: another controller repairs",
-    cases: &[case!("", setup, kill_one, World::leader, "the leader died")],
+    cases: &[case!("", setup, kill_one, World::leader, "the leader died").in_the_gate()],
 };
 
 async fn kill_one(world: &World, victim: Choose, why: &str) -> Result<(), Failure> {

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use entrypoint::restore::request::RestoreRequest;
 use planner::alarms::AlarmName;
 use planner::records::RESTORE_PROGRESS_KEY;
 use planner::records::backup::FOLDED;
 use planner::records::backup::ids::BackupId;
+use planner::restore::request::RestoreRequest;
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, begin, setup_of_several};
@@ -25,11 +25,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Gate,
             setup,
             run: |world| Box::pin(all_die(world)),
         },
         Case {
             name: "described",
+            tier: Tier::Full,
             setup: |keys| {
                 setup(keys);
                 // A backup may be incomplete, because a new shard key's replicas move between zones while it runs.
@@ -41,6 +43,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "newest-is-bad",
+            tier: Tier::Full,
             setup: |bad| {
                 setup(bad);
                 bad.archives();
@@ -50,6 +53,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "newest-packs-are-bad",
+            tier: Tier::Full,
             setup: |bad| {
                 setup(bad);
                 allow_corrupt_backup(bad);
@@ -61,6 +65,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "newest-lacks-a-shard",
+            tier: Tier::Full,
             setup: |lacks| {
                 setup(lacks);
                 lacks.without_write_log();
@@ -70,6 +75,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "one-is-refused",
+            tier: Tier::Full,
             setup: |refused| {
                 setup(refused);
                 refused.without_write_log();
@@ -80,6 +86,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "a-person-chooses",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(operator_chooses(world)),
         },

@@ -9,7 +9,6 @@ use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
-use super::corrupt_backup::made;
 use super::prelude::*;
 use super::rescue::command;
 use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
@@ -18,6 +17,7 @@ use crate::ecs::{Names, api};
 use crate::report::figures::Spread;
 use crate::world::absence::Away;
 use crate::world::backups;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "losses",

@@ -10,6 +10,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "collections created with the default or one replica get three, and survive the loss of a task",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup,
         run: |world| Box::pin(run(world)),
     }],

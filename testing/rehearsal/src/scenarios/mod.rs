@@ -31,6 +31,7 @@ mod qdrant_faults;
 mod quorum_loss;
 mod random_collections;
 mod rebalance_zones;
+mod recorded;
 mod records_swept;
 mod recoveries;
 mod released;
@@ -76,16 +77,18 @@ mod prelude {
     pub(super) use std::time::Duration;
 
     pub(super) use crate::ecs::task::Task;
-    pub(super) use crate::scenario::{Case, Scenario, Setup};
+    pub(super) use crate::scenario::{Case, Scenario, Setup, Tier};
     pub(super) use crate::timing;
     pub(super) use crate::verdict::Failure;
     pub(super) use crate::world::World;
 
     /// Builds a [`Case`] from a name, a setup function, an async test function and any extra arguments for it.
+    /// It is in the last tier, unless [`Case::in_the_gate`] follows.
     macro_rules! case {
         ($name:literal, $setup:expr, $run:ident $(, $argument:expr)*) => {
             Case {
                 name: $name,
+                tier: Tier::Full,
                 setup: $setup,
                 run: |world| Box::pin($run(world $(, $argument)*)),
             }
@@ -191,6 +194,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &two_versions::SCENARIO,
     &released::SCENARIO,
     &released_operations::SCENARIO,
+    &recorded::SCENARIO,
     &interface::SCENARIO,
     &scale_to_zero::SCENARIO,
     &thousand::SCENARIO,

@@ -13,11 +13,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "followers",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(run(world, false)),
         },
         Case {
             name: "with-the-leader",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(run(world, true)),
         },

@@ -6,10 +6,10 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
-use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "random-collections",

@@ -12,6 +12,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "ECS rebalances its tasks after a zone outage, and the replicas follow",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |world| {
             setup(world, 100, 117);
             world.policy.rebalancing = true;

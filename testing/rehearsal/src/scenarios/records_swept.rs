@@ -10,6 +10,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "heartbeat records of killed tasks are removed from the store; those of live tasks stay",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |setup| {
             setup.at_least = 3;
             setup.repairs = true;

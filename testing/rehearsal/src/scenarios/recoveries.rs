@@ -7,23 +7,23 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use entrypoint::restore::request::RestoreRequest;
 use planner::alarms::AlarmName;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupTrigger, layout};
+use planner::restore::request::RestoreRequest;
 use planner::time::Utc;
 use serde_json::json;
 
 use self::other_store::other_store;
-use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, newest, quiet_setup, replace_all};
 use super::prelude::*;
 use super::restore_beside::finished;
 use crate::direct::{Direct, Weight};
 use crate::observe::logs::Tails;
 use crate::world::backups::Backup;
+use crate::world::backups::made;
 use crate::world::restores;
 
 pub(crate) const SCENARIO: Scenario = Scenario {

@@ -5,9 +5,9 @@
 use anyhow::Context;
 use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 
-use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, restored};
 use super::prelude::*;
+use crate::world::backups::made;
 // Use the light write load: the released entrypoint does not report its Qdrant version, so shard transfers to its tasks
 // use `stream_records`.
 use super::repairing::begin;
@@ -25,11 +25,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Gate,
             setup,
             run: |world| Box::pin(run(world)),
         },
         Case {
             name: "pruned",
+            tier: Tier::Full,
             setup: |world| {
                 scheduled_backups::frequent_backups_with_faults(world);
                 let often = std::mem::take(&mut world.env);
@@ -41,6 +43,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "total-loss",
+            tier: Tier::Gate,
             setup: |world| {
                 lose_everything::setup(world);
                 let of_the_loss = std::mem::take(&mut world.allowed.events);
@@ -55,7 +58,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 pub(super) fn setup(setup: &mut Setup) {
     super::rolling::setup(setup, 100, 117);
-    setup.released = true;
+    setup.released = Some(older::NEWEST_RELEASE);
     setup.longest = Duration::from_secs(900);
     // On-demand backups only.
     setup.env = vec![
@@ -94,8 +97,8 @@ async fn run(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Checks that this version restores the released version's backup after all tasks and disks are lost.
-async fn total_loss(world: &World) -> Result<(), Failure> {
+/// Deploys the release, and returns whether its backups are in a restic repository.
+pub(super) fn deploy_with_its_default_format(world: &World) -> Result<bool, Failure> {
     let mut released = older::image(&world.qdrant, world.folder())?;
     // The interval's old name selects archives, so ask for the default format if the release has it.
     let restic = older::knows(FORMAT_VARIABLE)?;
@@ -105,6 +108,12 @@ async fn total_loss(world: &World) -> Result<(), Failure> {
             .insert(FORMAT_VARIABLE.to_owned(), "restic".to_owned());
     }
     world.ecs.deploy(released);
+    Ok(restic)
+}
+
+/// Checks that this version restores the released version's backup after all tasks and disks are lost.
+async fn total_loss(world: &World) -> Result<(), Failure> {
+    let restic = deploy_with_its_default_format(world)?;
     let mut points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
     let format = backup.manifest.as_ref().map(|manifest| manifest.format);

@@ -4,10 +4,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, ensure};
-use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::ids::BackupId;
+use planner::restore::request::RestoreRequest;
 
-use super::corrupt_backup::made;
 use super::prelude::*;
 use super::released::{self, THIS, rolled};
 use super::repairing::begin;
@@ -16,6 +15,7 @@ use super::restore_in_use::WEIGHT;
 use super::scheduled_backups::BACKUP_TIMEOUT;
 use crate::direct::Direct;
 use crate::older;
+use crate::world::backups::made;
 use crate::world::{backups, restores};
 
 pub(crate) const SCENARIO: Scenario = Scenario {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use entrypoint::restore::request::RestoreRequest;
 use planner::records::{JOB_TOKEN_FIELD, RestoreJob, RestoreJobState};
+use planner::restore::request::RestoreRequest;
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, Points, begin, follower, setup_of_several};
@@ -17,6 +17,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "a collection is restored next to the live one while clients write",
     cases: &[Case {
         name: "",
+        tier: Tier::Gate,
         setup,
         run: |world| Box::pin(beside(world)),
     }],
@@ -27,7 +28,7 @@ pub(super) const BESIDE: &str = "points-again";
 /// The backup interval.
 const EVERY: Duration = Duration::from_secs(6);
 /// How long to wait for a backup. A scheduled one may be missed right after the controller changes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a restore. It includes placing the replicas, which the controller does one at a time.
 const RESTORED: Duration = Duration::from_secs(90);
 
@@ -263,7 +264,7 @@ async fn newer(world: &World, backup: &Backup) -> Result<Backup, Failure> {
         let mut all = all.into_iter();
         all.rfind(|other| other.manifest.is_some() && !other.tombstone && other.id > begun)
     };
-    let later = world.aim("a later backup", PATIENCE, newer).await?;
+    let later = world.aim("a later backup", BACKUP_TIMEOUT, newer).await?;
     later
         .verify()
         .with_context(|| format!("backup {}", later.id))?;

@@ -9,22 +9,22 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use anyhow::{Context, ensure};
-use entrypoint::restore::request::RestoreRequest;
 use planner::alarms::AlarmName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout;
 use planner::records::{RestoreJob, RestoreJobState};
+use planner::restore::request::RestoreRequest;
 use serde_json::json;
 
 use self::application::Application;
 use self::snapshots::{dashboard, download};
-use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, newest, quiet_setup};
 use super::prelude::*;
 use super::rescue::command;
 use super::restore_beside::{at_work, ended, finished, get};
 use super::write_log;
 use crate::direct::{Direct, Weight};
+use crate::world::backups::made;
 use crate::world::{backups, restores};
 
 pub(crate) const SCENARIO: Scenario = Scenario {

@@ -1,8 +1,7 @@
 //! Checks that a restore finishes if the bootstrap task dies, and that a new controller loads no replica twice.
 
-use entrypoint::restore::request::RestoreRequest;
+use planner::restore::request::RestoreRequest;
 
-use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
 use super::repairing::{begin, followers};
@@ -11,6 +10,7 @@ use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::observe::logs::Tails;
 use crate::observe::sample::View;
+use crate::world::backups::made;
 use crate::world::restores;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -19,6 +19,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "formed",
+            tier: Tier::Full,
             setup: |alone| {
                 lose_everything::setup(alone);
                 // The bootstrap task dies before any other task joins, so a third generation must be bootstrapped.
@@ -29,11 +30,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "resumed",
+            tier: Tier::Full,
             setup: slow_store,
             run: |world| Box::pin(resumed(world, false)),
         },
         Case {
             name: "resumed-manual",
+            tier: Tier::Full,
             setup: |replacing| {
                 slow_store(replacing);
                 replacing.allowed.events.push("restore.replaced");

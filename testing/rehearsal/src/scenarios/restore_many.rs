@@ -1,11 +1,11 @@
 //! Checks that disaster recovery of small collections moves no replica until it has finished, and that the replicas
 //! are spread over the zones afterward.
 
-use super::corrupt_backup::made;
 use super::lose_everything::{self, lose, restored_within};
 use super::prelude::*;
 use super::repairing::{USUAL, begin};
 use crate::observe::logs::Tails;
+use crate::world::backups::made;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restore-many",

@@ -10,6 +10,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "fewer",
+            tier: Tier::Full,
             setup: |fewer| {
                 lose_everything::setup(fewer);
                 // The old tasks outnumber the new desired count, so ECS may refuse a protection request.
@@ -19,6 +20,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "more",
+            tier: Tier::Full,
             setup: |more| {
                 lose_everything::setup(more);
                 more.at_least = 3;

@@ -8,7 +8,7 @@ use super::repairing::COLLECTION;
 use super::restore_beside::{
     BESIDE, Begun, asked, finished, get, restored, setup, under, untouched, with_a_backup,
 };
-use entrypoint::restore::request::RestoreRequest;
+use planner::restore::request::RestoreRequest;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-under-writers",
@@ -16,11 +16,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "switch",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(switch(world)),
         },
         Case {
             name: "replace",
+            tier: Tier::Full,
             setup: replacing,
             run: |world| Box::pin(replace(world)),
         },

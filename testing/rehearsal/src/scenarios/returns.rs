@@ -61,7 +61,12 @@ pub(super) const ALARMS: [AlarmName; 2] = [AlarmName::QuorumLost, AlarmName::Dat
 type Run = for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>;
 
 const fn case(name: &'static str, setup: fn(&mut Setup), run: Run) -> Case {
-    Case { name, setup, run }
+    Case {
+        name,
+        tier: Tier::Full,
+        setup,
+        run,
+    }
 }
 
 fn setup(setup: &mut Setup) {

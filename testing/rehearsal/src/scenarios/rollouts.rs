@@ -16,7 +16,7 @@ pub(super) const ROLLOUT: Scenario = Scenario {
     name: "rollout",
     about: "a rolling update under 500 writes per second, with task protection",
     cases: &[
-        case!("100-117", |it| setup(it, 100, 117), rollout),
+        case!("100-117", |it| setup(it, 100, 117), rollout).in_the_gate(),
         case!("100-200", |it| setup(it, 100, 200), rollout),
         case!("83-100", |it| setup(it, 83, 100), rollout),
         case!(
@@ -151,7 +151,7 @@ async fn bad_revision(world: &World, bad: Change) -> Result<(), Failure> {
     world.fault(&[], "a broken revision is deployed");
     let revision = world.ecs.deploy(bad);
     // With a deployment template's production timeouts, this limit is scaled up to 15 minutes.
-    let bound = Duration::from_secs(15 * 60) / crate::template::PATIENCE;
+    let bound = Duration::from_secs(15 * 60) / crate::template::TIMEOUT_FACTOR;
     let rolled_back = |_: &_| {
         let mut tasks = world.ecs.tasks().into_iter();
         let launched = tasks.any(|task| task.revision == revision);

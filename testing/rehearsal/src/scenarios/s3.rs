@@ -18,11 +18,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "founder-dies",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(founder_dies(world)),
         },
         Case {
             name: "unreachable",
+            tier: Tier::Full,
             setup: |out| {
                 setup(out);
                 // Backups fail during the outage, which raises an alarm.
@@ -32,6 +34,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "lose-everything",
+            tier: Tier::Full,
             setup: |lost| {
                 setup(lost);
                 lost.generations = 2;

@@ -11,11 +11,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Full,
             setup: |world| setup(world, 100, 200),
             run: |world| Box::pin(there_and_back(world)),
         },
         Case {
             name: "only-up-without-protection",
+            tier: Tier::Full,
             setup: |world| setup_without_ecs_apis(world, 100, 200),
             run: |world| Box::pin(up(world)),
         },

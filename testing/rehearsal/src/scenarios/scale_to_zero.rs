@@ -16,11 +16,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Full,
             setup: setup_back,
             run: |world| Box::pin(run(world, AT_ONCE)),
         },
         Case {
             name: "without-api",
+            tier: Tier::Full,
             setup: |world| {
                 setup_back(world);
                 world.policy.api = api::Mode::Denies;
@@ -29,6 +31,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "without-protection",
+            tier: Tier::Full,
             setup: |world| {
                 setup_back(world);
                 world.policy.agent = agent::Mode::Absent;
@@ -37,6 +40,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "staggered",
+            tier: Tier::Full,
             setup: |world| {
                 setup_back(world);
                 world.policy.agent = agent::Mode::Absent;
@@ -47,6 +51,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "stack-deleted",
+            tier: Tier::Full,
             setup: |world| {
                 setup_back(world);
                 world.breakable_network = true;

@@ -13,11 +13,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "by-the-clock",
+            tier: Tier::Gate,
             setup: frequent_backups,
             run: |world| Box::pin(on_schedule(world)),
         },
         Case {
             name: "by-hand",
+            tier: Tier::Full,
             setup: hourly_backups_with_faults,
             run: |world| Box::pin(on_demand(world)),
         },

@@ -12,6 +12,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "custom sharding: shard keys created at any time get one replica per zone",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |keys| {
             setup(keys);
             // With fewer tasks, a shard key's replicas might not span three zones.

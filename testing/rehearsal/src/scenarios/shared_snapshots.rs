@@ -11,7 +11,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use entrypoint::backup::archive;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -26,11 +25,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(run(world)),
         },
         Case {
             name: "at-once",
+            tier: Tier::Full,
             setup: |all| {
                 setup(all);
                 all.at_least = 6;
@@ -244,7 +245,7 @@ fn named(made: &Value) -> Result<(String, String)> {
 /// Checks that a snapshot file and its checksum file both match the checksum that Qdrant reported.
 fn verify_checksum(folder: &Path, name: &str, sha256: &str) -> Result<()> {
     let bytes = std::fs::read(folder.join(name)).context("read the snapshot")?;
-    let found = entrypoint::store::sha256(&bytes).to_string();
+    let found = store::sha256(&bytes).to_string();
     let recorded = std::fs::read_to_string(folder.join(format!("{name}.checksum")));
     let recorded = recorded.context("read the checksum file")?;
     if found != sha256 || recorded.trim() != sha256 {

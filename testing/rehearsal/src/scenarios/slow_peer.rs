@@ -8,6 +8,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "a member freezes for less than the dead timeout: it is not removed",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |slow| {
             setup(slow);
             // No task dies here, so `peer.gone` is not allowed. A store write in flight may time out while the task is

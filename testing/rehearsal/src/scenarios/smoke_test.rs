@@ -20,6 +20,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "deploy/smoke_test.py passes on a working stack, and fails with a wrong API key",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |setup| {
             rolling::setup(setup, 100, 117);
             (setup.balancer, setup.programs) = (true, &["python3"]);

@@ -4,11 +4,11 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;
 use crate::observe::sample::Sample;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "tenants",
@@ -16,11 +16,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "restored",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(restored(world)),
         },
         Case {
             name: "source-dies",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(source_dies(world)),
         },

@@ -10,6 +10,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "many replacements in a row (--times): no data is lost, and store and memory do not grow",
     cases: &[Case {
         name: "",
+        tier: Tier::Full,
         setup: |world| {
             setup(world);
             // On a busy machine, one of hundreds of handovers may exceed the ten-second stop timeout. The missing

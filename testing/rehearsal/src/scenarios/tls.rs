@@ -27,6 +27,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "peers",
+            tier: Tier::Full,
             setup: |peers| {
                 setup(peers);
                 peers.real = true;
@@ -36,6 +37,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "everybody",
+            tier: Tier::Full,
             setup: |all| {
                 all.real = true;
                 all.at_least = 3;
@@ -46,6 +48,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "on-and-off",
+            tier: Tier::Full,
             setup: |world| {
                 rolling::setup(world, 100, 134);
                 world.real = true;

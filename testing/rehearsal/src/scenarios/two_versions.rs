@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::VerificationLevel;
+use planner::restore::request::RestoreRequest;
 
-use super::corrupt_backup::made;
 use super::lose_everything::{lose, restored_within};
 use super::prelude::*;
 use super::repairing::{COLLECTION, Points, begin, begin_under, end, setup_of_several};
@@ -19,6 +18,7 @@ use crate::ecs::Change;
 use crate::ecs::deployment::Percent;
 use crate::older;
 use crate::tools::Qdrant;
+use crate::world::backups::made;
 use crate::world::backups::{self, Backup};
 use crate::world::carried::Carried;
 use crate::world::deletions::Deletions;
@@ -30,11 +30,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "there-and-back",
+            tier: Tier::Full,
             setup: |world| setup(world, "off"),
             run: |world| Box::pin(there_and_back(world)),
         },
         Case {
             name: "lost-after-a-rollback",
+            tier: Tier::Full,
             setup: |lost| {
                 setup(lost, "1s");
                 lost.generations = 2;

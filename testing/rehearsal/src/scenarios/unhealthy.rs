@@ -17,6 +17,7 @@ macro_rules! cases {
     ($($name:literal, $setup:expr, $damage:expr, $evidence:literal;)*) => {
         &[$(Case {
             name: $name,
+            tier: Tier::Full,
             setup: $setup,
             run: |world| Box::pin(run(world, $damage, $evidence)),
         }),*]

@@ -20,6 +20,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "drop-in-transfer",
+            tier: Tier::Full,
             setup: |dry_run| {
                 setup(dry_run);
                 // Disable repairs: a replica move could replace the replica whose state the new task misreports, which
@@ -32,6 +33,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "key-in-transfer",
+            tier: Tier::Full,
             setup: |deadlock| {
                 setup(deadlock);
                 // Of the three Qdrants, one is frozen while another deadlocks.
@@ -42,6 +44,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "recovery",
+            tier: Tier::Full,
             setup,
             run: |world| Box::pin(recovery(world)),
         },

@@ -3,7 +3,6 @@
 
 use std::time::Instant;
 
-use entrypoint::CanaryOutcome as Outcome;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -19,6 +18,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "",
+            tier: Tier::Full,
             setup: |setup| {
                 super::repairing::setup(setup);
                 setup.env.push(("ENTRYPOINT_CANARY", "10s".to_owned()));
@@ -29,6 +29,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "store",
+            tier: Tier::Full,
             setup: |setup| {
                 setup.breakable_store = true;
                 setup.allowed.events = vec!["store.lost"];
@@ -207,13 +208,13 @@ async fn canary(world: &World) -> Result<(), Failure> {
         let answer = ask::canary(&asked)
             .await
             .map_err(|error| wrong(error.to_string()))?;
-        match serde_json::from_str::<Outcome>(&answer) {
+        match serde_json::from_str::<ask::Canary>(&answer) {
             Ok(outcome) => break outcome,
             Err(_) if began.elapsed() < METRIC_TIMEOUT => tokio::time::sleep(timing::LOOK).await,
             Err(_) => return Err(wrong(answer)),
         }
     };
-    let all = outcome.steps.len() == 5 && outcome.checked_nodes == world.size();
+    let all = outcome.steps.len() == 5 && outcome.nodes == world.size();
     if !all || !outcome.succeeded() {
         return Err(wrong(format!("{outcome:?}")));
     }

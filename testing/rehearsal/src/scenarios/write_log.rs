@@ -22,15 +22,16 @@ pub(super) use self::endings::stop_and_start;
 use self::endings::{
     emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
 };
-pub(super) use self::ledger::{Ledger, WINDOW, dump};
+pub(super) use self::ledger::{Ledger, WINDOW, dump, expect_same};
 use self::releases::{of_release, released};
 use self::until::{until, until_damaged};
-use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, replace_all};
 use super::prelude::*;
 use super::restore_beside::at_work;
 use super::restore_in_use::WEIGHT;
 use crate::direct::Direct;
+use crate::older;
+use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "write-log",
@@ -64,8 +65,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
         case!("until-damaged", failing_restore, until_damaged),
-        case!("released", with_release, released),
-        case!("of-release", with_release, of_release),
+        case!("released", with_release_before_the_log, released),
+        case!("of-release", with_release, of_release).in_the_gate(),
         case!("verified", verifying, verified),
         case!("chaos", many_losses, chaos),
     ],
@@ -217,12 +218,17 @@ fn real_partitions(network: &mut Setup) {
 
 fn with_release(release: &mut Setup) {
     setup(release);
-    release.released = true;
+    release.released = Some(older::NEWEST_RELEASE);
     // The old names of the variables would select archives.
     release
         .env
         .push(("ENTRYPOINT_BACKUP_FORMAT", "restic".to_owned()));
     release.allowed.events.extend(super::two_versions::EVENTS);
+}
+
+fn with_release_before_the_log(release: &mut Setup) {
+    with_release(release);
+    release.released = Some(older::LAST_WITHOUT_LOG);
 }
 
 fn verifying(verifying: &mut Setup) {

@@ -32,7 +32,7 @@ pub(crate) const PLACES: [&str; 3] = [
 /// The ports that the template must use. They need no remapping, because each task has its own address.
 const PORTS: [u64; 4] = [6333, 6334, 6335, 6336];
 /// Factor by which the harness's timeouts are extended for a template's production settings.
-pub(crate) const PATIENCE: u32 = 8;
+pub(crate) const TIMEOUT_FACTOR: u32 = 8;
 
 /// The service configuration in a template.
 #[derive(Debug, Clone)]
@@ -155,7 +155,7 @@ impl Template {
         setup.allowed.events.extend(interrupted);
         let store = self.environment.get("ENTRYPOINT_STORE");
         setup.bucket = store.is_some_and(|store| store.starts_with("s3://"));
-        setup.longest *= PATIENCE;
+        setup.longest *= TIMEOUT_FACTOR;
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Allowed {
     pub blocked: Vec<&'static str>,
     /// The exact names of the events that may be logged at WARN or ERROR. `qdrant.exited` covers only SIGKILL.
     pub events: Vec<&'static str>,
+    /// Every event but a crash may be logged at WARN or ERROR.
+    pub any_event: bool,
     /// Alarms and warnings that may be raised.
     pub alarms: Vec<AlarmName>,
     /// Any alarm may be raised if each cause in its message contains one of these strings.
@@ -65,7 +67,10 @@ impl Allowed {
                 (name, is_allowed)
             }
             event @ (PANIC | "qdrant.exited" | CONFIGURATION_WARNING) => (event.to_owned(), true),
-            event => (event.to_owned(), self.events.contains(&event)),
+            event => (
+                event.to_owned(),
+                self.any_event || self.events.contains(&event),
+            ),
         };
         if is_allowed {
             Ok(Some(name))
@@ -250,14 +255,14 @@ mod tests {
 
     #[test]
     fn scenarios_allow_only_events_that_exist() {
+        let events = std::fs::read_to_string("../../docs/events.md").unwrap();
         for scenario in ALL {
             for case in scenario.cases {
                 let mut setup = Setup::new(6);
                 (case.setup)(&mut setup);
                 for event in setup.allowed.events {
-                    let mut known = entrypoint::events::ALL.iter();
                     assert!(
-                        known.any(|(name, _)| *name == event) && !event.starts_with("alarm"),
+                        events.contains(&format!("| `{event}` |")) && !event.starts_with("alarm"),
                         "{}/{} allows {event}",
                         scenario.name,
                         case.name

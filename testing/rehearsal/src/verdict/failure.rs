@@ -8,7 +8,7 @@ use serde::Serialize;
 pub(crate) enum FailureKind {
     /// A write was lost, another invariant was broken, or the cause is unknown. Never retried.
     Violation,
-    /// Something took too long, and nothing wrong was seen. `.ci/run` retries the case once.
+    /// Something took too long, and nothing wrong was seen. A tier retries the case once.
     MissedDeadline,
     /// The scenario was too slow to inject its fault at the intended moment, and starts again.
     MissedWindow,

@@ -7,21 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use entrypoint::backup::archive;
-use entrypoint::backup::{BackupRepository, OPEN};
-use entrypoint::store::{DirectoryStore, StoreError, read_and_checksum};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout;
 use planner::records::backup::read::{Record, read};
 use planner::records::backup::{
     BackupManifest, BackupPlan, ManifestSnapshotEntry, VerificationRecord,
 };
+use repository::{OPEN, Repository};
 use serde_json::json;
+use store::DirectoryStore;
+use store::restic::StoreFiles;
 
 use super::World;
 use crate::ecs::task::Task;
 use crate::observe::logs::Tails;
 use crate::timing;
+use crate::verdict::Failure;
+
+/// How long one requested backup may take.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// How often [`made`] requests one.
+const ATTEMPTS: usize = 5;
 
 /// The records of one backup in the store.
 #[derive(Debug)]
@@ -69,6 +75,32 @@ pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
     }
     backups.sort_by_key(|backup| backup.id);
     Ok(backups)
+}
+
+/// Takes a complete on-demand backup, retrying if a slow disk leaves it incomplete.
+pub(crate) async fn made(world: &World) -> Result<Backup, Failure> {
+    for _ in 0..ATTEMPTS {
+        let backup = request_backup(world).await?;
+        let mut all = backup.manifest.iter().flat_map(|made| &made.collections);
+        if backup.manifest.is_some() && all.all(|entry| entry.has_all_shards) {
+            return Ok(backup);
+        }
+    }
+    let detail = format!("all {ATTEMPTS} attempts were incomplete");
+    Err(Failure::new("an on-demand backup is complete", detail))
+}
+
+async fn request_backup(world: &World) -> Result<Backup, Failure> {
+    let leader = world.leader()?;
+    let token = ask(&leader, None).await?;
+    let finished = || {
+        all(world).ok()?.into_iter().find(|backup| {
+            backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
+        })
+    };
+    // Scenarios with many collections take the collection count from `--times`, so scale the timeout with it.
+    let timeout = TIMEOUT + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
+    world.aim("an on-demand backup", timeout, finished).await
 }
 
 /// Requests a backup of one collection, or of all, and returns the request's token.
@@ -252,16 +284,16 @@ impl Backup {
             .ancestors()
             .nth(2)
             .context("the backup directory is not inside a store")?;
-        let restic = BackupRepository::new(Arc::new(DirectoryStore::new(store)), OPEN);
-        let mut reader = restic
-            .open_shard(tree)?
-            .context("the restic repository does not exist")?;
-        let mut bytes = Vec::new();
-        let _ = read_and_checksum(reader.as_mut(), |piece| {
-            bytes.extend_from_slice(piece);
-            Ok::<_, StoreError>(())
-        })?;
-        Ok(bytes)
+        let files = StoreFiles(Arc::new(DirectoryStore::new(store)));
+        let repository = Arc::new(Repository::open(Arc::new(files), OPEN)?);
+        let mut reader = repository.read(tree)?;
+        let (mut bytes, mut buffer) = (Vec::new(), vec![0; 256 * 1024]);
+        loop {
+            match reader.read(&mut buffer)? {
+                0 => return Ok(bytes),
+                length => bytes.extend(buffer.get(..length).unwrap_or_default()),
+            }
+        }
     }
 
     /// Corrupts the first byte of the backup's first file.
@@ -321,7 +353,7 @@ impl Backup {
             }
             for file in &there.files {
                 let bytes = self.read(file)?;
-                let sum = entrypoint::store::sha256(&bytes);
+                let sum = store::sha256(&bytes);
                 if !file.matches_size_and_hash(bytes.len() as u64, sum) {
                     bail!("{} has {} bytes and {sum}", file.path, bytes.len());
                 }

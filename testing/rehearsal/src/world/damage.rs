@@ -3,10 +3,10 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail};
-use entrypoint::store::sha256;
 use planner::records::backup::layout;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::{ManifestCollection, ShardUploadOutcome, UploadResultRecord};
+use store::sha256;
 
 use super::backups::Backup;
 

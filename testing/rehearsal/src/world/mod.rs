@@ -26,7 +26,6 @@ use anyhow::{Context, Result, anyhow, bail};
 use tempfile::TempDir;
 
 use self::qdrants::Breakable;
-use crate::dns::{Registry, Server};
 use crate::ecs::network::Network;
 use crate::ecs::process;
 use crate::ecs::task::Task;
@@ -36,11 +35,12 @@ use crate::observe::sample::Sample;
 use crate::observe::{Observer, ask, story};
 use crate::scenario::Setup;
 use crate::template::stack::Stack;
-use crate::template::{PATIENCE, Template};
+use crate::template::{TIMEOUT_FACTOR, Template};
 use crate::timeline::{Kind, Timeline};
 use crate::timing;
 use crate::tools::Qdrant;
 use crate::verdict::{Failure, Judge, at_rest};
+use cloud_map::{Registry, Server};
 
 /// Qdrant's API key in every rehearsal.
 pub(crate) const API_KEY: &str = "rehearsal-key";
@@ -153,7 +153,7 @@ impl World {
             .tempdir()
             .context("make the folder of this rehearsal")?;
         folder.disable_cleanup(plan.keep);
-        let network = Arc::new(Network::claim()?);
+        let network = Arc::new(Network::claim(setup.network)?);
         let timeline = Arc::new(Timeline::new(plan.quiet));
         let judge = Arc::new(Judge::new(setup.allowed.clone()));
         let dns = Registry::new(DNS_NAME, 6335, plan.seed).context("make the DNS zone")?;
@@ -214,11 +214,11 @@ impl World {
                 .map(|(name, value)| ((*name).into(), value.clone())),
         );
         env.extend(plan.env.iter().cloned());
-        if setup.released {
+        if setup.released.is_some() {
             // Released versions of the entrypoint refuse to start with an unknown variable, so pass only the names that
             // they support.
             env.remove("ENTRYPOINT_CANARY");
-            for (old, new) in entrypoint::config::OLD_NAMES {
+            for (old, new) in planner::release::OLD_VARIABLE_NAMES {
                 let value = env.remove(*new);
                 env.extend(value.map(|value| ((*old).to_owned(), value)));
             }
@@ -336,7 +336,7 @@ impl World {
 
     /// Extends a timeout when the run uses a template, whose production settings make everything slower.
     pub(crate) fn patience(&self, usual: Duration) -> Duration {
-        usual * self.template.as_ref().map_or(1, |_| PATIENCE)
+        usual * self.template.as_ref().map_or(1, |_| TIMEOUT_FACTOR)
     }
 
     /// The stack from `--template`, or the default stack if none was given.

@@ -1,23 +1,32 @@
 //! Requests manual restores through a task's control API and reads their progress.
 
 use anyhow::{Context, Result, bail};
-use entrypoint::restore::request::{
-    AcceptedRequest, CancelRestore, RestoreRecords, RestoreRequest,
-};
 use planner::records::RestoreJob;
+use planner::restore::decision::OperatorRestoreDecision;
+use planner::restore::request::RestoreRequest;
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::ecs::task::Task;
 use crate::timing;
 use crate::verdict::Failure;
 use crate::world::World;
 
+/// The record that an accepted request has written.
+#[derive(Deserialize)]
+enum AcceptedRequest {
+    #[serde(rename = "job")]
+    ManualRestore(Box<RestoreJob>),
+    #[serde(rename = "wish")]
+    OperatorDecision(OperatorRestoreDecision),
+}
+
 /// Requests a manual restore into the running cluster.
 pub(crate) async fn ask(task: &Task, ask: &RestoreRequest) -> Result<RestoreJob> {
     match submit(task, ask).await? {
-        AcceptedRequest::ManualRestore(job) => Ok(job),
+        AcceptedRequest::ManualRestore(job) => Ok(*job),
         AcceptedRequest::OperatorDecision(wish) => bail!(
             "expected a restore job, but the request was treated as a disaster recovery decision: {wish:?}"
         ),
@@ -47,14 +56,17 @@ async fn submit(task: &Task, ask: &RestoreRequest) -> Result<AcceptedRequest> {
 
 /// Cancels the running restore.
 pub(crate) async fn call_off(task: &Task, requester: &str) -> Result<RestoreJob> {
-    let requester = requester.to_owned();
-    request(task, Method::DELETE, Some(&CancelRestore { requester })).await
+    request(task, Method::DELETE, Some(&json!({"owner": requester}))).await
 }
 
 /// The latest manual restore that this task knows of.
 pub(crate) async fn job(task: &Task) -> Result<Option<RestoreJob>> {
-    let progress: RestoreRecords = request::<(), _>(task, Method::GET, None).await?;
-    Ok(progress.latest_manual_restore)
+    #[derive(Deserialize)]
+    struct Response {
+        job: Option<RestoreJob>,
+    }
+    let response: Response = request::<(), _>(task, Method::GET, None).await?;
+    Ok(response.job)
 }
 
 pub(crate) async fn until_known_everywhere(

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use anyhow::bail;
-use entrypoint::store::sha256;
 use serde_json::json;
+use store::sha256;
 use tar::Archive;
 
 use crate::subject::{Lab, Node, s, until};

@@ -1,4 +1,4 @@
-//! Tests the backup routes over HTTP, on a copy of the released store in `tests/cli/golden`. No task here is ready or
+//! Tests the backup routes over HTTP, on a copy of the released store in `tests/integration/cli/golden`. No task here is ready or
 //! a cluster member.
 
 use std::path::PathBuf;
@@ -43,7 +43,10 @@ impl Task {
     /// `leader_port` is the port to which the task forwards requests.
     pub(in crate::api::control_port) async fn start(qdrant: Client, leader_port: u16) -> Self {
         let directory = TempDir::new().unwrap();
-        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/golden/store/.");
+        let golden = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/integration/cli/golden/store/."
+        );
         let copy = std::process::Command::new("cp")
             .args(["-R", golden])
             .arg(directory.path())

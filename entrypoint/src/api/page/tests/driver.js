@@ -1,5 +1,5 @@
 // @ts-check
-// Clicks through the page against a scripted API. entrypoint/tests/page_in_browser.rs runs a file of scenarios before
+// Clicks through the page against a scripted API. entrypoint/tests/integration/page_in_browser.rs runs a file of scenarios before
 // the page's own script, serves the overview, and reads the result from the root element.
 
 export const EVIL = '<img src=x>';

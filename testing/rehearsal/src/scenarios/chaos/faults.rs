@@ -7,13 +7,13 @@ use std::sync::Mutex;
 
 use super::clients::Clients;
 use super::damage::{Damage, Then};
-use crate::dns::Mode;
 use crate::efs;
 use crate::lock;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rolling::good;
 use crate::scenarios::victims::Victims;
 use crate::world::absence::Away;
+use cloud_map::Mode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {

@@ -4,22 +4,22 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use entrypoint::restore::request::RestoreRequest;
 use futures::future::join_all;
 use planner::records::backup::Requester;
 use planner::records::backup::ids::BackupId;
 use planner::records::{RestoreJob, RestoreJobState};
+use planner::restore::request::RestoreRequest;
 use tokio_util::sync::CancellationToken;
 
 use super::clients::{Clients, pace};
 use crate::direct::Direct;
 use crate::histories::check::read_settled;
 use crate::histories::wire::client::nodes;
-use crate::scenarios::corrupt_backup::made;
 use crate::scenarios::prelude::*;
 use crate::scenarios::restore_beside::{ended, finished};
 use crate::scenarios::restore_in_use::WEIGHT;
 use crate::scenarios::restore_in_use::application::Application;
+use crate::world::backups::made;
 use crate::world::{backups, restores};
 
 /// It has the prefix of restored collections, which the other checks skip.

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
-use entrypoint::restore::request::RestoreRequest;
 use planner::records::backup::ids::BackupId;
+use planner::restore::request::RestoreRequest;
 use reqwest::Method;
 
 use super::clients::{Clients, collection, permanent};

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use entrypoint::store::sha256;
 use planner::records::backup::ids::{BackupId, Sha256};
+use store::sha256;
 
 use super::{WEIGHT, begin, create, holds, host};
 use crate::direct::Direct;
-use crate::scenarios::corrupt_backup::made;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 use crate::world::backups;
+use crate::world::backups::made;
 
 /// Number of points in the first cluster's `docs` collection. The second cluster's has ten.
 const PRODUCTION_POINTS: usize = 50;

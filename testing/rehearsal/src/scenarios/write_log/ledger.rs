@@ -52,7 +52,7 @@ pub(in crate::scenarios) async fn dump(
 }
 
 /// Fails with the first point that differs between two results of [`dump`].
-pub(super) fn expect_same(
+pub(in crate::scenarios) fn expect_same(
     what: &'static str,
     expected: &BTreeMap<u64, Value>,
     found: &BTreeMap<u64, Value>,

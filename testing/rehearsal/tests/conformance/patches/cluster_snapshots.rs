@@ -31,7 +31,7 @@ async fn snapshot(node: &Node, name: &str) -> Vec<u8> {
     let path = format!("/collections/{name}/snapshots");
     let taken = node.post(&path, json!({})).await.result();
     let (status, file) = (node.bytes(&format!("{path}/{}", taken["name"].as_str().unwrap()))).await;
-    let checksum = entrypoint::store::sha256(&file).to_string();
+    let checksum = store::sha256(&file).to_string();
     assert_eq!((status, &taken["checksum"]), (200, &json!(checksum)));
     file
 }

@@ -1,0 +1,37 @@
+//! Tests for backup decisions: schedule, records, source selection, retention, verification and restore.
+
+mod catalog;
+mod choosing;
+mod comparing;
+mod deciding;
+mod deleting;
+mod falling_back;
+mod folders;
+mod folding;
+mod jobs;
+mod laws;
+mod leftovers;
+mod making;
+mod names;
+mod newer;
+mod operations;
+mod other_store;
+mod planning;
+mod protection;
+mod refusals;
+mod repository;
+mod requests;
+mod restore_requests;
+mod restore_room;
+mod restoring;
+mod resuming;
+mod resuming_restores;
+mod retaining;
+mod rolling_back;
+mod sample;
+mod schedule;
+mod schedulers;
+mod schema;
+mod uploads;
+mod verifying;
+mod year;
