@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use crate::clock::now_utc;
 use crate::config::{BackupInterval, Config};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
-use crate::runtime::operation_records;
+use crate::runtime::operation_records::{self, AllRecords};
 use crate::runtime::operations::{self, NotAdmitted, Turn};
 
 /// Earlier releases know only this key. Their tasks write a request there, and their leaders start the one that it shows.
@@ -68,6 +68,8 @@ pub(crate) enum StoredRequest {
     Pending(BackupRequest),
     /// The released key is invalid. Holds the reason.
     Invalid(String),
+    /// Nothing is queued, apart from records that this version cannot read. Holds the reason for each.
+    OnlyUnreadable(Vec<String>),
 }
 
 /// Why a backup request was rejected.
@@ -205,12 +207,16 @@ struct Queue {
     released: Option<BackupRequestRecord>,
     /// The same, if a task of an earlier release has written it, and it has no record yet.
     unrecorded: Option<Operation>,
+    unreadable: Vec<String>,
 }
 
 impl Queue {
     async fn read(client: &Client) -> Result<Self, MetadataError> {
         let released = RELEASED_KEY.read(client).await?;
-        let mut all = operation_records::read_all(client).await?;
+        let AllRecords {
+            readable: mut all,
+            unreadable,
+        } = operation_records::read_all(client).await?;
         let unrecorded = (released.clone().map(Operation::from))
             .filter(|released| all.iter().all(|it| it.id != released.id));
         all.extend(unrecorded.clone());
@@ -218,6 +224,7 @@ impl Queue {
             requests: queue(all),
             released,
             unrecorded,
+            unreadable,
         })
     }
 
@@ -255,7 +262,8 @@ pub(super) async fn next(client: &Client) -> Result<StoredRequest, MetadataError
     }
     Ok(match queue.requests.into_iter().next() {
         Some((request, _)) => StoredRequest::Pending(request),
-        None => StoredRequest::Absent,
+        None if queue.unreadable.is_empty() => StoredRequest::Absent,
+        None => StoredRequest::OnlyUnreadable(queue.unreadable),
     })
 }
 
@@ -279,7 +287,7 @@ pub(crate) async fn withdraw(
     is_meant: impl Fn(&Token) -> bool,
     why: &str,
 ) -> Result<(), MetadataError> {
-    for (request, phase) in queue(operation_records::read_all(client).await?) {
+    for (request, phase) in queue(operation_records::read_all(client).await?.readable) {
         if phase == OperationPhase::Waiting && is_meant(&request.requester.request_token) {
             fail(client, &request, why).await?;
         }
@@ -389,7 +397,27 @@ mod tests {
             withdraw(&client, |_| true, "a test").await.unwrap();
         }
         let kept = operation_records::read_all(&client).await.unwrap();
-        assert_eq!(kept.len(), MOST_KEPT);
+        assert_eq!(kept.readable.len(), MOST_KEPT);
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_record_is_named_and_holds_up_no_other_request() {
+        let qdrant = Standins::with_notes().await;
+        let (client, key) = (qdrant.client.clone(), "entrypoint.operation.newer");
+        qdrant.set_key(key, &json!({"format": 2})).await;
+        submit(&client).await.unwrap();
+        fail(&client, &first(&client).await, "a test")
+            .await
+            .unwrap();
+        let StoredRequest::OnlyUnreadable(whys) = next(&client).await.unwrap() else {
+            panic!("the record is not reported");
+        };
+        let is_named = |why: &String| why.contains(key) && why.contains("format 2");
+        assert!(
+            matches!(whys.as_slice(), [why] if is_named(why)),
+            "{whys:?}"
+        );
+        assert_eq!(qdrant.key(key), Some(json!({"format": 2})));
     }
 
     #[tokio::test]

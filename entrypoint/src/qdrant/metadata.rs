@@ -48,15 +48,18 @@ pub enum MetadataError {
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// The value is corrupt, or was written by a newer version.
     #[error("the cluster metadata key {key} is invalid: {why}")]
-    Invalid { key: &'static str, why: String },
+    Invalid { key: String, why: String },
     #[error("cannot encode the record as JSON")]
     Encode(#[from] serde_json::Error),
 }
 
+/// A key with a fixed name.
+pub(crate) type MetadataKey<T> = TypedKey<'static, T>;
+
 /// A key whose value is a `T`.
 #[derive(Debug)]
-pub(crate) struct MetadataKey<T> {
-    pub name: &'static str,
+pub(crate) struct TypedKey<'a, T> {
+    pub name: &'a str,
     /// Whether only records of version [`FORMAT`] are accepted. Acting on a partly understood newer record is unsafe.
     versioned: bool,
     /// Appended to the error message for an invalid value.
@@ -64,9 +67,9 @@ pub(crate) struct MetadataKey<T> {
     record: PhantomData<fn() -> T>,
 }
 
-impl<T> MetadataKey<T> {
+impl<'a, T> TypedKey<'a, T> {
     /// An unversioned key: any value that deserializes as `T` is valid.
-    pub(crate) const fn unversioned(name: &'static str) -> Self {
+    pub(crate) const fn unversioned(name: &'a str) -> Self {
         Self {
             name,
             versioned: false,
@@ -75,7 +78,7 @@ impl<T> MetadataKey<T> {
         }
     }
 
-    const fn versioned(name: &'static str) -> Self {
+    const fn versioned(name: &'a str) -> Self {
         Self {
             versioned: true,
             ..Self::unversioned(name)
@@ -83,7 +86,7 @@ impl<T> MetadataKey<T> {
     }
 
     /// A key for an operator's request. Unlike other records, an invalid one is safe to delete.
-    pub(crate) const fn for_operator_request(name: &'static str) -> Self {
+    pub(crate) const fn for_operator_request(name: &'a str) -> Self {
         Self {
             advice: "; delete it, or use an image version that can read it",
             ..Self::versioned(name)
@@ -100,7 +103,7 @@ impl<T> MetadataKey<T> {
     }
 }
 
-impl<T: DeserializeOwned> MetadataKey<T> {
+impl<T: DeserializeOwned> TypedKey<'_, T> {
     /// Reads the record as applied on the node that `client` is connected to.
     pub(crate) async fn read(&self, client: &Client) -> Result<Option<T>, MetadataError> {
         self.parse(client.metadata_key(self.name).await.map_err(Box::new)?)
@@ -123,20 +126,20 @@ impl<T: DeserializeOwned> MetadataKey<T> {
             },
         };
         Err(MetadataError::Invalid {
-            key: self.name,
+            key: self.name.to_owned(),
             why: why + self.advice,
         })
     }
 }
 
-impl<T: DeserializeOwned + Default> MetadataKey<T> {
+impl<T: DeserializeOwned + Default> TypedKey<'_, T> {
     /// Like [`Self::read`], but returns the default value if the key is absent.
     pub(crate) async fn read_or_default(&self, client: &Client) -> Result<T, MetadataError> {
         Ok(self.read(client).await?.unwrap_or_default())
     }
 }
 
-impl<T: Serialize> MetadataKey<T> {
+impl<T: Serialize> TypedKey<'_, T> {
     /// Writes the record, and returns once Raft has committed it or [`COMMIT_TIMEOUT`] has passed.
     pub(crate) async fn write(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
         self.write_with_client_timeout(&client.with_timeout(COMMIT_TIMEOUT), record)
@@ -157,7 +160,7 @@ impl<T: Serialize> MetadataKey<T> {
     }
 }
 
-impl<T: Serialize + PartialEq> MetadataKey<T> {
+impl<T: Serialize + PartialEq> TypedKey<'_, T> {
     /// Writes `current` if it differs from `recorded`, and then updates `recorded`.
     pub(crate) async fn write_if_changed(
         &self,

@@ -67,7 +67,7 @@ pub(crate) mod upload;
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use planner::operations::Work;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
 use qdrant_api::Client;
@@ -106,6 +106,8 @@ pub(crate) struct Restorer {
     stalled: Instant,
     /// Whether a manual restore was running when its record was last read.
     job_running: bool,
+    /// Since when the end of the latest job cannot be recorded.
+    unrecorded_since: Option<Instant>,
     lost_shards: AutomaticRestores,
     idle: RaftCommitWatch,
 }
@@ -149,6 +151,7 @@ impl Restorer {
             wait_log: WaitReasonLog::default(),
             stalled: Instant::now(),
             job_running: false,
+            unrecorded_since: None,
             lost_shards: AutomaticRestores::new(config),
             idle: RaftCommitWatch::default(),
         }
@@ -195,7 +198,7 @@ impl Restorer {
                     self.lost_shards.observe(job);
                 }
                 if !self.job_running {
-                    let has_begun = self.rest_after(job).await
+                    let has_begun = self.rest_after(job).await?
                         && self
                             .lost_shards
                             .begin(&self.context, &baseline, self.mode)
@@ -241,17 +244,26 @@ impl Restorer {
     }
 
     /// Stops polling until the next commit, once the end of the latest job is recorded. Returns whether it is.
-    async fn rest_after(&mut self, job: Option<RestoreJob>) -> bool {
+    ///
+    /// # Errors
+    /// That has failed for longer than an election takes. No lost shard is restored until it succeeds.
+    async fn rest_after(&mut self, job: Option<RestoreJob>) -> Result<bool> {
         let recorded = match job {
             Some(job) => job_end::record(&self.context.client, &job).await,
             None => Ok(()),
         };
-        match &recorded {
-            Ok(()) => self.idle.record_no_operator_request(),
-            // The job's own key still shows its end, and the next request records it before it replaces that.
-            Err(why) => tracing::debug!("Cannot record the end of the restore yet: {why}"),
+        let Err(why) = recorded else {
+            self.unrecorded_since = None;
+            self.idle.record_no_operator_request();
+            return Ok(true);
+        };
+        let since = self.unrecorded_since.get_or_insert_with(Instant::now);
+        if since.elapsed() > TRANSIENT_RETRY_PERIOD {
+            return Err(why).context("cannot record the end of the last restore");
         }
-        recorded.is_ok()
+        // The job's own key still shows its end, and the next request records it before it replaces that.
+        tracing::debug!("Cannot record the end of the restore yet: {why}");
+        Ok(false)
     }
 
     /// Clears the restore's activity text and alarm from the task's status.
@@ -310,6 +322,7 @@ impl LeaderJob for Restorer {
     }
 
     fn end(&mut self) {
+        self.unrecorded_since = None;
         self.clear_status();
     }
 }

@@ -130,6 +130,8 @@ struct SchedulerState {
     reloaded_for: Option<Token>,
     /// When and why planning the requested backup last failed.
     last_plan_failure: Option<(Instant, String)>,
+    /// The unreadable operation records that were logged in this term.
+    reported_unreadable: Vec<String>,
 }
 
 impl BackupScheduler {
@@ -208,6 +210,10 @@ impl BackupScheduler {
             let turn = self.shared_state.borrow().signals.turn.clone();
             let _turn = turn.take().await;
             stored_request = request::next(&self.client).await?;
+            if let StoredRequest::OnlyUnreadable(whys) = &stored_request {
+                requests::report_unreadable(whys, &mut state.reported_unreadable);
+                stored_request = StoredRequest::Absent;
+            }
             if !paused && matches!(stored_request, StoredRequest::Absent) {
                 state.idle.record_no_operator_request();
             }
@@ -472,6 +478,7 @@ impl LeaderJob for BackupScheduler {
             )),
             Some(now) => {
                 let mut state = self.state.take().unwrap_or_else(|| SchedulerState {
+                    reported_unreadable: Vec::new(),
                     clock: BackupSchedule::new(self.settings.retention.backup_interval, now),
                     catalog: BackupCatalog::default(),
                     idle: RaftCommitWatch::default(),

@@ -14,6 +14,17 @@ use crate::backup::request::{self, StoredRequest};
 use crate::events;
 use crate::runtime::operation_records;
 
+/// Logs each record that is not in `reported` yet.
+pub(super) fn report_unreadable(whys: &[String], reported: &mut Vec<String>) {
+    for why in whys.iter().filter(|why| !reported.contains(why)) {
+        tracing::warn!(
+            event = events::BACKUP_REQUEST_DROPPED,
+            "Ignoring a request, because {why}"
+        );
+    }
+    *reported = whys.to_vec();
+}
+
 impl BackupScheduler {
     /// Handles a pending request, and returns the backup to plan for it. An error explains why the request must wait.
     pub(super) async fn handle_request(
@@ -22,7 +33,7 @@ impl BackupScheduler {
         input: &RequestDecisionInput,
     ) -> Result<Option<(BackupId, BackupRequest)>> {
         let request = match stored_request {
-            StoredRequest::Absent => return Ok(None),
+            StoredRequest::Absent | StoredRequest::OnlyUnreadable(_) => return Ok(None),
             StoredRequest::Invalid(why) => bail!(why),
             StoredRequest::Pending(request) => request,
         };

@@ -374,7 +374,7 @@ impl RestoreRequests {
         &self,
         job: Option<&RestoreJob>,
     ) -> Result<Vec<Operation>, RequestError> {
-        let mut all = operation_records::read_all(&self.qdrant).await?;
+        let mut all = operation_records::read_all(&self.qdrant).await?.readable;
         let unrecorded = job.filter(|job| all.iter().all(|it| it.id != job.token));
         all.extend(unrecorded.map(Operation::from));
         all.sort_by_key(|it| Reverse(it.requested_at));

@@ -164,7 +164,7 @@ impl Recovery {
         self.bench.store.inject(Op::Read, Fault::ErrorBefore);
     }
 
-    async fn put(&self, key: &str, record: &impl Serialize) {
+    pub(crate) async fn put(&self, key: &str, record: &impl Serialize) {
         self.qdrant.set_key(key, record).await;
     }
 
