@@ -108,11 +108,12 @@ pub(crate) enum DiskError {
     WouldDeleteCollections(PathBuf),
 }
 
-trait At<T> {
+/// Adds the action and the path to an I/O error.
+trait IoContext<T> {
     fn at(self, action: &'static str, path: &Path) -> Result<T, DiskError>;
 }
 
-impl<T> At<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     fn at(self, action: &'static str, path: &Path) -> Result<T, DiskError> {
         self.map_err(|source| DiskError::Io {
             action,

@@ -152,12 +152,13 @@ impl<T: Send + Sync + 'static> JobDriver<T> {
                 };
                 let term = async {
                     let mut job = new_job();
-                    let completed = completes(run_term(&mut job, leadership.clone(), &entry)).await;
+                    let completed =
+                        catch_panic(run_term(&mut job, leadership.clone(), &entry)).await;
                     // Also after a panic, so that no outdated status stays published.
                     job.end();
                     completed
                 };
-                if completes(term).await.flatten().is_none() {
+                if catch_panic(term).await.flatten().is_none() {
                     let reason =
                         "it has panicked; please report the `entrypoint.failed` log event as a bug";
                     entry.list(vec![
@@ -188,7 +189,7 @@ impl<T: Send + Sync + 'static> JobDriver<T> {
 }
 
 /// Returns `None` if `work` panics. The panic hook logs the message.
-async fn completes<T>(work: impl Future<Output = T>) -> Option<T> {
+async fn catch_panic<T>(work: impl Future<Output = T>) -> Option<T> {
     AssertUnwindSafe(work).catch_unwind().await.ok()
 }
 

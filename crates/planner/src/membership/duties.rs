@@ -3,11 +3,11 @@
 
 use crate::decision::{Action, Alarm, Decision, Reason};
 use crate::ids::GenerationId;
-use crate::membership::evidence::our_store;
+use crate::membership::evidence::{members_of, our_store};
 use crate::membership::{may_bootstrap, readiness};
-use crate::observation::{Observation, Probe, Qdrant};
+use crate::observation::{Observation, Qdrant};
 use crate::observed::Observed;
-use crate::records::{ClaimMode, DataLabel, NodeState};
+use crate::records::{ClaimMode, DataLabel};
 use crate::settings::Settings;
 
 /// Sets a running member's most urgent pending action, its alarms and its readiness in `decision`.
@@ -165,14 +165,5 @@ fn live_members(
     observation: &Observation,
     generation: &GenerationId,
 ) -> usize {
-    observation
-        .probes
-        .values()
-        .filter(|probe| {
-            matches!(probe, Probe::Reported { report, .. }
-                if report.service == settings.service
-                    && report.state == NodeState::Member
-                    && report.generation.as_ref() == Some(generation))
-        })
-        .count()
+    members_of(settings, observation, Some(generation)).count()
 }

@@ -303,6 +303,15 @@ pub(crate) fn other_members<'a>(
         .label
         .as_ref()
         .map(|label| &label.generation);
+    members_of(settings, observation, generation)
+}
+
+/// The other reachable members of `generation`.
+pub(crate) fn members_of<'a>(
+    settings: &'a Settings,
+    observation: &'a Observation,
+    generation: Option<&'a GenerationId>,
+) -> impl Iterator<Item = &'a NodeReport> {
     node_reports(observation).filter(move |report| {
         report.service == settings.service
             && report.state == NodeState::Member

@@ -125,8 +125,8 @@ pub struct JobCollection {
     /// What happens to the existing collection with the original name, and to its aliases.
     #[serde(rename = "then")]
     pub name_takeover: NameTakeover,
-    /// The existing collection that `then` applies to, if it differs from `from` because an alias has moved since the
-    /// backup.
+    /// The existing collection that `name_takeover` applies to, if it differs from `name_in_backup` because an alias has
+    /// moved since the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "present")]
     pub existing_collection: Option<CollectionName>,
@@ -198,7 +198,7 @@ pub enum RestoreJobState {
     #[serde(rename = "naming")]
     AssigningAliases,
     /// The job is being rolled back. Holds the reason. If it has deleted collections for their names, it then restores
-    /// its undo backup: `set` names that, and `pieces` has only those collections.
+    /// its undo backup: `backup` names that, and `collections` has only those collections.
     #[serde(rename = "undoing")]
     RollingBack(String),
     /// The job succeeded.

@@ -208,7 +208,7 @@ pub fn ensure_all_replicas_local(
     us: PeerId,
 ) -> Result<(), NoFinalBackup> {
     for (name, there) in require_all_collections(collections)? {
-        if let Some((shard, peer)) = other(there, us) {
+        if let Some((shard, peer)) = shard_on_another_peer(there, us) {
             let collection = name.clone();
             return Err(NoFinalBackup::ReplicasElsewhere(
                 ShardRef { collection, shard },
@@ -219,7 +219,10 @@ pub fn ensure_all_replicas_local(
     Ok(())
 }
 
-fn other(there: &Collection, us: PeerId) -> Option<(crate::names::ShardId, PeerId)> {
+fn shard_on_another_peer(
+    there: &Collection,
+    us: PeerId,
+) -> Option<(crate::names::ShardId, PeerId)> {
     let mut shards = there.shards.iter();
     let replica = shards.find_map(|(shard, replica_set)| {
         let peer = replica_set.replicas.keys().find(|peer| **peer != us)?;

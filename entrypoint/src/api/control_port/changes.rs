@@ -119,7 +119,7 @@ impl Caller {
         if let Err(why) = appended {
             tracing::warn!(
                 event = events::CHANGE_LOG_FAILED,
-                "Cannot add to the change log in the store that {} {}: {why:#}",
+                "The change \"{} {}\" has taken effect, but could not be written to the change log in the store: {why:#}",
                 change.operator_name,
                 change.description
             );

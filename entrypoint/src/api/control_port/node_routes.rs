@@ -124,7 +124,7 @@ async fn decide_in_turn(shared: &Shared, request: &NodeRequest) -> Result<NodeOu
         .cluster
         .clone();
     let current = current.context(
-        "no leader has read the cluster; `entrypoint status` shows why, and `entrypoint rescue` needs none",
+        "this command needs a leader that knows the state of the cluster, and there is none; `entrypoint status` shows why, and `entrypoint rescue` works without a leader",
     )?;
     if request.dry_run {
         return outcome(shared, request, current.view.clone()).await;

@@ -137,7 +137,7 @@ impl Search<'_> {
         // Only Qdrant's own cleanups have no tag.
         let deletions = entries(block).filter_map(|it| Some((deleted_points(it)?, tag(it)?)));
         for (deleted, (clock, tick)) in deletions {
-            if batch.owns(clock, tick) {
+            if batch.is_first_to_have(clock, tick) {
                 first_ticks.entry(clock).or_insert(tick);
                 match deleted {
                     DeletedPoints::Ids(count) => points = points.saturating_add(count),

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{At, DiskError, read_if_exists};
+use super::{DiskError, IoContext, read_if_exists};
 
 const FILE: &str = "lock";
 /// The size limit for reading the holder's task ID from the lock file.

@@ -12,8 +12,8 @@ use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::records::{CrashCause, RaftEntryId};
 
 use super::{
-    At, Disk, DiskError, LABEL_LIMIT, QUARANTINE, STATE_DIR, read_if_exists, remove_if_exists,
-    replace_atomically, sync_dir,
+    Disk, DiskError, IoContext, LABEL_LIMIT, QUARANTINE, STATE_DIR, read_if_exists,
+    remove_if_exists, replace_atomically, sync_dir,
 };
 
 /// The two files of patch `0026`.

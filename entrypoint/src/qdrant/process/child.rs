@@ -35,17 +35,17 @@ pub struct Child {
 struct Shared {
     pid: Pid,
     started: Instant,
-    liveness: Mutex<Life>,
+    liveness: Mutex<ChildState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum ChildState {
     Running { killed_by_us: bool },
     Reaped,
 }
 
 impl Shared {
-    fn liveness(&self) -> MutexGuard<'_, Life> {
+    fn liveness(&self) -> MutexGuard<'_, ChildState> {
         self.liveness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -123,18 +123,18 @@ impl Child {
     /// The error from `kill(2)`, in practice only EPERM if the child has changed its user.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         match *self.shared.liveness() {
-            Life::Reaped => Ok(false),
-            Life::Running { .. } => Ok(kill(self.shared.pid, signal).map(|()| true)?),
+            ChildState::Reaped => Ok(false),
+            ChildState::Running { .. } => Ok(kill(self.shared.pid, signal).map(|()| true)?),
         }
     }
 
     /// Sends SIGKILL to the child and its process group. Returns false if it has already exited.
     pub fn kill(&self) -> bool {
         let mut liveness = self.shared.liveness();
-        if *liveness == Life::Reaped {
+        if *liveness == ChildState::Reaped {
             return false;
         }
-        *liveness = Life::Running { killed_by_us: true };
+        *liveness = ChildState::Running { killed_by_us: true };
         // Also signal the pid, in case the child changed its group. Nothing can be done about an error here.
         let _ = killpg(self.shared.pid, Signal::SIGKILL);
         let _ = kill(self.shared.pid, Signal::SIGKILL);
@@ -193,9 +193,9 @@ fn parent(mut spec: SpawnSpec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>
         if matches!(waited, Ok(()) | Err(Errno::EINVAL)) {
             let _ = killpg(shared.pid, Signal::SIGKILL);
         }
-        let killed_by_us = *liveness == Life::Running { killed_by_us: true };
+        let killed_by_us = *liveness == ChildState::Running { killed_by_us: true };
         let status = process.wait();
-        *liveness = Life::Reaped;
+        *liveness = ChildState::Reaped;
         (status, killed_by_us)
     };
     orphans::unregister_child(shared.pid);
@@ -223,7 +223,7 @@ fn start(spec: &mut SpawnSpec) -> Result<(StdChild, Arc<Shared>), SpawnError> {
     let pid = Pid::from_raw(process.id().cast_signed());
     registering.add(pid);
 
-    let liveness = Mutex::new(Life::Running {
+    let liveness = Mutex::new(ChildState::Running {
         killed_by_us: false,
     });
     Ok((

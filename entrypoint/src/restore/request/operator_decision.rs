@@ -89,9 +89,8 @@ impl RestoreRequests {
             collections_accepted_as_lost: BTreeSet::new(),
         };
         let done = record.collections.iter();
-        let done = done.filter(|(_, decided_at)| {
-            matches!(decided_at, records::CollectionProgress::Done { .. })
-        });
+        let done = done
+            .filter(|(_, progress)| matches!(progress, records::CollectionProgress::Done { .. }));
         let mut kept: BTreeSet<_> = done.map(|(name, _)| name.clone()).collect();
         let catalog = self.backups(here).await;
         if let RestoreChoice::UseBackup(backup) = choice {
@@ -128,7 +127,7 @@ impl RestoreRequests {
                 .collections
                 .into_iter();
             let pending =
-                begun.filter(|(_, decided_at)| *decided_at == records::CollectionProgress::Pending);
+                begun.filter(|(_, progress)| *progress == records::CollectionProgress::Pending);
             kept = pending.map(|(name, _)| name).collect();
         }
         // If backups are unreadable, the store may be lost. Record the request: the leader checks it again.

@@ -6,7 +6,7 @@
 
 use core::cmp::Reverse;
 
-use super::history::{Replacement, Section, ShardHistory, Stream, StreamState};
+use super::history::{LoggedPoll, Replacement, ShardHistory, Stream, StreamState};
 use crate::records::backup::ManifestSnapshotEntry;
 use crate::records::write_log::{IDLE, Millis, Origin, Ticks, millis};
 
@@ -36,7 +36,7 @@ impl<'a> Base<'a> {
 #[derive(Clone, Debug)]
 pub struct Chain<'a> {
     pub base: Base<'a>,
-    pub sections: Vec<&'a Section>,
+    pub sections: Vec<&'a LoggedPoll>,
     /// The result has every write that was acknowledged by this time.
     pub reached: Millis,
     /// Its last stream is open, and that of an Active replica.
@@ -48,7 +48,7 @@ pub struct Chain<'a> {
 /// A stream up to the target time.
 struct StreamPrefix<'a> {
     stream: &'a Stream,
-    sections: &'a [Section],
+    sections: &'a [LoggedPoll],
     end: Ticks,
     reached: Millis,
     is_active: bool,
@@ -118,7 +118,7 @@ impl Stream {
     }
 }
 
-fn ticks_after(stream: &Stream, sections: &[Section]) -> Ticks {
+fn ticks_after(stream: &Stream, sections: &[LoggedPoll]) -> Ticks {
     let mut ticks = stream.start.clone();
     sections.iter().for_each(|it| ticks.merge(&it.ticks));
     ticks

@@ -148,7 +148,8 @@ impl Sources {
                 fold.deleted.insert(&entry.name);
                 continue;
             }
-            // The recovery then takes it from the reference itself, and says so.
+            // A collection without shards whose log is lost stays out of the fold. Disaster recovery restores it from the
+            // reference backup instead, and its alarm names that backup.
             if entry.files.is_empty() && entry.has_all_shards && fold.lost.contains(&entry.name) {
                 continue;
             }

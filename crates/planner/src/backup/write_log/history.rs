@@ -26,7 +26,7 @@ pub struct BlockLocation {
 
 /// Entries that were logged after `after`, and not after `ended`.
 #[derive(Clone, Debug)]
-pub struct Section {
+pub struct LoggedPoll {
     pub after: Millis,
     pub ended: Millis,
     pub(super) ticks: Ticks,
@@ -45,7 +45,7 @@ pub(super) struct Stream {
     pub known_since: Millis,
     pub start: Ticks,
     pub origin: Option<Origin>,
-    pub sections: Vec<Section>,
+    pub sections: Vec<LoggedPoll>,
     /// It has everything that the replica had logged by this time.
     pub reached: Millis,
     pub state: StreamState,
@@ -421,7 +421,7 @@ impl Stream {
                 last.ticks.merge(&ticks);
                 last.ended = poll.ended;
             }
-            _ => self.sections.push(Section {
+            _ => self.sections.push(LoggedPoll {
                 after: self.reached,
                 ended: poll.ended,
                 ticks,

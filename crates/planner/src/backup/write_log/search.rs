@@ -4,7 +4,7 @@ use core::cmp::Reverse;
 use core::ops::Range;
 use std::sync::Arc;
 
-use super::history::{History, Section, ShardHistory, Stream};
+use super::history::{History, LoggedPoll, ShardHistory, Stream};
 use crate::names::CollectionName;
 use crate::records::write_log::{Clock, Millis, Ticks, second};
 use crate::time::Utc;
@@ -19,7 +19,7 @@ pub struct Writes<'a> {
 
 /// The writes that one poll has read from one replica.
 pub struct WriteBatch<'a> {
-    pub section: &'a Section,
+    pub section: &'a LoggedPoll,
     shard: &'a ShardHistory,
     /// The writes that belong to an older stream or an earlier quarter.
     known: Arc<Ticks>,
@@ -34,7 +34,7 @@ fn has(ticks: &Ticks, clock: &Clock, tick: &u64) -> bool {
 
 impl WriteBatch<'_> {
     /// Whether the write with this tag counts here, and not in another batch.
-    pub fn owns(&self, clock: Clock, tick: u64) -> bool {
+    pub fn is_first_to_have(&self, clock: Clock, tick: u64) -> bool {
         !has(&self.known, &clock, &tick)
     }
 

@@ -46,7 +46,7 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
                 return Err(RecordFault::EmptyShardFile(desired));
             }
         }
-        account(entry)
+        check_shard_files(entry)
             .map_err(|fault| RecordFault::InvalidCollection(entry.name.clone(), fault))?;
     }
     Ok(())
@@ -99,7 +99,7 @@ pub(super) fn check_names<'a>(
 }
 
 /// Checks that every shard either has exactly one file or is listed as missing.
-fn account(entry: &ManifestCollection) -> Result<(), CollectionFault> {
+fn check_shard_files(entry: &ManifestCollection) -> Result<(), CollectionFault> {
     if entry.has_all_shards != entry.missing_data.is_empty() {
         return Err(CollectionFault::InconsistentCompleteFlag);
     }
