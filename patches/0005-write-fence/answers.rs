@@ -15,7 +15,7 @@ use crate::shards::shard::PeerId;
 use crate::{holders, verdicts};
 
 /// How long a write is retried while the replicas change or this node is behind.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for Raft to mark a failed replica Dead.
 const DECISION: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ pub(super) struct Rounds(Instant);
 
 impl Rounds {
     pub(super) fn begin() -> Self {
-        Self(Instant::now() + PATIENCE)
+        Self(Instant::now() + RETRY_TIMEOUT)
     }
 
     /// Whether `result` calls for a retry and the deadline allows one. Sleeps briefly before it returns `true`.
@@ -131,7 +131,7 @@ impl ShardReplicaSet {
             return Ok(rejections.cloned().collect());
         };
         // If this times out, the retry deadline has passed too, so the result can be ignored.
-        raft_position::reach(entry, PATIENCE).await;
+        raft_position::reach(entry, RETRY_TIMEOUT).await;
         Err(self.again())
     }
 

@@ -18,7 +18,7 @@ use crate::shards::shard::{PeerId, ShardId};
 
 /// How long a request waits for earlier ones. The timeout breaks a deadlock: a waiting request holds locks that the
 /// snapshot recovery ahead of it may need.
-const PATIENCE: Duration = Duration::from_secs(10);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A sequence of ordered requests to a shard: the writes of one clock, or (`None`) the requests of a transfer.
 type Lane = (ShardId, Option<(PeerId, u32)>);
@@ -60,7 +60,7 @@ pub async fn turn(
         Arc::clone(lanes.entry(lane).or_default())
     };
     // `timeout` polls the lock first, so a freeze of this node does not by itself cause a rejection.
-    let mut newest = tokio::time::timeout(PATIENCE, newest.lock_owned())
+    let mut newest = tokio::time::timeout(QUEUE_TIMEOUT, newest.lock_owned())
         .await
         .map_err(|_| refused("an earlier request is still being applied"))?;
     let count = newest.entry(number.stream).or_default();

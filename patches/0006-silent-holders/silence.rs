@@ -18,7 +18,7 @@ use crate::grpc::qdrant::qdrant_client::QdrantClient;
 const UNASKED: Duration = Duration::from_millis(300);
 
 /// The health check timeout, the same as upstream's for each attempt of a call.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between successful health checks.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -69,9 +69,9 @@ impl TransportChannelPool {
                     }
                     Err(_broken) => sleep(STEP).await,
                 },
-                () = awake(PATIENCE) => {
+                () = awake(HEALTH_TIMEOUT) => {
                     let unheard = channel.last_success_age();
-                    if unheard < PATIENCE {
+                    if unheard < HEALTH_TIMEOUT {
                         continue;
                     }
                     // Drop the connection, as after any failed attempt: reconnecting is faster than waiting for it to
@@ -81,7 +81,7 @@ impl TransportChannelPool {
                     }
                     return Status::deadline_exceeded(format!(
                         "{uri} has not responded for {} ms",
-                        PATIENCE.as_millis(),
+                        HEALTH_TIMEOUT.as_millis(),
                     ));
                 }
             }
@@ -183,7 +183,7 @@ mod tests {
             .expect("it stops after two answers");
         assert_eq!(silence.code(), Code::DeadlineExceeded);
         assert_eq!(asked.load(Ordering::SeqCst), 3);
-        assert!(began.elapsed() >= UNASKED + 2 * PAUSE + PATIENCE);
+        assert!(began.elapsed() >= UNASKED + 2 * PAUSE + HEALTH_TIMEOUT);
     }
 
     #[tokio::test]
@@ -221,7 +221,7 @@ mod tests {
         // Other calls keep succeeding for longer than one health check timeout.
         let others = async {
             let began = Instant::now();
-            while began.elapsed() < 2 * PATIENCE {
+            while began.elapsed() < 2 * HEALTH_TIMEOUT {
                 let channel = pool.get_pooled_channel(&uri).await.unwrap().unwrap();
                 channel.report_success();
                 sleep(STEP).await;

@@ -20,7 +20,7 @@ use crate::operations::types::{CollectionError, CollectionResult};
 const VARIABLE: &str = "QDRANT_FRESH_READS";
 
 /// How long a caller waits for the confirmation. Raft may have to elect a leader first.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait before repeating a read index request. A node that knows no leader, or is no longer the leader,
 /// drops it silently. The next heartbeat fixes both cases, and there are five per second.
@@ -59,12 +59,12 @@ pub async fn prove() -> CollectionResult<()> {
         return Ok(());
     }
     let proof = PROOFS.wait(raft_position::applied());
-    if matches!(timeout(PATIENCE, proof).await, Ok(Ok(()))) {
+    if matches!(timeout(CONFIRM_TIMEOUT, proof).await, Ok(Ok(()))) {
         return Ok(());
     }
     Err(CollectionError::shard_unavailable(format!(
-        "Raft did not confirm within {PATIENCE:?} that this node is up to date, as required by {VARIABLE}. Please \
-         retry, on another node if possible",
+        "Raft did not confirm within {CONFIRM_TIMEOUT:?} that this node is up to date, as required by {VARIABLE}. \
+         Please retry, on another node if possible",
     )))
 }
 

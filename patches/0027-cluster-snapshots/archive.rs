@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use sha2::{Digest, Sha256};
 use tar::{EntryType, Header};
 
+use super::PIECE;
+
 const BLOCK: usize = 512;
-const PIECE: usize = 1 << 20;
 const MAX_NAME_BYTES: u64 = 4096;
 /// In a block that continues the map of a sparse file, the offset of the flag that another one follows.
 const CONTINUES: usize = 504;

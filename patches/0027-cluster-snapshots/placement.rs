@@ -10,11 +10,10 @@ use collection::shards::shard_path;
 use common::defaults::CONSENSUS_META_OP_WAIT;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
+use super::PIECE;
 use super::peers::Peers;
 use crate::content_manager::errors::StorageResult;
 use crate::content_manager::toc::TableOfContent;
-
-const PIECE: usize = 1 << 20;
 
 /// Has each shard that lacks no replica, and has none here, recovered by a holder. It is then removed from `unpacked`.
 pub async fn pass_on(toc: &TableOfContent, collection: &Collection, unpacked: &Path, priority: Option<SnapshotPriority>) -> StorageResult<()> {

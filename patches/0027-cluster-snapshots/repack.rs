@@ -22,11 +22,11 @@ use segment::types::SnapshotFormat;
 use tokio::runtime::Handle;
 use tokio::sync::RwLock;
 
+use super::PIECE;
 use crate::content_manager::errors::{StorageError, StorageResult};
 use crate::content_manager::toc::TableOfContent;
 
 const REPLICA_STATE: &str = r#"{"is_local":true,"this_peer_id":0,"peers":{"0":"Active"}}"#;
-const PIECE: usize = 1 << 20;
 
 /// Replaces `directory` with the file `target`, and returns the number of its points.
 pub async fn repack(

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use store::sha256;
 
 /// Chart.js, from Debian's package libjs-chart.js. Without it, the page has no graphs.
 const CHART_LIBRARY: &str = "/usr/share/javascript/chart.js/chart.min.js";
@@ -46,7 +46,7 @@ impl Page {
                 tracing::debug!("Cannot read {CHART_LIBRARY}: {why}");
                 String::new()
             });
-            let hash = |source: &str| STANDARD.encode(Sha256::digest(source));
+            let hash = |source: &str| STANDARD.encode(sha256(source.as_bytes()).0);
             let policy = format!(
                 "default-src 'none'; script-src 'sha256-{}' 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
                  img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \

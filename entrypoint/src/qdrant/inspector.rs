@@ -10,7 +10,7 @@ use planner::membership::health::QdrantHealthDetails;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::records::Layout;
 use qdrant_api::{Client, Cluster, ClusterInfo, NodeInspection};
-use sha2::{Digest, Sha256};
+use store::StreamDigest;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::log::error_chain;
@@ -180,16 +180,16 @@ impl Reading {
 
 /// Hashes the replica states. Tasks of different versions compare the digest, so its input format must never change.
 fn digest(node: &NodeInspection) -> String {
-    let mut hash = Sha256::new();
+    let mut hash = StreamDigest::default();
     for (name, shards) in &node.replicas {
-        hash.update(format!("{name}\0"));
+        hash.add(format!("{name}\0").as_bytes());
         for (shard, states) in shards {
             for (peer, state) in states {
-                hash.update(format!("{shard}/{peer}/{state}\0"));
+                hash.add(format!("{shard}/{peer}/{state}\0").as_bytes());
             }
         }
     }
-    let hash = hash.finalize();
+    let hash = hash.finish().sha256.0;
     hash.iter()
         .take(8)
         .map(|byte| format!("{byte:02x}"))

@@ -12,7 +12,7 @@ use planner::repair::content::{PointDigest, VectorSketch};
 use qdrant_api::{Client, Error, PointId, WholePoint};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use sha2::{Digest, Sha256};
+use store::sha256;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -118,7 +118,7 @@ async fn read_and_hash(client: &Client, request: &PageRequest) -> Result<PageDig
 }
 
 fn hash(bytes: &[u8]) -> u64 {
-    let sum = Sha256::digest(bytes);
+    let sum = sha256(bytes).0;
     sum.iter()
         .take(8)
         .fold(0, |hash, byte| (hash << 8) | u64::from(*byte))

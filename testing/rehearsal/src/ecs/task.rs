@@ -48,12 +48,12 @@ pub(crate) struct Task {
     pub launched: Instant,
     pub program: PathBuf,
     pub(super) env: Vec<(String, String)>,
-    pub(super) liveness: Mutex<Life>,
+    pub(super) liveness: Mutex<TaskState>,
 }
 
 /// The mutable state of a task.
 #[derive(Debug, Default)]
-pub(super) struct Life {
+pub(super) struct TaskState {
     process: Option<Spawned>,
     /// When the scheduler or a scenario asked the task to stop.
     stopping: Option<Instant>,

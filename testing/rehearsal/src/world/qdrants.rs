@@ -124,15 +124,24 @@ impl World {
         what: &'static str,
         attempt: impl AsyncFn() -> Result<T>,
     ) -> Result<T, Failure> {
-        let deadline = Instant::now() + self.patience(timing::REPAIRED);
+        let last = self.attempts(timing::REPAIRED, attempt).await?;
+        last.map_err(|error| Failure::new(what, format!("{error:#}")))
+    }
+
+    /// Repeats `attempt` until it succeeds or `bound` has passed, and returns its last result.
+    pub(crate) async fn attempts<T>(
+        &self,
+        bound: Duration,
+        attempt: impl AsyncFn() -> Result<T>,
+    ) -> Result<Result<T>, Failure> {
+        let deadline = Instant::now() + self.patience(bound);
         loop {
             self.check()?;
             match attempt().await {
-                Ok(result) => return Ok(result),
-                Err(error) if Instant::now() > deadline => {
-                    return Err(Failure::new(what, format!("{error:#}")));
+                Err(_) if Instant::now() <= deadline => {
+                    tokio::time::sleep(timing::LOOK_AT_COPIES).await;
                 }
-                Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
+                last => return Ok(last),
             }
         }
     }

@@ -339,11 +339,12 @@ impl World {
         members: usize,
         bound: Duration,
     ) -> Result<(), Failure> {
-        self.until_repaired(fault, since, members, bound, spread)
-            .await
+        let repaired = (self.until_repaired(fault, since, members, bound, spread)).await?;
+        lock(&self.repairing.figures).repaired.push(repaired);
+        Ok(())
     }
 
-    /// Like [`World::repaired`], but the replicas need not be balanced yet.
+    /// Like [`World::repaired`], but the replicas need not be balanced yet, and no figure is recorded.
     pub(crate) async fn replicated(
         &self,
         fault: &str,
@@ -352,6 +353,7 @@ impl World {
     ) -> Result<(), Failure> {
         self.until_repaired(fault, since, members, timing::REPAIRED, |_, _| Ok(()))
             .await
+            .map(drop)
     }
 
     async fn until_repaired(
@@ -361,7 +363,7 @@ impl World {
         members: usize,
         bound: Duration,
         placed: fn(&Look, &BTreeMap<String, Wanted>) -> Result<()>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Repaired, Failure> {
         let wanted = self.repairing.wanted();
         let mut repaired = Repaired {
             fault: fault.into(),
@@ -405,8 +407,7 @@ impl World {
             shown(repaired.joined_s),
             shown(repaired.copies_s),
         ));
-        lock(&self.repairing.figures).repaired.push(repaired);
-        Ok(())
+        Ok(repaired)
     }
 }
 

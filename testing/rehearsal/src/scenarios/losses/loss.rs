@@ -64,24 +64,15 @@ pub(super) async fn any_tasks(world: &World) -> Result<Vec<Arc<Task>>, Failure> 
     Ok(tasks)
 }
 
-/// Repeats `attempt` until it succeeds.
+/// Repeats `attempt` until it succeeds, for as long as two recoveries may take.
 pub(super) async fn eventually(
     world: &World,
     what: &'static str,
     attempt: impl AsyncFn() -> anyhow::Result<()>,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + world.patience(RESTORED * 2);
-    while let Err(why) = attempt().await {
-        if Instant::now() > deadline {
-            return Err(Failure::late(
-                what,
-                format!("{why:#} [{}]", world.observer.latest().describe()),
-            ));
-        }
-        world.check()?;
-        pass(timing::STILL).await;
-    }
-    Ok(())
+    let last = world.attempts(RESTORED * 2, attempt).await?;
+    let tasks = || world.observer.latest().describe();
+    last.map_err(|why| Failure::late(what, format!("{why:#} [{}]", tasks())))
 }
 
 fn ready_task(world: &World) -> anyhow::Result<Arc<Task>> {
