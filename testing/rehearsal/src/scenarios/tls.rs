@@ -112,11 +112,12 @@ async fn on_and_off(world: &World) -> Result<(), Failure> {
         })
     };
     let too_early = deploy(true, true);
+    // Only the task that the leader admits tries to join.
     let refused = || {
-        let mut tasks = world.ecs.running().into_iter();
-        let log =
-            std::fs::read_to_string(&tasks.find(|task| task.revision == too_early)?.log).ok()?;
-        log.contains("deploy ENTRYPOINT_MIXED_TLS=true first")
+        let tasks = world.ecs.running();
+        let new = tasks.iter().filter(|task| task.revision == too_early);
+        let mut logs = new.filter_map(|task| std::fs::read_to_string(&task.log).ok());
+        logs.any(|log| log.contains("deploy ENTRYPOINT_MIXED_TLS=true first"))
             .then_some(())
     };
     world
