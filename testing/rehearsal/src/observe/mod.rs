@@ -3,13 +3,14 @@
 pub(crate) mod ask;
 pub(crate) mod copies;
 pub(crate) mod logs;
+mod pace;
 pub(crate) mod sample;
 pub(crate) mod story;
 pub(crate) mod watcher;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
@@ -32,7 +33,7 @@ pub(crate) struct Observer {
     story: Arc<Mutex<Story>>,
     logs: Arc<Mutex<Logs>>,
     looks: AbortOnDropHandle<()>,
-    interval: Arc<Mutex<Option<Duration>>>,
+    interval: Arc<Mutex<Duration>>,
 }
 
 /// How far the tasks' logs have been read.
@@ -71,18 +72,13 @@ impl Observer {
         let (publish, latest) = watch::channel(Arc::new(Sample::default()));
         let story = Arc::new(Mutex::new(Story::default()));
         let keep = story.clone();
-        let interval = Arc::new(Mutex::new(None));
+        let interval = Arc::new(Mutex::new(timing::LOOK));
         let longer = interval.clone();
         let logs = Arc::new(Mutex::new(Logs::default()));
         let read = logs.clone();
         let looks = tokio::spawn(async move {
-            let mut tick = tokio::time::interval(timing::LOOK);
-            tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
-                tick.tick().await;
-                if let Some(interval) = *lock(&longer) {
-                    tick.reset_after(interval);
-                }
+                let began = Instant::now();
                 let at = timeline.now();
                 let tasks = ecs.tasks();
                 let views = join_all(tasks.iter().map(|task| ask::look(&client, task))).await;
@@ -98,6 +94,8 @@ impl Observer {
                 if publish.send(sample).is_err() {
                     return;
                 }
+                let interval = *lock(&longer);
+                tokio::time::sleep(pace::pause_after(began.elapsed(), interval)).await;
             }
         });
         Ok(Self {
@@ -129,7 +127,7 @@ impl Observer {
 
     /// Sets the interval between two samples.
     pub(crate) fn sample_every(&self, interval: Duration) {
-        *lock(&self.interval) = Some(interval);
+        *lock(&self.interval) = interval;
     }
 
     /// Subscribes to new samples of the tasks' state.

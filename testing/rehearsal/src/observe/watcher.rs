@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use tokio::sync::watch;
@@ -10,6 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::ask;
 use super::copies::{self, Look};
+use super::pace::pause_after;
 use crate::ecs::Ecs;
 use crate::lock;
 use crate::timeline::{Kind, Timeline};
@@ -56,15 +57,14 @@ impl Watcher {
         let looks = tokio::spawn(async move {
             let (mut watch, mut printed) = (Watch::default(), Printed::default());
             let mut before: Option<(f64, bool)> = None;
-            let mut tick = tokio::time::interval(timing::LOOK_AT_COPIES);
-            tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut pause = Duration::ZERO;
             loop {
-                tick.tick().await;
+                tokio::time::sleep(pause).await;
+                let began = Instant::now();
                 let tasks = ecs.tasks();
                 let look = copies::look(&client, timeline.now(), &tasks).await;
-                if let Some(pause) = lock(&shared).pause {
-                    tick.reset_after(pause);
-                }
+                let usual = pause_after(began.elapsed(), timing::LOOK_AT_COPIES);
+                pause = lock(&shared).pause.unwrap_or(usual);
                 // Faults are recorded before they are injected, so a sample never shows an unrecorded fault.
                 let (harmed, least, lost, unpromised) = {
                     let harm = lock(&shared);

@@ -179,9 +179,12 @@ impl JobMaker<'_> {
         (case.setup)(&mut setup);
         // The stand-in can play an older Qdrant.
         let lacks_older = setup.older && older::missing(&self.plan.qdrant).is_some();
-        let mut job = self.rehearse(name, name, setup.standin || lacks_older);
+        let needs_standin = setup.standin || lacks_older;
+        let mut job = self.rehearse(name, name, needs_standin);
         if setup.alone {
             job.load = Load::Machine;
+        } else if setup.repairs && !needs_standin && !self.plan.qdrant.standin {
+            job.load = Load::TwoCores;
         }
         match setup.released {
             Some(release) => self.with_release(job, release),

@@ -21,6 +21,8 @@ pub(super) enum Load {
     Idle,
     /// About one core, as most cases do.
     Core,
+    /// About two cores, as a cluster of real Qdrants under writes does.
+    TwoCores,
     /// All cores.
     Machine,
 }
@@ -84,6 +86,7 @@ fn next(waiting: &[Job], running: &BTreeMap<String, Load>, cores: usize) -> Opti
     let needs = |load| match load {
         Load::Idle => 0,
         Load::Core => 1,
+        Load::TwoCores => cores.min(2),
         Load::Machine => cores,
     };
     let busy: usize = running.values().copied().map(needs).sum();
@@ -127,12 +130,14 @@ mod tests {
 
     #[test]
     fn a_job_starts_only_if_its_cores_are_free() {
-        use Load::{Core, Idle, Machine};
+        use Load::{Core, Idle, Machine, TwoCores};
         for (others, load, starts) in [
             (vec![Core], Core, true),
             (vec![Core, Core], Core, false),
             (vec![Machine], Core, false),
             (vec![Core], Machine, false),
+            (vec![Core], TwoCores, false),
+            (vec![Idle], TwoCores, true),
             (vec![Idle], Machine, true),
             (vec![Machine], Idle, true),
         ] {
