@@ -12,6 +12,7 @@ import pytest
 from conftest import DEPLOY, Create, Stack
 
 ENTRYPOINT = DEPLOY.parent / "entrypoint" / "src"
+STORE = DEPLOY.parent / "crates" / "store" / "src"
 
 # Methods of the S3 client, and the IAM actions they need (Service Authorization Reference, "Amazon S3").
 S3 = {
@@ -47,7 +48,7 @@ def _ecs_actions() -> set[str]:
 
 
 def _s3_actions() -> set[str]:
-    methods = re.findall(r"\bs3\s*\.(\w+)\(", _source(ENTRYPOINT / "store" / "s3"))
+    methods = re.findall(r"\bs3\s*\.(\w+)\(", _source(STORE / "s3"))
     assert methods, "the store calls S3"
     # Cloning the client sends no request.
     return {S3[method] for method in methods if method != "clone"}

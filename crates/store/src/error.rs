@@ -264,7 +264,7 @@ pub enum StoreError {
         source: Box<StoreError>,
     },
     /// The call timed out. For a write, this means that it never started; a write that started and then timed out
-    /// returns [`super::WriteState::Pending`] or [`StoreError::WriteOutcomeUnknown`].
+    /// returns a pending state or [`StoreError::WriteOutcomeUnknown`].
     #[error("store: {op} of {path} timed out after {after:?}; is the volume reachable?")]
     Timeout {
         /// The operation that timed out.

@@ -1,6 +1,6 @@
 //! Writes one shard into a backup. A write succeeds only once the file is durable and has been read back.
 //!
-//! The stream is validated as it arrives ([`crate::backup::archive`]), so a truncated snapshot never becomes visible.
+//! The stream is validated as it arrives ([`archive`]), so a truncated snapshot never becomes visible.
 //! The file is then read back and compared. A file that differs stays visible but is harmless: no part record refers
 //! to it, and it is deleted with its backup.
 

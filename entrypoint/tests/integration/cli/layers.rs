@@ -36,7 +36,7 @@ fn layer(layers: Layers, module: &str) -> Option<usize> {
     layers.iter().position(|row| row.contains(&module))
 }
 
-/// Adds to `upward` every `crate::cli::` path in the non-test code under `path` that does not refer to a lower layer.
+/// Adds to `upward` every `crate::` path in the non-test code under `path` that does not refer to a lower layer.
 fn check(layers: Layers, module: &str, path: &Path, upward: &mut Vec<String>) {
     let name = path.file_name().expect("it has a name").to_string_lossy();
     if name.contains("tests") || name == "testing" {
@@ -56,7 +56,7 @@ fn check(layers: Layers, module: &str, path: &Path, upward: &mut Vec<String>) {
     let text = std::fs::read_to_string(path).expect("it is text");
     let product = text.lines().take_while(|line| *line != "mod tests {");
     for line in product.filter(|line| !line.trim_start().starts_with("//")) {
-        for rest in line.split("crate::cli::").skip(1) {
+        for rest in line.split("crate::").skip(1) {
             let paths = match rest.strip_prefix('{') {
                 Some(group) => group.split(", ").collect(),
                 None => vec![rest],

@@ -22,7 +22,7 @@ pub enum Step {
     /// The coordinator reads its replica list at this applied index and sends the write.
     Send {
         applied: usize,
-        skipped: Few,
+        left_out: Few,
     },
     ReceiveWrite(usize),
     /// The replica accepts the write, but forwarding it to the transfer's target fails.
@@ -55,15 +55,15 @@ impl World {
         }
         steps.extend((0..self.copies.len()).map(Step::ReceiveCopy));
         for applied in 0..=committed {
-            let skipped = Few::NONE;
+            let left_out = Few::NONE;
             steps.extend([
-                Step::Send { applied, skipped },
+                Step::Send { applied, left_out },
                 Step::Acknowledge { applied },
             ]);
             if setting.disabled {
                 steps.extend((0..setting.nodes).map(|node| Step::Send {
                     applied,
-                    skipped: Few::of([node]),
+                    left_out: Few::of([node]),
                 }));
             }
         }
@@ -154,7 +154,7 @@ impl World {
             Step::ReceiveCopy(copy) => transfers::receive_copy(self, setting, copy),
             Step::SendQueue(node) => transfers::send_queue(self, setting, node)?,
             Step::ReportFinished(node) => transfers::report_finished(self, node)?,
-            Step::Send { applied, skipped } => self.send(applied, skipped)?,
+            Step::Send { applied, left_out } => self.send(applied, left_out)?,
             Step::ReceiveWrite(node) => self.receive_write(setting, node, true)?,
             Step::ReceiveWriteWithoutForward(node) => self.receive_write(setting, node, false)?,
             Step::Acknowledge { applied } => self.acknowledge(setting, applied)?,
@@ -179,7 +179,7 @@ impl World {
         Some(())
     }
 
-    fn send(&mut self, applied: usize, skipped: Few) -> Option<()> {
+    fn send(&mut self, applied: usize, left_out: Few) -> Option<()> {
         let holders = self.history.after(applied);
         let possible = match self.write {
             Write::None => true,
@@ -187,14 +187,14 @@ impl World {
             Write::Acknowledged => false,
         };
         // The last Active replica is never disabled.
-        let disabled = skipped.minus(holders.active()).is_empty()
-            && !holders.active().minus(skipped).is_empty();
+        let disabled = left_out.minus(holders.active()).is_empty()
+            && !holders.active().minus(left_out).is_empty();
         if !possible || !disabled {
             return None;
         }
         self.write = Write::Sent {
             applied,
-            skipped,
+            left_out,
             confirmed: Few::NONE,
         };
         Some(())
@@ -208,14 +208,14 @@ impl World {
     ) -> Option<()> {
         let Write::Sent {
             applied,
-            skipped,
+            left_out,
             confirmed,
         } = self.write
         else {
             return None;
         };
         let receivers = self.history.after(applied).updatable();
-        if !receivers.minus(skipped).minus(confirmed).has(node) {
+        if !receivers.minus(left_out).minus(confirmed).has(node) {
             return None;
         }
         let sender = match setting.old_coordinator {
@@ -229,7 +229,7 @@ impl World {
             (Answer::Taken, true) => {
                 self.write = Write::Sent {
                     applied,
-                    skipped,
+                    left_out,
                     confirmed: confirmed.with(node),
                 };
             }
@@ -245,7 +245,7 @@ impl World {
     fn acknowledge(&mut self, setting: &Setting, now: usize) -> Option<()> {
         let Write::Sent {
             applied,
-            skipped,
+            left_out,
             confirmed,
         } = self.write
         else {
@@ -255,7 +255,7 @@ impl World {
             return None;
         }
         let known = self.history.after(now);
-        let sent = self.history.after(applied).updatable().minus(skipped);
+        let sent = self.history.after(applied).updatable().minus(left_out);
         // Qdrant's own rule: one Active replica has the write, and every replica that failed has been marked Dead.
         let enough = !confirmed.both(known.active()).is_empty()
             && sent.both(known.active()).minus(confirmed).is_empty();

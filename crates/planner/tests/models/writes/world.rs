@@ -64,7 +64,7 @@ pub enum Write {
         /// The coordinator's applied index when it read the replica list.
         applied: usize,
         /// The replicas that the coordinator has disabled locally.
-        skipped: Few,
+        left_out: Few,
         confirmed: Few,
     },
     Acknowledged,
