@@ -1,8 +1,8 @@
 //! Recovers from a total loss on a store that a release has left, without building that release.
 //!
-//! `stores/COMMIT/` has the store, byte for byte, and the points that must come back. Tasks call every address that
-//! their store names, so each case has a range of loopback addresses to itself, and starts only on a store that names
-//! no other.
+//! `stores/COMMIT/` has the store without its change log, and the points that must come back. Tasks call every address
+//! that their store names, so each case has a range of loopback addresses to itself, and starts only on a store that
+//! names no other.
 //!
 //! To record one, add its case with the next lower range, and run these. The seed gives the recorded tasks other ids
 //! than those of later runs.
@@ -109,6 +109,11 @@ async fn record(world: &World, recording: &Path) -> Result<(), Failure> {
         !recording.exists(),
         recording,
     )?;
+    // The change log names its callers, and the harness calls from outside the case's network.
+    let changes = world.efs.records().join("changes");
+    if changes.exists() {
+        fs::remove_dir_all(changes).context("remove the change log")?;
+    }
     copy_store(&world.efs.records(), &recording.join(STORE), &world.network)?;
     let points = serde_json::to_vec(&points).context(POINTS)?;
     fs::write(recording.join(POINTS), points).context(POINTS)?;
