@@ -18,8 +18,9 @@ use planner::records::backup::{
     RESTIC_BACKUP_RECORD_FORMAT, Requester, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
     UploadResultRecord,
 };
-use qdrant_api::{Client, ReplicaState};
+use qdrant_api::{Client, ErrorKind, KnownFiles, ReplicaState, ShardStream};
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::file::StoredShard;
 use super::increment::LocalShard;
@@ -34,6 +35,11 @@ use crate::qdrant::probe_commit;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before a failed store operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a replica may refuse snapshots. A transfer by snapshot forwards writes only during its last seconds.
+const FORWARDING_TIMEOUT: Duration = Duration::from_secs(30);
+const FORWARDING_POLL: Duration = Duration::from_millis(500);
+/// The words of that refusal.
+const NOT_STREAMABLE: &str = "is not a local or queue proxy shard";
 
 /// A running backup, with the generation and peer id under which this task takes part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -305,14 +311,13 @@ impl BackupWorker {
             repository,
         );
         let mut file = file.await?;
-        let mut stream = match file.omittable_segment_files() {
-            Some(known) => {
-                self.client
-                    .stream_shard_changes(name, shard.0, known)
-                    .await?
-            }
-            None => self.client.stream_shard(name, shard.0).await?,
+        // A final backup has little time, and its next attempt chooses another replica.
+        let wait = match is_final_backup {
+            true => Duration::ZERO,
+            false => FORWARDING_TIMEOUT,
         };
+        let known = file.omittable_segment_files();
+        let mut stream = self.open_stream(name, shard, known, wait).await?;
         loop {
             let chunk = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
             match chunk.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
@@ -354,6 +359,30 @@ impl BackupWorker {
         })
     }
 
+    /// Opens the snapshot stream. Qdrant refuses that while the replica forwards writes to the target of a transfer,
+    /// which a repair may start at any time, so this waits up to `wait` for the forwarding to end.
+    async fn open_stream(
+        &self,
+        collection: &str,
+        shard: ShardId,
+        known: Option<&KnownFiles>,
+        wait: Duration,
+    ) -> Result<ShardStream, UploadError> {
+        let (client, deadline) = (&self.client, Instant::now() + wait);
+        loop {
+            let opened = match known {
+                Some(known) => (client.stream_shard_changes(collection, shard.0, known)).await,
+                None => client.stream_shard(collection, shard.0).await,
+            };
+            if !opened.as_ref().is_err_and(is_not_streamable) || Instant::now() >= deadline {
+                return Ok(opened?);
+            }
+            // A replica that has been dropped gets the same refusal.
+            self.replica_status(collection, shard).await?;
+            tokio::time::sleep(FORWARDING_POLL).await;
+        }
+    }
+
     /// Reads the local replica's point count. Fails unless the replica is Active.
     async fn replica_status(
         &self,
@@ -385,9 +414,70 @@ impl BackupWorker {
     }
 }
 
+fn is_not_streamable(error: &qdrant_api::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Status { code: 400, message } if message.contains(NOT_STREAMABLE))
+}
+
 fn log_not_uploading(backup: BackupId, why: &str) {
     tracing::warn!(
         event = events::BACKUP_NOT_TAKEN,
         "Backup {backup}: this node is not uploading its shards: {why}"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+    use crate::backup::tests::{LONG, bench};
+    use crate::restore::tests::accepting_loss::qdrant;
+
+    /// Opens a shard's stream on a Qdrant that refuses the first two requests. Also returns the number of requests.
+    async fn open(shard: u32, refusal: &str, wait: Duration) -> (Result<(), UploadError>, usize) {
+        let qdrant = qdrant(&[("c", Some(1))]).await;
+        let requests = Arc::new(AtomicUsize::new(0));
+        let (counted, body) = (requests.clone(), json!({ "status": { "error": refusal } }));
+        let answer = get(async move || match counted.fetch_add(1, Ordering::SeqCst) {
+            0 | 1 => Err((StatusCode::BAD_REQUEST, Json(body))),
+            _ => Ok("a snapshot"),
+        });
+        let path = format!("/collections/c/shards/{shard}/snapshot");
+        qdrant.replace_routes(1, Router::new().route(&path, answer));
+        let bench = bench(LONG);
+        let (store, storage) = (bench.backup_store.clone(), bench.dir.path().into());
+        let worker = BackupWorker::new(store, qdrant.client.clone(), "task".into(), storage);
+        let opened = worker.open_stream("c", ShardId(shard), None, wait).await;
+        (opened.map(drop), requests.load(Ordering::SeqCst))
+    }
+
+    const FORWARDS: &str = "Wrong input: Shard 0 is not a local or queue proxy shard";
+
+    #[tokio::test]
+    async fn an_upload_waits_until_its_replica_has_stopped_forwarding_writes() {
+        let opened = open(0, FORWARDS, LONG).await;
+        assert!(matches!(opened, (Ok(()), 3)), "{opened:?}");
+    }
+
+    #[tokio::test]
+    async fn an_upload_does_not_wait_beyond_its_limit_for_another_error_or_for_a_dropped_replica() {
+        for (refusal, wait) in [(FORWARDS, Duration::ZERO), ("Wrong input: no space", LONG)] {
+            let opened = open(0, refusal, wait).await;
+            assert!(
+                matches!(opened, (Err(UploadError::Qdrant(_)), 1)),
+                "{opened:?}"
+            );
+        }
+        let dropped = open(9, FORWARDS, LONG).await;
+        assert!(
+            matches!(dropped, (Err(UploadError::NotHere), 1)),
+            "{dropped:?}"
+        );
+    }
 }
