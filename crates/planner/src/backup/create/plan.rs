@@ -7,7 +7,7 @@
 //! 2. A replica that is not known to have missed writes.
 //! 3. For a final backup, the replica that clients could write to last.
 //! 4. A replica that is not being moved and whose task is not being drained, because it may be dropped before the
-//!    backup ends.
+//!    backup ends. Nor does it stream its points to another shard, because Qdrant refuses its snapshot until that ends.
 //! 5. The previous source. Each replica builds its own segments, so another one would be uploaded almost in full.
 //! 6. A replica that is not the source of a running transfer.
 //! 7. The task with the fewest bytes, then the fewest shards, to spread network and disk load.
@@ -318,7 +318,7 @@ fn assign_sources(
                     .copied()
                     .unwrap_or_default(),
                 is_leaving(view, *peer, node)
-                    || transfers_from(view, &of, *peer).any(|t| !t.keeps_source),
+                    || transfers_from(view, &of, *peer).any(|t| !t.keeps_source || !t.is_snapshot),
                 previous(&of) != Some(*peer),
                 transfers_from(view, &of, *peer).next().is_some(),
                 load.get(*task).copied().unwrap_or_default(),

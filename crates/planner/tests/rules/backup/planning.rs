@@ -202,25 +202,31 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
 }
 
 #[test]
-fn previous_source_is_kept_while_it_is_copied_but_not_while_it_is_moved() {
+fn previous_source_is_kept_while_its_files_are_copied_but_not_while_it_is_moved_or_streams_points()
+{
     let of = ShardRef {
         collection: name("articles"),
         shard: ShardId(0),
     };
     let mut order = order();
     order.previous_uploaders = BTreeMap::from([(of, (PeerId(2), 100))]);
-    for (keeps_source, source) in [(true, 2), (false, 3)] {
+    for (keeps_source, is_snapshot, source) in [(true, true, 2), (false, true, 3), (true, false, 3)]
+    {
         let mut view = cluster();
         collection(&mut view, "articles").transfers.push(Transfer {
             shard: ShardId(0),
             from: PeerId(2),
             to: PeerId(4),
             keeps_source,
-            is_snapshot: false,
+            is_snapshot,
             stalled_for: Duration::ZERO,
         });
         let plan = plan_backup(&order, &view, &described()).unwrap();
-        assert_eq!(sources(&plan)["articles/0"], source, "sync: {keeps_source}");
+        assert_eq!(
+            sources(&plan)["articles/0"],
+            source,
+            "sync: {keeps_source}, snapshot: {is_snapshot}"
+        );
     }
 }
 
