@@ -187,8 +187,10 @@ async fn former_ids(world: &World) -> Result<BTreeSet<u64>, Failure> {
     Ok(ids)
 }
 
+/// A deleted collection comes back with the writes that only the write log has.
 async fn deleted(world: &World) -> Result<(), Failure> {
     let (direct, host) = begin(world).await?;
+    write_log::pass(write_log::WINDOW).await;
     let path = format!("/collections/{NAME}");
     direct.delete(&host, &path).await?;
     let job = ask(world, &request(false, false)).await?;
@@ -196,7 +198,10 @@ async fn deleted(world: &World) -> Result<(), Failure> {
     application.during(world, finished(world, &job)).await?;
     never_missed(&application)?;
     has_its_own_name(world).await?;
-    lost_nothing(&application, &restored_ids(world, IN_BACKUP).await?)
+    lost_nothing(
+        &application,
+        &restored_ids(world, 0..AFTER_BACKUP.end).await?,
+    )
 }
 
 async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
@@ -339,14 +344,20 @@ async fn unindexed(world: &World) -> Result<(), Failure> {
     direct
         .upsert(&host, NAME, 0..4000, WEIGHT, "wait=true")
         .await?;
-    let folder = layout::backup_folder(made(world).await?.id);
+    let backup = made(world).await?.id;
+    let folder = layout::backup_folder(backup);
     let manifest = world.efs.records().join(folder).join(layout::MANIFEST_FILE);
     let text = std::fs::read_to_string(&manifest).context("read the manifest")?;
     let text = text.replace(r#""indexing_threshold":0"#, r#""indexing_threshold":1"#);
     std::fs::write(&manifest, text).context("write the manifest")?;
     let path = format!("/collections/{NAME}");
     direct.delete(&host, &path).await?;
-    finished(world, &ask(world, &request(false, false)).await?).await?;
+    // By default, the settings would come from the write log.
+    let of_backup = RestoreRequest {
+        backup: Some(backup),
+        ..request(false, false)
+    };
+    finished(world, &ask(world, &of_backup).await?).await?;
     let is_indexed = async || {
         let info = direct.get(&host, &path).await?;
         ensure!(
