@@ -38,6 +38,8 @@ const BATCH: u64 = 10_000;
 fn setup(setup: &mut Setup) {
     quiet_setup(setup);
     setup.size = 3;
+    // The log would ask for a backup of its own while the shard keys are created, and delay the case's.
+    setup.without_write_log();
     setup.env.extend([
         ("ENTRYPOINT_COPIES", "off".into()),
         ("ENTRYPOINT_DEAD_TIMEOUT", "3s".into()),
