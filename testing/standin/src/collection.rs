@@ -6,6 +6,16 @@ use super::error::ApiError;
 use super::model::{Collection, Effect, ReplicaState, Transfer, no_transfer};
 
 impl Collection {
+    /// Whether the peer's replica is a forward proxy. It is one while the target of its transfer is Partial: for a whole
+    /// transfer that streams points, and for the end of any other (upstream shards/transfer/snapshot.rs).
+    pub(crate) fn forwards_writes(&self, shard_id: u32, peer: u64) -> bool {
+        let state = |of: u64| self.shards.get(&shard_id)?.get(&of).copied();
+        self.transfers.iter().any(|transfer| {
+            (transfer.shard_id, transfer.from) == (shard_id, peer)
+                && state(transfer.to) == Some(ReplicaState::Partial)
+        })
+    }
+
     /// Finds a running transfer by its shard, source peer and target peer.
     pub(crate) fn transfer(&self, shard_id: u32, from: u64, to: u64) -> Option<&Transfer> {
         self.transfers

@@ -116,8 +116,9 @@ async fn refused_changes(lab: Lab) {
     assert_eq!(answer.status, 404, "{answer:?}");
 }
 
-/// A peer that is unreachable but still a cluster member delays a transfer by ten seconds.
-async fn dead_address_delays_a_transfer(lab: Lab) {
+/// A cluster with one replica and a dead peer, which keeps a transfer running for ten seconds. Returns the nodes, their
+/// peer ids, and the indexes of the replica's node and of another live one.
+async fn with_a_dead_peer(lab: &Lab) -> (Vec<Node>, Vec<u64>, [usize; 2]) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 1, 10).await;
     nodes[0].write(0..10).await;
@@ -126,10 +127,46 @@ async fn dead_address_delays_a_transfer(lab: Lab) {
     for node in &nodes {
         ids.push(node.view().await.id);
     }
-    // Kill a node other than the transfer's source, its target, and the first node, which receives the requests.
-    let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
-    let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
+    let source = ids.iter().position(|id| *id == from).unwrap();
+    // The first node receives the requests.
+    let dead = (1..4).rev().find(|at| *at != source).unwrap();
+    let to = (1..4).find(|at| ![dead, source].contains(at)).unwrap();
     nodes[dead].kill();
+    (nodes, ids, [source, to])
+}
+
+/// The source of a transfer refuses a snapshot of its replica while it forwards writes to the target.
+async fn a_forwarding_replica_refuses_a_snapshot(lab: Lab) {
+    let (nodes, ids, [source, to]) = with_a_dead_peer(&lab).await;
+    let snapshot_ends_with = async |status: u16, text: &str| {
+        let (actual, body) = nodes[source]
+            .bytes("/collections/c/shards/0/snapshot")
+            .await;
+        let is_expected = actual == status && String::from_utf8_lossy(&body).contains(text);
+        ensure!(is_expected, "status {actual}");
+        Ok(())
+    };
+    for method in ["stream_records", "snapshot"] {
+        let route = json!({"shard_id": 0, "from_peer_id": ids[source], "to_peer_id": ids[to], "method": method});
+        let replicate = json!({"replicate_shard": route});
+        nodes[0].post(CLUSTER, replicate).await.result();
+        let refused = async || snapshot_ends_with(400, "is not a local or queue proxy shard").await;
+        until("the refusal", s(30), refused).await;
+        holds("the refusal lasts", s(2), refused).await;
+        until("the end", s(60), async || under_way(&nodes[0], 0).await).await;
+        until("a snapshot", s(10), async || {
+            snapshot_ends_with(200, "").await
+        })
+        .await;
+        let drop = json!({"drop_replica": {"shard_id": 0, "peer_id": ids[to]}});
+        nodes[0].post(CLUSTER, drop).await.result();
+    }
+}
+
+/// A peer that is unreachable but still a cluster member delays a transfer by ten seconds.
+async fn dead_address_delays_a_transfer(lab: Lab) {
+    let (nodes, ids, [source, to]) = with_a_dead_peer(&lab).await;
+    let from = ids[source];
     let start = Instant::now();
     let route = json!({"shard_id": 0, "from_peer_id": from, "to_peer_id": ids[to]});
     nodes[0]
@@ -143,18 +180,8 @@ async fn dead_address_delays_a_transfer(lab: Lab) {
 
 /// A running snapshot transfer can be restarted as `stream_records`.
 async fn restart_by_another_method(lab: Lab) {
-    let mut nodes = lab.cluster(4).await;
-    nodes[0].create(1, 1, 10).await;
-    nodes[0].write(0..10).await;
-    let from = nodes[0].replicas().await.unwrap().keys().next().unwrap().1;
-    let mut ids = Vec::new();
-    for node in &nodes {
-        ids.push(node.view().await.id);
-    }
-    // A dead peer that is still a cluster member keeps the transfer running for ten seconds.
-    let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
-    let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
-    nodes[dead].kill();
+    let (nodes, ids, [source, to]) = with_a_dead_peer(&lab).await;
+    let from = ids[source];
     let route = |method: &str| json!({"shard_id": 0, "from_peer_id": from, "to_peer_id": ids[to], "method": method});
     let replicate = json!({"replicate_shard": route("snapshot")});
     nodes[0].post(CLUSTER, replicate).await.result();
@@ -245,4 +272,5 @@ crate::behaviours!(
     move_takes_the_source_away,
     refused_changes,
     dead_address_delays_a_transfer,
+    a_forwarding_replica_refuses_a_snapshot,
 );

@@ -1,8 +1,8 @@
 //! Shard snapshots: streaming a snapshot, and recovering a replica from a snapshot URL.
 //!
-//! As in Qdrant, the stream returns 200 before it is known to be complete, and a request for a non-local shard is
-//! rejected. Recovery by URL on a peer without a replica creates one, and responds before consensus has applied the new
-//! replica states (upstream common/snapshots.rs, shard_holder/mod.rs).
+//! As in Qdrant, the stream returns 200 before it is known to be complete, and a request is rejected if the replica
+//! is not local or forwards writes. Recovery by URL on a peer without a replica creates one, and responds before consensus
+//! has applied the new replica states (upstream common/snapshots.rs, shard_holder/mod.rs).
 
 use std::time::Duration;
 
@@ -81,12 +81,13 @@ pub(super) async fn stream(
 
 fn archive(api: &Api, name: &str, shard_id: u32, partial: bool) -> Result<Vec<u8>, ApiError> {
     let me = api.node.id;
-    let replicas = api.node.read(|inner| {
+    let (replicas, forwards) = api.node.read(|inner| {
         let collection = inner.model.collection(name)?;
         let shard = collection.shards.get(&shard_id);
-        shard.cloned().ok_or_else(|| no_shard(shard_id))
+        let replicas = shard.cloned().ok_or_else(|| no_shard(shard_id))?;
+        Ok::<_, ApiError>((replicas, collection.forwards_writes(shard_id, me)))
     })?;
-    if !replicas.contains_key(&me) {
+    if !replicas.contains_key(&me) || forwards {
         return Err(ApiError::bad_input(format!(
             "Shard {shard_id} is not a local or queue proxy shard"
         )));
