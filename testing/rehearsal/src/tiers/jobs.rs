@@ -175,17 +175,11 @@ impl JobMaker<'_> {
     }
 
     fn case(&self, name: &str, case: &Case) -> Job {
-        let mut setup = Setup::new(6);
-        (case.setup)(&mut setup);
+        let setup = setup_of(case);
         // The stand-in can play an older Qdrant.
         let lacks_older = setup.older && older::missing(&self.plan.qdrant).is_some();
         let needs_standin = setup.standin || lacks_older;
-        let mut job = self.rehearse(name, name, needs_standin);
-        if setup.alone {
-            job.load = Load::Machine;
-        } else if setup.repairs && !needs_standin && !self.plan.qdrant.standin {
-            job.load = Load::TwoCores;
-        }
+        let job = self.rehearse(name, name, needs_standin);
         match setup.released {
             Some(release) => self.with_release(job, release),
             None => job,
@@ -198,7 +192,8 @@ impl JobMaker<'_> {
             (false, true) => (format!("{name} on the stand-in"), "standin".into()),
             (false, false) => (name.to_owned(), self.plan.qdrant.program.clone()),
         };
-        let job = Job::new(&name, Load::Core, "")
+        let is_real = !self.plan.qdrant.standin && !needs_standin;
+        let job = Job::new(&name, load_of(selection, is_real), "")
             .arg(&self.programs.rehearsal)
             .arg(selection);
         let job = job.arg("--entrypoint").arg(&self.programs.entrypoint);
@@ -226,6 +221,33 @@ impl JobMaker<'_> {
         }
         builds
     }
+}
+
+fn setup_of(case: &Case) -> Setup {
+    let mut setup = Setup::new(6);
+    (case.setup)(&mut setup);
+    setup
+}
+
+/// The load of the heaviest case in `selection`, which is a scenario or one of its cases.
+fn load_of(selection: &str, on_real_qdrant: bool) -> Load {
+    let mut heaviest = Load::Core;
+    for scenario in ALL {
+        for case in scenario.cases {
+            let name = format!("{}/{}", scenario.name, case.name);
+            if selection != scenario.name && selection != name {
+                continue;
+            }
+            let setup = setup_of(case);
+            if setup.alone {
+                return Load::Machine;
+            }
+            if setup.repairs && on_real_qdrant {
+                heaviest = Load::TwoCores;
+            }
+        }
+    }
+    heaviest
 }
 
 fn build_name(release: &str) -> String {
@@ -285,6 +307,19 @@ mod tests {
         expected.push(format!("released/total-loss with {NEWEST_RELEASE}"));
         for name in expected {
             assert!(names(&gate).contains(name.as_str()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_case_takes_as_many_cores_with_a_template_or_an_older_release() {
+        let full = on_a_real_qdrant(Tier::Full);
+        for name in [
+            "rollback/100-117".to_owned(),
+            "rollback with deploy/cluster.yaml".to_owned(),
+            format!("released/ with {}", OLDER_RELEASES[0]),
+        ] {
+            let job = full.iter().find(|job| job.name == name).unwrap();
+            assert_eq!(job.load, Load::TwoCores, "{name}");
         }
     }
 
