@@ -33,8 +33,8 @@ pub(crate) struct Harm {
     pub lost: bool,
     /// Collections being restored, which may be dropped and recreated.
     pub unpromised: BTreeSet<String>,
-    /// The pause between two samples, if the case asks for one.
-    pub pause: Option<Duration>,
+    /// The interval between two samples, if the case asks for one.
+    pub interval: Option<Duration>,
 }
 
 /// Samples replica placement in the background during one run, and checks it against the invariants.
@@ -63,8 +63,8 @@ impl Watcher {
                 let began = Instant::now();
                 let tasks = ecs.tasks();
                 let look = copies::look(&client, timeline.now(), &tasks).await;
-                let usual = pause_after(began.elapsed(), timing::LOOK_AT_COPIES);
-                pause = lock(&shared).pause.unwrap_or(usual);
+                let interval = lock(&shared).interval.unwrap_or(timing::LOOK_AT_COPIES);
+                pause = pause_after(began.elapsed(), interval);
                 // Faults are recorded before they are injected, so a sample never shows an unrecorded fault.
                 let (harmed, least, lost, unpromised) = {
                     let harm = lock(&shared);
@@ -112,9 +112,9 @@ impl Watcher {
         })
     }
 
-    /// Pauses between samples from now on. A sample costs one request per collection and task.
-    pub(crate) fn slow_down(&self, pause: Duration) {
-        lock(&self.harm).pause = Some(pause);
+    /// Sets the interval between two samples. A sample costs one request per collection and task.
+    pub(crate) fn sample_every(&self, interval: Duration) {
+        lock(&self.harm).interval = Some(interval);
     }
 
     /// Subscribes to new samples of the replica placement.

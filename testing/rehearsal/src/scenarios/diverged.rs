@@ -181,7 +181,7 @@ async fn replace_and_decide(
     }
     // The source and its copy have the same values, which are saved from one of them.
     let up_to_date = first.from.min(first.to);
-    let entry = saved::entry(leader, "no_majority", up_to_date).await?;
+    let entry = saved::entry(world, leader, "no_majority", up_to_date).await?;
     saved::put_back(leader, &entry).await?;
     Ok(())
 }

@@ -130,7 +130,7 @@ fn names() -> impl Iterator<Item = String> {
 async fn begin(world: &World) -> Result<(), Failure> {
     form(world).await?;
     // At the usual rate, sampling this many collections would take most of two cores.
-    world.watcher()?.slow_down(Duration::from_secs(2));
+    world.watcher()?.sample_every(Duration::from_secs(2));
     world.observer.sample_every(timing::CHECK);
     let (direct, leader, since) = (Direct::new()?, world.leader()?, world.timeline.now());
     let weight = Weight {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
 use super::nothing_differs;
-use super::shard::{Shard, eventually, host, internal};
+use super::shard::{Shard, host, internal};
 use crate::observe::ask;
 
 /// A clock of a writer that has left the cluster.
@@ -26,19 +26,20 @@ pub(super) async fn ahead(world: &World, ticks: u64) -> Result<(), Failure> {
     let advanced = internal(first)?.advance_clocks(COLLECTION, 0, &clock).await;
     advanced.context("advance a clock")?;
     shard.damage(&[(stale, &old)]).await?;
-    eventually(
-        "the point is repaired and the clocks are equal",
-        async || {
-            let marks = shard.record("entrypoint.incomplete").await?;
-            ensure!(marks.get(1).is_none(), "the marks are {marks}");
-            for task in &shard.holders {
-                let clocks = internal(task)?.recovery_point(COLLECTION, 0).await?;
-                ensure!(clocks.get(&DEPARTED) == Some(&ticks), "{clocks:?}");
-            }
-            Ok(())
-        },
-    )
-    .await?;
+    world
+        .eventually(
+            "the point is repaired and the clocks are equal",
+            async || {
+                let marks = shard.record("entrypoint.incomplete").await?;
+                ensure!(marks.get(1).is_none(), "the marks are {marks}");
+                for task in &shard.holders {
+                    let clocks = internal(task)?.recovery_point(COLLECTION, 0).await?;
+                    ensure!(clocks.get(&DEPARTED) == Some(&ticks), "{clocks:?}");
+                }
+                Ok(())
+            },
+        )
+        .await?;
     shard.until_cleared("entrypoint.incomplete").await?;
     shard.ends_with(&expected).await
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
 use super::divergence;
-use super::shard::{POINTS, Shard, Versions, eventually, host, internal};
+use super::shard::{POINTS, Shard, Versions, host, internal};
 use crate::observe::ask;
 use crate::observe::sample::Sample;
 
@@ -139,20 +139,21 @@ pub(super) async fn limits(world: &World) -> Result<(), Failure> {
     shard
         .alarm(|alarm| alarm.contains("disagrees with the majority on"))
         .await?;
-    eventually("every point that Qdrant accepts is repaired", async || {
-        let count = shard
-            .direct
-            .count_copy(&host(damaged), COLLECTION, 0)
-            .await?;
-        ensure!(count == 190, "the damaged replica has {count} points");
-        let ids = [200.into()];
-        let large = internal(damaged)?
-            .replica_points(COLLECTION, 0, &ids)
-            .await?;
-        ensure!(large.first().is_some_and(|it| it.payload == payload));
-        Ok(())
-    })
-    .await?;
+    world
+        .eventually("every point that Qdrant accepts is repaired", async || {
+            let count = shard
+                .direct
+                .count_copy(&host(damaged), COLLECTION, 0)
+                .await?;
+            ensure!(count == 190, "the damaged replica has {count} points");
+            let ids = [200.into()];
+            let large = internal(damaged)?
+                .replica_points(COLLECTION, 0, &ids)
+                .await?;
+            ensure!(large.first().is_some_and(|it| it.payload == payload));
+            Ok(())
+        })
+        .await?;
     super::nothing_differs(world).await
 }
 
@@ -175,21 +176,23 @@ pub(super) async fn resumed(world: &World) -> Result<(), Failure> {
                 .unwrap_or(0),
         )
     };
-    let reached = eventually("the position is recorded", async || {
-        let at = position(&shard).await?;
-        ensure!((6000..10_000).contains(&at), "it is {at}");
-        Ok(at)
-    })
-    .await?;
+    let reached = world
+        .eventually("the position is recorded", async || {
+            let at = position(&shard).await?;
+            ensure!((6000..10_000).contains(&at), "it is {at}");
+            Ok(at)
+        })
+        .await?;
     world.repairing.harm(&leader);
     let shard = shard.without(&leader, "it is comparing the shard").await?;
     let left_at = position(&shard).await?;
-    let next = eventually("the comparison goes on", async || {
-        let at = position(&shard).await?;
-        ensure!(at != left_at, "it stays at {at}");
-        Ok(at)
-    })
-    .await?;
+    let next = world
+        .eventually("the comparison goes on", async || {
+            let at = position(&shard).await?;
+            ensure!(at != left_at, "it stays at {at}");
+            Ok(at)
+        })
+        .await?;
     match next > reached {
         true => Ok(()),
         false => Err(Failure::new(

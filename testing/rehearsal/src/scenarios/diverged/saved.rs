@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
-use super::shard::{Shard, eventually, internal};
+use super::shard::{Shard, internal};
 use crate::observe::ask;
 
 /// Two replicas have each lost other points when the third dies, so its replacement is a copy of a damaged replica.
@@ -50,7 +50,7 @@ pub(super) async fn copied(world: &World) -> Result<(), Failure> {
             }
         }
         let peer = peers.into_iter().min().context("find the points")?;
-        put_back(first, &entry(first, "no_majority", peer).await?).await?;
+        put_back(first, &entry(world, first, "no_majority", peer).await?).await?;
     }
     shard.ends_with(&expected).await?;
     shard.until_cleared("entrypoint.lineage").await
@@ -77,7 +77,7 @@ pub(super) async fn overwritten(world: &World) -> Result<(), Failure> {
 
     shard.write(0, [8], 3).await?;
     let peer = shard.peer(outvoted).await?;
-    let outcome = put_back(first, &entry(first, "overwritten", peer).await?).await?;
+    let outcome = put_back(first, &entry(world, first, "overwritten", peer).await?).await?;
     let wanted = json!({"collection": COLLECTION, "restored": 1, "restored_ids": ["7"], "changed": 1, "changed_ids": ["8"], "next": null});
     if outcome != wanted {
         let what = "a saved point is put back unless a client has changed it";
@@ -88,18 +88,24 @@ pub(super) async fn overwritten(world: &World) -> Result<(), Failure> {
 }
 
 /// Waits for the entry of points that were saved from `peer` for `reason`, and returns its ID.
-pub(super) async fn entry(task: &Task, reason: &str, peer: u64) -> Result<Value, Failure> {
-    eventually("the values are saved", async || {
-        let entries = send(task, ask::client()?.get(url(task))).await?;
-        let wanted = entries.as_array().into_iter().flatten().find(|entry| {
-            let from = entry.get("peer").and_then(Value::as_u64);
-            entry.get("reason") == Some(&json!(reason)) && from == Some(peer)
-        });
-        let id = wanted.and_then(|entry| entry.get("id"));
-        id.cloned()
-            .with_context(|| format!("the entries are {entries}"))
-    })
-    .await
+pub(super) async fn entry(
+    world: &World,
+    task: &Task,
+    reason: &str,
+    peer: u64,
+) -> Result<Value, Failure> {
+    world
+        .eventually("the values are saved", async || {
+            let entries = send(task, ask::client()?.get(url(task))).await?;
+            let wanted = entries.as_array().into_iter().flatten().find(|entry| {
+                let from = entry.get("peer").and_then(Value::as_u64);
+                entry.get("reason") == Some(&json!(reason)) && from == Some(peer)
+            });
+            let id = wanted.and_then(|entry| entry.get("id"));
+            id.cloned()
+                .with_context(|| format!("the entries are {entries}"))
+        })
+        .await
 }
 
 pub(super) async fn put_back(task: &Task, id: &Value) -> anyhow::Result<Value> {

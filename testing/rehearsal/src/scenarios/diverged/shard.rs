@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, bail, ensure};
 use qdrant_api::{ApiKey, Client, PointId, StoredPoints};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
@@ -93,12 +92,13 @@ impl<'w> Shard<'w> {
 
     /// Waits until a list in the cluster metadata is empty.
     pub(super) async fn until_cleared(&self, key: &str) -> Result<(), Failure> {
-        eventually("equal content ends marks and lineage", async || {
-            let record = self.record(key).await?;
-            ensure!(record.get(0).is_none(), "{key} is {record}");
-            Ok(())
-        })
-        .await
+        self.world
+            .eventually("equal content ends marks and lineage", async || {
+                let record = self.record(key).await?;
+                ensure!(record.get(0).is_none(), "{key} is {record}");
+                Ok(())
+            })
+            .await
     }
 
     /// Reads points that do not exist, so that writing them to a replica deletes those ids.
@@ -207,18 +207,19 @@ impl<'w> Shard<'w> {
         ids.retain(|id| !BUSY.contains(id));
         let path = format!("/collections/{COLLECTION}/shards/0/points");
         let request = json!({"ids": ids, "with_payload": true});
-        eventually("the points are repaired", async || {
-            for task in &self.holders {
-                let held = versions(&self.direct.post(&host(task), &path, &request).await?);
-                ensure!(
-                    held.as_ref() == Some(&expected),
-                    "{}: {held:?}",
-                    task.name()
-                );
-            }
-            Ok(())
-        })
-        .await
+        self.world
+            .eventually("the points are repaired", async || {
+                for task in &self.holders {
+                    let held = versions(&self.direct.post(&host(task), &path, &request).await?);
+                    ensure!(
+                        held.as_ref() == Some(&expected),
+                        "{}: {held:?}",
+                        task.name()
+                    );
+                }
+                Ok(())
+            })
+            .await
     }
 
     pub(super) async fn ends_with(&self, expected: &Versions) -> Result<(), Failure> {
@@ -273,23 +274,6 @@ impl<'w> Shard<'w> {
             "each replica holds the majority's points and every later write",
             detail,
         ))
-    }
-}
-
-/// Polls `check` until it succeeds, and returns its result.
-pub(super) async fn eventually<T>(
-    what: &'static str,
-    check: impl AsyncFn() -> anyhow::Result<T>,
-) -> Result<T, Failure> {
-    let deadline = Instant::now() + DIVERGENCE_TIMEOUT;
-    loop {
-        match check().await {
-            Ok(result) => return Ok(result),
-            Err(error) if Instant::now() > deadline => {
-                return Err(Failure::new(what, format!("{error:#}")));
-            }
-            Err(_) => tokio::time::sleep(timing::WATCH / 20).await,
-        }
     }
 }
 
