@@ -378,8 +378,24 @@ impl BackupWorker {
                 return Ok(opened?);
             }
             // A replica that has been dropped gets the same refusal.
-            self.replica_status(collection, shard).await?;
+            self.active_replica(collection, shard).await?;
             tokio::time::sleep(FORWARDING_POLL).await;
+        }
+    }
+
+    /// Reads the local replica. Fails unless it is Active.
+    async fn active_replica(
+        &self,
+        collection: &str,
+        shard: ShardId,
+    ) -> Result<qdrant_api::LocalShard, UploadError> {
+        let placement = self.client.collection_cluster(collection).await?;
+        let mut replicas = placement.local_shards.into_iter();
+        let own = replicas.find(|own| own.shard_id == shard.0);
+        let own = own.ok_or(UploadError::NotHere)?;
+        match &own.state {
+            ReplicaState::Active => Ok(own),
+            other => Err(UploadError::NotActive(format!("{other:?}"))),
         }
     }
 
@@ -389,16 +405,7 @@ impl BackupWorker {
         collection: &str,
         shard: ShardId,
     ) -> Result<ReplicaStatus, UploadError> {
-        let placement = self.client.collection_cluster(collection).await?;
-        let own = placement
-            .local_shards
-            .iter()
-            .find(|own| own.shard_id == shard.0);
-        let own = own.ok_or(UploadError::NotHere)?;
-        let state = match &own.state {
-            ReplicaState::Active => "Active".to_owned(),
-            other => return Err(UploadError::NotActive(format!("{other:?}"))),
-        };
+        let own = self.active_replica(collection, shard).await?;
         let counted = match own.points_count <= MAX_POINTS_FOR_EXACT_COUNT {
             true => self.client.count_local(collection, shard.0).await.ok(),
             false => None,
@@ -408,7 +415,7 @@ impl BackupWorker {
         let points = counted.unwrap_or(own.points_count);
         let exact = counted.is_some();
         Ok(ReplicaStatus {
-            state,
+            state: "Active".to_owned(),
             count: PointCount { points, exact },
         })
     }
