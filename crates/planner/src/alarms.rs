@@ -12,6 +12,8 @@ use core::fmt;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
+use crate::records::backup::ids::BackupId;
+
 /// How urgently an operator must respond.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -289,10 +291,6 @@ impl ActiveAlarm {
     }
 }
 
-fn is_backup_id(word: &str) -> bool {
-    word.replace(|c: char| c.is_ascii_digit(), "") == "TZ"
-}
-
 /// Returns the active alarms, keeping the previous message of any alarm in which only a number changed (such as the
 /// seconds a peer has been unreachable), so that it is not reported as a new alarm. Another backup makes it one.
 pub fn keep_messages_stable(before: &[ActiveAlarm], now: Vec<ActiveAlarm>) -> Vec<ActiveAlarm> {
@@ -300,8 +298,7 @@ pub fn keep_messages_stable(before: &[ActiveAlarm], now: Vec<ActiveAlarm>) -> Ve
     let words = |text: &str| {
         let backups = text
             .split(|c: char| !c.is_ascii_alphanumeric())
-            .filter(|it| is_backup_id(it))
-            .map(str::to_owned);
+            .filter_map(|word| word.parse::<BackupId>().ok());
         (
             text.replace(|c: char| c.is_ascii_digit(), ""),
             Vec::from_iter(backups),

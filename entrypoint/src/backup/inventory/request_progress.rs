@@ -36,6 +36,7 @@ pub(crate) struct RequestProgress {
     pub status_message: String,
 }
 
+// The route's own type, so that a new phase in the stored record cannot change a released response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RequestState {
