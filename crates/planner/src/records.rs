@@ -1,15 +1,18 @@
 //! The records that tasks store or send: in the store, on the local disk, in Qdrant's cluster metadata and in the
 //! node report.
 //!
-//! All are JSON with a `format` number. A reader rejects a newer format instead of guessing its meaning.
+//! All are JSON with a `format` number. A reader rejects a newer format instead of guessing its meaning, and ignores
+//! unknown fields unless the record [requires](check_required_fields) them.
 
 pub mod backup;
 mod clean_shutdown;
 mod data_label;
 mod job;
+mod kinds;
 mod node_report;
 mod operation;
 mod orders;
+mod required;
 mod rescue;
 mod restore;
 pub mod verdict;
@@ -19,9 +22,11 @@ pub mod write_log;
 pub use clean_shutdown::*;
 pub use data_label::*;
 pub use job::*;
+pub use kinds::*;
 pub use node_report::*;
 pub use operation::*;
 pub use orders::*;
+pub use required::*;
 pub use rescue::*;
 pub use restore::*;
 

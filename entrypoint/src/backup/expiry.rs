@@ -10,6 +10,7 @@ use planner::backup::prune::manual::{DeletionRefusal, has_expired, may_delete_on
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::FORMAT;
 use planner::records::backup::ids::BackupId;
+use planner::records::check_required_fields;
 use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,6 @@ use crate::store::{Key, Op, Prefix};
 const FOLDER: &str = "expiries";
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Record {
     format: u32,
     at: Utc,
@@ -40,7 +40,9 @@ impl BackupStore {
         let key = key(backup)?;
         let read = self.call_store(Op::Read, key.to_string(), move |store| store.read(&key));
         let record = read.await?;
-        let record = record.and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
+        let value = record.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let value = value.filter(|it| check_required_fields(it).is_ok());
+        let record = value.and_then(|it| serde_json::from_value::<Record>(it).ok());
         Ok(record.filter(|it| it.format == FORMAT).map(|it| it.at))
     }
 

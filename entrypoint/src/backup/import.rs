@@ -9,10 +9,11 @@ use bytes::BytesMut;
 use planner::backup::schedule::Interval;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
+use planner::records::UPLOADED;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::{
     BackupManifest, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
-    ManifestSnapshotEntry, PointCount, RESTIC_BACKUP_RECORD_FORMAT, UPLOADED, layout,
+    ManifestSnapshotEntry, PointCount, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
 };
 use planner::restore::upload::{self, UploadPlan};
 use tokio::io::AsyncReadExt as _;
@@ -94,7 +95,7 @@ impl Import<'_> {
                 format: RESTIC_BACKUP_RECORD_FORMAT,
                 backup,
                 trigger: BackupTrigger::Manual,
-                requester: Some(upload::requester(
+                requester: Some(Requester::of_upload(
                     backup,
                     &uuid::Uuid::new_v4().simple().to_string(),
                 )),

@@ -5,15 +5,13 @@
 use anyhow::{Context, Result, bail};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
+use planner::records::PinKind;
+use planner::records::backup::Pin;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupFolderEntry;
-use planner::records::backup::{FORMAT, Pin};
 
 use super::BackupStore;
 use crate::store::CreateOutcome;
-
-/// The owner of the pins that disaster recovery sets.
-const PINNED_BY: &str = "the restore";
 
 /// Pins a backup with a description of the loss. A backup has only one pin, so an earlier one becomes part of it.
 /// Retention spares the backups of a running restore, also between the two.
@@ -24,7 +22,8 @@ pub(crate) async fn pin_backup_with_loss(
 ) -> Result<()> {
     let earlier = match backup_store.read_pin(backup).await {
         RecordRead::Absent => None,
-        RecordRead::Valid(pin) if pin.pinned_by == PINNED_BY && pin.why.starts_with(&loss) => {
+        RecordRead::Valid(pin) if matches!(pin.kind(), PinKind::Loss(it) if it.starts_with(&loss)) =>
+        {
             return Ok(());
         }
         RecordRead::Valid(pin) => Some(format!(
@@ -39,13 +38,8 @@ pub(crate) async fn pin_backup_with_loss(
             .remove_entry(backup, BackupFolderEntry::Pin)
             .await?;
     }
-    let pin = Pin {
-        format: FORMAT,
-        backup,
-        at: crate::clock::now_utc().context("system time is out of range")?,
-        pinned_by: PINNED_BY.to_owned(),
-        why: loss + &earlier.unwrap_or_default(),
-    };
+    let now = crate::clock::now_utc().context("system time is out of range")?;
+    let pin = Pin::of_loss(backup, now, loss + &earlier.unwrap_or_default());
     match backup_store.create_record(&pin).await? {
         CreateOutcome::OursStored => Ok(()),
         CreateOutcome::OtherExists(_) => bail!("backup {backup} was pinned at the same time"),
@@ -61,12 +55,14 @@ pub(crate) async fn pinned_loss_alarm_text(
 ) -> Option<String> {
     for id in backups.iter().rev().filter(|it| it.pinned).map(|it| it.id) {
         match backup_store.read_pin(id).await {
-            RecordRead::Valid(pin) if pin.pinned_by == PINNED_BY => {
-                return Some(format!(
-                    "disaster recovery lost data (backup {id}): {}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {id}`",
-                    pin.why
-                ));
-            }
+            RecordRead::Valid(pin) => match pin.kind() {
+                PinKind::Loss(loss) => {
+                    return Some(format!(
+                        "disaster recovery lost data (backup {id}): {loss}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {id}`"
+                    ));
+                }
+                PinKind::Kept => {}
+            },
             RecordRead::Unreadable(_) if before.is_some() => return before,
             _ => {}
         }

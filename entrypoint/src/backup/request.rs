@@ -42,7 +42,6 @@ pub(crate) struct BackupRequestBody {
 /// A backup request that has not started yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupRequestRecord)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct BackupRequestRecord {
     /// The record's format version.
     pub format: u32,

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use planner::backup::catalog::BackupContents;
 use planner::backup::folder::RecordRead;
 use planner::records::backup::ids::BackupId;
 
@@ -55,8 +54,7 @@ impl BackupOrLatest {
         for backup in store.list_backup_ids().await?.into_iter().rev() {
             match store.read_manifest(backup).await {
                 RecordRead::Absent => {}
-                RecordRead::Valid(it)
-                    if BackupContents::from_manifest(&it, &[], "").is_made_by_a_restore() => {}
+                RecordRead::Valid(it) if it.kind().is_made_by_a_restore() => {}
                 // The verification reports a manifest that is invalid or unreadable.
                 _ => return Ok(announced(backup)),
             }

@@ -10,6 +10,7 @@ use planner::names::ShardRef;
 use planner::records::{
     ADMISSION_AND_DRAIN_KEY, AdmissionAndDrain, CLUSTER_IDENTITY_KEY, ClusterIdentity, FORMAT,
     RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY, RestoreJob, RestoreProgress,
+    check_required_fields,
 };
 use planner::restore::decision::{DECISION_METADATA_KEY, OperatorRestoreDecision};
 use qdrant_api::Client;
@@ -115,11 +116,13 @@ impl<T: DeserializeOwned> TypedKey<'_, T> {
             return Ok(None);
         };
         // Check the format first, because a newer record may have a different shape.
-        let why = match value.get("format").and_then(Value::as_u64) {
-            None if self.versioned => "it has no format".to_owned(),
-            Some(format) if self.versioned && format != u64::from(FORMAT) => {
+        let format = value.get("format").and_then(Value::as_u64);
+        let why = match (format, check_required_fields(&value)) {
+            (None, _) if self.versioned => "it has no format".to_owned(),
+            (Some(format), _) if self.versioned && format != u64::from(FORMAT) => {
                 format!("it has format {format}")
             }
+            (_, Err(unknown)) if self.versioned => format!("it {unknown}"),
             _ => match serde_json::from_value(value) {
                 Ok(record) => return Ok(Some(record)),
                 Err(error) => error.to_string(),

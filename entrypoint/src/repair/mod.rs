@@ -49,7 +49,7 @@ use crate::runtime::cluster::ClusterAtPlanning;
 use crate::runtime::cluster::{count_replicas, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep};
 use crate::runtime::signals::ControllerSignals;
-use crate::runtime::status::ControllerStatus;
+use crate::runtime::status::{ControllerStatus, Planning};
 
 pub(crate) use self::compare_clocks::ClockComparer;
 use self::extra_replicas::ExtraReplicaRecord;
@@ -176,8 +176,10 @@ impl Controller {
                 self.last.get_or_insert(now);
                 let before = self.last_failed.replace(now).unwrap_or(now);
                 self.concerns.observe_unreadable_cluster(now - before);
+                let why = error_chain(&error);
                 self.show(
-                    shown_plan::when_cluster_unreadable(&error_chain(&error)),
+                    shown_plan::when_cluster_unreadable(&why),
+                    Planning::ClusterUnreadable(why),
                     false,
                     false,
                     None,
@@ -483,12 +485,19 @@ impl Controller {
         // after reading all collections.
         let complete =
             plan.report.is_fully_replicated() && self.focus.collections_to_read().is_none();
-        self.show(page, plan.actions.is_empty(), complete, Some(cluster));
+        self.show(
+            page,
+            Planning::Planned(self.mode),
+            plan.actions.is_empty(),
+            complete,
+            Some(cluster),
+        );
     }
 
     fn show(
         &self,
         page: serde_json::Value,
+        planning: Planning,
         idle: bool,
         complete: bool,
         cluster: Option<ClusterAtPlanning>,
@@ -503,6 +512,7 @@ impl Controller {
                 cluster: cluster.clone(),
             };
             shared_state.status.controller.plan = page;
+            shared_state.status.controller.planning = planning;
             shared_state.status.controller.is_fully_replicated = complete;
             shared_state.status.details.hung_task_allowed_unready = None;
             shared_state.status.controller.alarms = concerns

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use planner::ids::Token;
 use planner::names::CollectionName;
+use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
     JOB_TOKEN_FIELD, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup,
@@ -26,9 +27,7 @@ impl RestoreRecord for RestoreJob {
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
             JobStep::Fold(until) => restore.fold_until(until).await,
-            JobStep::RestoreLostShards(name, lost) => {
-                restore.restore_lost_shards(&name, &lost).await
-            }
+            JobStep::RestoreLostShards(lost) => restore.restore_lost_shards(&lost).await,
             JobStep::CloseReplacedCollections => restore.close_replaced().await,
             JobStep::BackUpReplacedCollections => restore.back_up_replaced().await,
             JobStep::MarkCollectionsRestoring(names) => restore.claim(&names).await,
@@ -109,7 +108,7 @@ impl Restore<'_, RestoreJob> {
             BackupLookup::Unusable(why) => return self.abort(why).await,
         };
         let mut undo = None;
-        if manifest.is_upload() {
+        if manifest.kind() == BackupKind::Upload {
             undo = self.undo_manifest().await?;
             if let Err(why) = upload::add_kept_shards(&self.record, &mut manifest, undo.as_ref()) {
                 return self.abort(why.into()).await;
@@ -126,7 +125,7 @@ impl Restore<'_, RestoreJob> {
             let mut entries = manifest.collections.iter();
             let Some(manifest_entry) = entries.find(|manifest_entry| {
                 manifest_entry.name == *from
-                    && (manifest_entry.has_all_shards || manifest.is_upload())
+                    && (manifest_entry.has_all_shards || manifest.kind() == BackupKind::Upload)
             }) else {
                 return self
                     .abort(format!(
@@ -234,8 +233,8 @@ impl Restore<'_, RestoreJob> {
     }
 
     /// Raises the alarm for an upload, whose client may be long gone.
-    pub(super) fn report_failure(&self, why: &str) {
-        if upload::is_unwanted_failure(&self.record, why) {
+    pub(super) fn report_failure(&self, ended: &RestoreJob) {
+        if let Some(why) = upload::unwanted_failure(ended) {
             let signals = &self.context.shared_state.borrow().signals;
             signals
                 .restore

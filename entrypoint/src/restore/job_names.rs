@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::names::CollectionName;
-use planner::records::{JOB_TOKEN_FIELD, JobCollection, NameTakeover, RestoreJob, RestoreJobState};
+use planner::records::{
+    JOB_TOKEN_FIELD, JobCollection, NameTakeover, RestoreJob, RestoreJobState, RestorePhase,
+};
 use planner::restore::{job, protection};
 use qdrant_api::{Alias, AliasChange};
 
@@ -121,8 +123,12 @@ impl Restore<'_, RestoreJob> {
     /// Assigns the aliases and ends the job.
     pub(super) async fn assign_aliases(&self) -> StepResult<()> {
         let state = match self.name_collections().await {
-            Ok(()) if self.record.restores_undo_backup() => return self.end_undone().await,
-            Ok(()) => RestoreJobState::Finished,
+            Ok(()) => match self.record.phase() {
+                RestorePhase::RestoringUndoBackup(why) => {
+                    return self.end_undone(why.message()).await;
+                }
+                _ => RestoreJobState::Finished,
+            },
             Err(NamingError::Step(error)) => return Err(error),
             Err(NamingError::Permanent(why)) => {
                 RestoreJobState::Failed(format!("{why}; the restored collections are kept"))
@@ -130,9 +136,9 @@ impl Restore<'_, RestoreJob> {
         };
         let ended = job::with_job_state(&self.record, state);
         self.write_record(&ended).await?;
+        self.report_failure(&ended);
         match ended.state {
             RestoreJobState::Failed(why) => {
-                self.report_failure(&why);
                 tracing::warn!(
                     event = events::RESTORE_FAILED,
                     by = self.record.requested_by,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use planner::ids::PeerId;
 use planner::names::CollectionName;
+use planner::records::BackupKind;
 use planner::records::backup::BackupManifest;
 
 use super::PAUSE;
@@ -56,7 +57,7 @@ impl<'a> Progress<'a> {
 
     pub(super) fn enter_phase(&self, name: &CollectionName, from: &BackupManifest, phase: Phase) {
         // An upload's ID is any free one, and would read as the age of its data.
-        let source = match from.is_upload() {
+        let source = match from.kind() == BackupKind::Upload {
             true => "an uploaded snapshot".to_owned(),
             false => format!("backup {}", from.backup),
         };

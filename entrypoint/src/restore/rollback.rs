@@ -95,10 +95,7 @@ impl Restore<'_, RestoreJob> {
     }
 
     /// Ends the job once its undo backup is restored.
-    pub(super) async fn end_undone(&self) -> StepResult<()> {
-        let RestoreJobState::RollingBack(why) = &self.record.state else {
-            return Ok(());
-        };
+    pub(super) async fn end_undone(&self, why: &str) -> StepResult<()> {
         let (names, backup) = (list(self.record.collections.keys()), self.record.backup);
         self.end_rolled_back(format!(
             "{why}; the former data of {names} is back, from undo backup {backup}"
@@ -109,7 +106,7 @@ impl Restore<'_, RestoreJob> {
     async fn end_rolled_back(&self, why: String) -> StepResult<()> {
         let failed = job::with_job_state(&self.record, RestoreJobState::Failed(why.clone()));
         self.write_record(&failed).await?;
-        self.report_failure(&why);
+        self.report_failure(&failed);
         tracing::warn!(
             event = events::RESTORE_UNDONE,
             by = self.record.requested_by,

@@ -575,6 +575,7 @@ fn parse<T: DeserializeOwned>(key: &Key, bytes: &[u8]) -> Result<T, StoreRecordE
         Some(_) => {}
         None => return Err(invalid("has no format number".to_owned())),
     }
+    planner::records::check_required_fields(&value).map_err(|why| invalid(why.to_string()))?;
     serde_json::from_value(value)
         .map_err(|error| invalid(format!("does not match the expected schema ({error})")))
 }

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::backup::findings::FileVerificationHistory;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
+use crate::records::BackupKind;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
-    BackupManifest, BackupScope, BackupTrigger, FOLDED, ManifestCollection,
-    RESTIC_BACKUP_RECORD_FORMAT, VerificationLevel, VerificationRecord,
+    BackupManifest, BackupScope, BackupTrigger, ManifestCollection, RESTIC_BACKUP_RECORD_FORMAT,
+    VerificationLevel, VerificationRecord,
 };
 use crate::release::is_older_version;
 use crate::time::Utc;
@@ -49,12 +50,7 @@ pub enum BackupState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContents {
     pub trigger: BackupTrigger,
-    /// Whether a restore made the backup, of the collections that it replaced.
-    pub is_undo_backup: bool,
-    /// Whether the backup holds a snapshot from a client.
-    pub is_upload: bool,
-    /// Whether the backup was folded from earlier ones and the write log.
-    pub is_folded: bool,
+    pub kind: BackupKind,
     /// Whether the backup covers all collections rather than a single one.
     pub covers_all_collections: bool,
     /// The cluster generation in which the backup was taken.
@@ -97,23 +93,6 @@ impl BackedUpCollection {
 }
 
 impl BackupContents {
-    /// The label of an undo backup.
-    pub const UNDO_LABEL: &str = "before a restore";
-
-    /// Tells an operator that this is not an ordinary backup of the cluster.
-    pub fn label(&self) -> Option<&'static str> {
-        (self.is_upload.then_some("uploaded"))
-            .or(self.is_undo_backup.then_some(Self::UNDO_LABEL))
-            .or(self.is_folded.then_some("from the write log"))
-    }
-
-    /// Whether this is an undo backup, an upload, or the fold of a restore to a point in time.
-    pub fn is_made_by_a_restore(&self) -> bool {
-        self.is_undo_backup
-            || self.is_upload
-            || (self.is_folded && self.trigger == BackupTrigger::Manual)
-    }
-
     /// Summarizes a manifest and its verification records. `running` is the Qdrant version that a restore would use.
     pub fn from_manifest(
         manifest: &BackupManifest,
@@ -149,10 +128,7 @@ impl BackupContents {
         let entries = manifest.collections.iter();
         Self {
             trigger: manifest.trigger,
-            is_undo_backup: !manifest.is_upload()
-                && manifest.requester.iter().any(|by| by.is_restore()),
-            is_upload: manifest.is_upload(),
-            is_folded: manifest.provenance.controller.0 == FOLDED,
+            kind: manifest.kind(),
             covers_all_collections: manifest.scope == BackupScope::AllCollections,
             generation: manifest.provenance.generation.clone(),
             newer_qdrant_version: match is_older_version(Some(running), Some(made_by)) {

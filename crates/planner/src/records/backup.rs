@@ -1,7 +1,7 @@
 //! The JSON records of a backup. Each is created once, exclusively, and never modified.
 //!
-//! [`mod@crate::records::backup::read`] rejects newer formats and unknown fields, because a backup may be restored
-//! years later by a different version.
+//! [`mod@crate::records::backup::read`] checks each one, because a backup may be restored years later by a different
+//! version.
 
 pub(crate) mod check_manifest;
 pub(crate) mod check_plan;
@@ -32,11 +32,6 @@ pub const FORMAT: u32 = 1;
 /// backup's directory. It is the newest format that this version reads.
 pub const RESTIC_BACKUP_RECORD_FORMAT: u32 = 2;
 
-/// Stands for the task in a backup that was folded from an earlier one and the write log, and in its folded files.
-pub const FOLDED: &str = "log";
-/// Stands for the task in a backup that holds a snapshot from a client, and in its files.
-pub const UPLOADED: &str = "upload";
-
 /// Why a backup was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,7 +49,6 @@ pub enum BackupTrigger {
 /// Identifies the request for a manual backup. It is stored in the backup, so that after a failover the new
 /// controller sees that the request is fulfilled and does not make a second backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Requester {
     /// Uniquely identifies the request.
     #[serde(rename = "token")]
@@ -62,16 +56,6 @@ pub struct Requester {
     /// The user or client that made the request.
     #[serde(rename = "by")]
     pub name: String,
-}
-
-impl Requester {
-    /// Begins the token of a backup that a restore requests. Other tokens are hexadecimal.
-    pub(crate) const UNDO_TOKEN_PREFIX: &str = "undo";
-
-    /// Whether a restore requested the backup, for the collections that it replaces.
-    pub fn is_restore(&self) -> bool {
-        self.request_token.0.starts_with(Self::UNDO_TOKEN_PREFIX)
-    }
 }
 
 /// Which collections a backup covers.
@@ -88,7 +72,6 @@ pub enum BackupScope {
 
 /// The origin of a backup's data. Recorded in the plan and repeated in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct BackupProvenance {
     /// The id of the store and its cluster. Backups of other clusters are never touched.
     #[serde(rename = "cluster")]
@@ -108,7 +91,6 @@ pub struct BackupProvenance {
 
 /// `plan.json`: which peer backs up which shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct BackupPlan {
     pub format: u32,
     /// The backup that this record belongs to.
@@ -139,7 +121,6 @@ pub struct BackupPlan {
 
 /// A collection in a plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct PlannedCollection {
     /// The number of the collection's directory in the backup.
     #[serde(rename = "index")]
@@ -158,7 +139,6 @@ pub struct PlannedCollection {
 
 /// The node that backs up a shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SourceNode {
     /// The peer that holds the source replica.
     pub peer: PeerId,
@@ -168,7 +148,6 @@ pub struct SourceNode {
 
 /// The properties of a collection that its shard snapshots do not contain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct CollectionDescription {
     /// The configuration, as returned by Qdrant's API.
     pub config: Value,
@@ -211,7 +190,6 @@ pub enum ShardKey {
 /// `parts/c<index>-s<shard>-<peer>.json`: the result of backing up one shard. Written once the snapshot is durable or
 /// has definitely failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct UploadResultRecord {
     pub format: u32,
     /// The backup that this record belongs to.
@@ -248,7 +226,6 @@ pub enum ShardUploadOutcome {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct StoredShardSnapshot {
     pub bytes: u64,
     /// The hash of the snapshot, if it is stored as a file. In the restic repository, the `tree` id serves this
@@ -283,7 +260,6 @@ pub struct StoredShardSnapshot {
 
 /// The point count of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct PointCount {
     pub points: u64,
     /// Whether the count is exact. Large shards use Qdrant's estimate, because an exact count costs memory.
@@ -292,7 +268,6 @@ pub struct PointCount {
 
 /// `manifest.json`: the contents of a finished backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct BackupManifest {
     pub format: u32,
     /// The backup that this record belongs to.
@@ -322,10 +297,6 @@ pub struct BackupManifest {
 }
 
 impl BackupManifest {
-    pub fn is_upload(&self) -> bool {
-        self.provenance.controller.0 == UPLOADED
-    }
-
     pub fn is_in_restic_repository(&self) -> bool {
         self.format == RESTIC_BACKUP_RECORD_FORMAT
     }
@@ -345,7 +316,6 @@ impl BackupManifest {
 
 /// A collection in a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct ManifestCollection {
     /// The number of the collection's directory in the backup.
     #[serde(rename = "index")]
@@ -376,7 +346,6 @@ impl ManifestCollection {
 
 /// A shard snapshot listed in a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct ManifestSnapshotEntry {
     /// The path relative to the backup's directory.
     pub path: String,
@@ -413,11 +382,6 @@ pub struct ManifestSnapshotEntry {
 pub const MAX_POINTS_FOR_EXACT_COUNT: u64 = 1_000_000;
 
 impl ManifestSnapshotEntry {
-    /// Whether the file has entries of the write log. Its counts are then those of its base.
-    pub fn is_folded(&self) -> bool {
-        self.source_task.0 == FOLDED
-    }
-
     /// Whether the shard has too many points for an exact count.
     pub fn is_point_count_estimated(&self) -> bool {
         self.points_before_snapshot
@@ -476,7 +440,6 @@ impl fmt::Display for VerificationLevel {
 
 /// `proofs/<level>-<time>.json`: the result of a verification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct VerificationRecord {
     pub format: u32,
     /// The backup that was verified.
@@ -497,7 +460,6 @@ pub struct VerificationRecord {
 
 /// The verification result for one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct FileVerificationResult {
     /// The number of the collection's directory in the backup.
     #[serde(rename = "index")]
@@ -511,7 +473,6 @@ pub struct FileVerificationResult {
 
 /// `tombstone.json`: marks a backup that is being deleted and must no longer be used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Tombstone {
     pub format: u32,
     /// The backup being deleted.
@@ -530,7 +491,6 @@ pub struct Tombstone {
 
 /// `pin.json`: the backup must not be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Pin {
     pub format: u32,
     #[serde(rename = "set")]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::RestoreKind;
 use crate::ids::{StoreId, Token};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::BackupId;
@@ -19,10 +20,9 @@ pub const JOB_TOKEN_FIELD: &str = "entrypoint.restore_job";
 
 /// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
 ///
-/// Earlier releases reject a record with a field that they do not know. Each later field is therefore written only when
-/// it is needed, and is removed when the job ends.
+/// Releases up to 9928525f reject a record with a field that they do not know. Each later field is therefore written
+/// only when it is needed, and is removed when the job ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct RestoreJob {
     pub format: u32,
     /// Identifies the job uniquely.
@@ -64,7 +64,6 @@ pub struct RestoreJob {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct LostShards {
     /// Qdrant's uuid of the collection.
     pub uuid: String,
@@ -104,7 +103,6 @@ pub enum UndoBackup {
 
 /// Another cluster's store that a job restores from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SourceStore {
     /// `file:///path` or `s3://bucket/prefix`.
     pub url: String,
@@ -115,7 +113,6 @@ pub struct SourceStore {
 
 /// One collection that a job restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct JobCollection {
     #[serde(rename = "from")]
     pub name_in_backup: CollectionName,
@@ -235,7 +232,10 @@ impl RestoreJob {
 
     /// Whether a new job makes its own backup from the write log.
     pub fn folds(&self) -> bool {
-        self.until.is_some() || self.lost_shards.is_some()
+        match self.kind() {
+            RestoreKind::PointInTime(_) | RestoreKind::LostShards(_) => true,
+            RestoreKind::Backup | RestoreKind::Upload => false,
+        }
     }
 
     /// Whether the job has finished or failed.
@@ -244,12 +244,6 @@ impl RestoreJob {
             self.state,
             RestoreJobState::Finished | RestoreJobState::Failed(_)
         )
-    }
-
-    /// Whether the rollback has gone on to restore the undo backup.
-    pub fn restores_undo_backup(&self) -> bool {
-        self.undo_backup == Some(UndoBackup::Made(self.backup))
-            && matches!(self.state, RestoreJobState::RollingBack(_))
     }
 
     /// The existing collection that is deleted before `name` is restored, if there is one.

@@ -20,7 +20,6 @@ pub const DECISION_METADATA_KEY: &str = "entrypoint.restore_wish";
 
 /// An operator's decision, as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct OperatorRestoreDecision {
     pub format: u32,
     /// The decision applies only to the restore into this generation.

@@ -81,7 +81,7 @@ pub fn last_whole_backup(
         backup.contents().is_some_and(|it| {
             it.generation != *generation
                 && it.covers_all_collections
-                && !it.is_folded
+                && !it.kind.is_folded()
                 && it.collections.get(name).is_some_and(|it| it.has_all_shards)
         })
     };

@@ -62,7 +62,7 @@ pub fn fold_order(
 ) -> Option<FoldOrder> {
     let (mut failures, mut failed) = (BTreeMap::new(), BTreeSet::new());
     for backup in backups {
-        let fold = backup.contents().filter(|it| it.is_folded);
+        let fold = backup.contents().filter(|it| it.kind.is_folded());
         for name in fold.into_iter().flat_map(|it| it.collections.keys()) {
             if has_failed(record, backup.id, name) {
                 *failures.entry(name.clone()).or_default() += 1;
@@ -71,7 +71,7 @@ pub fn fold_order(
         }
     }
     let (newest, contents) = newest_full_backup(backups)?;
-    let is_retried = contents.is_folded && failed.last().is_some_and(|last| *last < newest);
+    let is_retried = contents.kind.is_folded() && failed.last().is_some_and(|last| *last < newest);
     if is_retried || record.has_given_up_folding || failed.len() >= MAX_FOLDS {
         return None;
     }
@@ -79,7 +79,7 @@ pub fn fold_order(
     others.retain(|it| !failed.contains(&it.id));
     let reference = choose_after_total_loss(&others, record).0.backup?;
     let contents = others.iter().find(|it| it.id == reference)?.contents()?;
-    let is_end = |it: &&BackupContents| match it.is_folded {
+    let is_end = |it: &&BackupContents| match it.kind.is_folded() {
         true => it.is_automatic(),
         false => it.trigger == BackupTrigger::Final && it.is_complete(),
     };
@@ -87,11 +87,11 @@ pub fn fold_order(
     let is_intact = !names.any(|name| has_failed(record, reference, name));
     let is_complete = is_intact && is_end(&contents);
     if !contents.is_in_restic_repository
-        || (is_complete && contents.is_folded && previous == Some(&contents.generation))
+        || (is_complete && contents.kind.is_folded() && previous == Some(&contents.generation))
     {
         return None;
     }
-    let closed = match contents.is_folded {
+    let closed = match contents.kind.is_folded() {
         true => Millis::MAX,
         false => millis(reference.time()) + POLL_SLACK,
     };

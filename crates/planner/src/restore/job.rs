@@ -12,7 +12,7 @@ use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{
     JobCollectionState, LostShards, NameTakeover, Operation, OperationPhase, RestoreJob,
-    RestoreJobState, UndoBackup,
+    RestoreJobState, RestoreKind, RestorePhase, UndoBackup,
 };
 use crate::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
@@ -30,7 +30,7 @@ pub enum JobStep {
     /// Make the job's backup from earlier ones and the write log up to this time.
     Fold(Utc),
     /// Restore these shards into their live collection ([`super::lost_shards`]).
-    RestoreLostShards(CollectionName, LostShards),
+    RestoreLostShards(LostShards),
     /// Verify the backup, then close the collections that give up their names.
     CloseReplacedCollections,
     /// Make the undo backup.
@@ -49,44 +49,48 @@ pub enum JobStep {
 
 /// Derives the next step from the job's record.
 pub fn next_job_step(job: &RestoreJob) -> JobStep {
-    let needs_backup = job.undo_backup == Some(UndoBackup::Pending);
-    if let (RestoreJobState::Running, Some(until)) = (&job.state, job.until) {
-        return JobStep::Fold(until);
-    }
-    if let (RestoreJobState::Running, Some(name), Some(lost)) =
-        (&job.state, job.collections.keys().next(), &job.lost_shards)
-    {
-        return JobStep::RestoreLostShards(name.clone(), lost.clone());
-    }
-    let batch = |desired| {
-        let targets = (job.collections.iter()).filter(|(_, target)| target.state == desired);
-        let names = targets.map(|(name, _)| name.clone());
-        let names: Vec<_> = names.take(COLLECTIONS_PER_BATCH).collect();
-        (!names.is_empty()).then_some(names)
-    };
-    let restoring = batch(JobCollectionState::Restoring);
-    match &job.state {
-        RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Ended,
-        RestoreJobState::AssigningAliases => JobStep::AssignAliases,
-        RestoreJobState::RollingBack(_) if job.restores_undo_backup() => {
-            restoring.map_or(JobStep::AssignAliases, JobStep::RestoreCollections)
-        }
-        RestoreJobState::RollingBack(why) => {
-            JobStep::RollBack(job.unfinished_collections().cloned().collect(), why.clone())
-        }
-        RestoreJobState::Running if has_names_to_close(job) => JobStep::CloseReplacedCollections,
-        RestoreJobState::Running if job.keeps_names && needs_backup => {
-            JobStep::BackUpReplacedCollections
-        }
-        // Finish partially restored collections before starting new ones, so that only a few exist at a time.
-        RestoreJobState::Running => match (restoring, batch(JobCollectionState::NotStarted)) {
-            (Some(names), _) => JobStep::RestoreCollections(names),
-            (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
-            // As late as possible, because the replaced collections still take writes.
-            (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
-            (None, None) => JobStep::RecheckRestoredCollections,
+    match job.phase() {
+        RestorePhase::Restoring => match job.kind() {
+            RestoreKind::PointInTime(until) => JobStep::Fold(until),
+            RestoreKind::LostShards(lost) => JobStep::RestoreLostShards(lost.clone()),
+            RestoreKind::Backup | RestoreKind::Upload => next_step_from_backup(job),
         },
+        RestorePhase::AssigningAliases => JobStep::AssignAliases,
+        RestorePhase::RollingBack(why) => {
+            let names = job.unfinished_collections().cloned().collect();
+            JobStep::RollBack(names, why.message().to_owned())
+        }
+        RestorePhase::RestoringUndoBackup(_) => batch(job, &JobCollectionState::Restoring)
+            .map_or(JobStep::AssignAliases, JobStep::RestoreCollections),
+        RestorePhase::Finished | RestorePhase::Failed(_) => JobStep::Ended,
     }
+}
+
+fn next_step_from_backup(job: &RestoreJob) -> JobStep {
+    let needs_backup = job.undo_backup == Some(UndoBackup::Pending);
+    if has_names_to_close(job) {
+        return JobStep::CloseReplacedCollections;
+    }
+    if job.keeps_names && needs_backup {
+        return JobStep::BackUpReplacedCollections;
+    }
+    // Finish partially restored collections before starting new ones, so that only a few exist at a time.
+    let restoring = batch(job, &JobCollectionState::Restoring);
+    match (restoring, batch(job, &JobCollectionState::NotStarted)) {
+        (Some(names), _) => JobStep::RestoreCollections(names),
+        (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
+        // As late as possible, because the replaced collections still take writes.
+        (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
+        (None, None) => JobStep::RecheckRestoredCollections,
+    }
+}
+
+/// The first collections in this state, if there are any.
+fn batch(job: &RestoreJob, state: &JobCollectionState) -> Option<Vec<CollectionName>> {
+    let targets = (job.collections.iter()).filter(|(_, target)| target.state == *state);
+    let names = targets.map(|(name, _)| name.clone());
+    let names: Vec<_> = names.take(COLLECTIONS_PER_BATCH).collect();
+    (!names.is_empty()).then_some(names)
 }
 
 /// Returns the restore job with collection `name` in state `at`.

@@ -11,6 +11,7 @@ use super::names::{self, own_name, unused_name};
 use super::protection::RestoreSupport;
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
+use crate::records::BackupKind;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, ManifestCollection};
 use crate::records::{JobCollection, JobCollectionState, NameTakeover};
@@ -205,7 +206,7 @@ pub fn newest_usable_backup(
     seen.retain(|backup| {
         backup
             .contents()
-            .is_none_or(|it| !it.is_made_by_a_restore())
+            .is_none_or(|it| !it.kind.is_made_by_a_restore())
     });
     let choice = choose_backup_to_restore(&seen, &desired, &BTreeSet::new());
     if let Some(backup) = choice.backup {
@@ -313,7 +314,7 @@ pub fn plan_job_collections(
     let mut targets = BTreeMap::new();
     for entry in desired {
         let from = &entry.name;
-        let may_lack_shards = manifest.is_upload() && request.keep_name;
+        let may_lack_shards = manifest.kind() == BackupKind::Upload && request.keep_name;
         if !(entry.has_all_shards || may_lack_shards) || entry.description.is_none() {
             return conflict(format!(
                 "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"

@@ -9,10 +9,9 @@ use derive_more::Display;
 use super::job::with_job_state;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
-use crate::records::{JobCollectionState, RestoreJob, RestoreJobState};
-
-/// Begins the reason of a job that an operator has ended.
-pub(super) const CANCELLED_BY: &str = "cancelled by";
+use crate::records::{
+    Interruption, JobCollectionState, RestoreJob, RestoreJobState, RestoreKind, RestorePhase,
+};
 
 /// Why a restore is not cancelled.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
@@ -39,42 +38,42 @@ pub fn with_job_cancelled(
     by: &str,
     is_stuck: bool,
 ) -> Result<RestoreJob, CancelRefusal> {
-    let why = format!("{CANCELLED_BY} {by}");
+    let why = Interruption::cancellation_by(by);
     let may_have_deleted =
         (job.unfinished_collections()).any(|name| job.gives_up_its_name_for(name).is_some());
-    match job.state {
-        RestoreJobState::Finished | RestoreJobState::Failed(_) => Err(CancelRefusal::HasEnded),
-        RestoreJobState::AssigningAliases if is_stuck => {
+    let loads_lost_shards = matches!(job.kind(), RestoreKind::LostShards(it) if it.round > 0);
+    match job.phase() {
+        RestorePhase::Finished | RestorePhase::Failed(_) => Err(CancelRefusal::HasEnded),
+        RestorePhase::AssigningAliases if is_stuck => {
             let why = format!(
                 "{why} while aliases were being assigned; the restored collections are kept"
             );
             Ok(with_job_state(job, RestoreJobState::Failed(why)))
         }
-        RestoreJobState::AssigningAliases => Err(CancelRefusal::SwitchesNames),
-        RestoreJobState::RollingBack(_) if job.restores_undo_backup() && !is_stuck => {
-            Err(CancelRefusal::RestoresUndoBackup)
-        }
-        RestoreJobState::Running if job.lost_shards.iter().any(|it| it.round > 0) && !is_stuck => {
+        RestorePhase::AssigningAliases => Err(CancelRefusal::SwitchesNames),
+        RestorePhase::RestoringUndoBackup(_) if !is_stuck => Err(CancelRefusal::RestoresUndoBackup),
+        RestorePhase::Restoring if loads_lost_shards && !is_stuck => {
             Err(CancelRefusal::LoadsLostShards)
         }
-        RestoreJobState::Running if may_have_deleted && job.undo_backup.is_none() && !is_stuck => {
+        RestorePhase::Restoring if may_have_deleted && job.undo_backup.is_none() && !is_stuck => {
             Err(CancelRefusal::HasNoWayBack)
         }
-        RestoreJobState::Running | RestoreJobState::RollingBack(_) => {
-            Ok(with_job_aborted(job, &why))
-        }
+        RestorePhase::Restoring
+        | RestorePhase::RollingBack(_)
+        | RestorePhase::RestoringUndoBackup(_) => Ok(with_job_aborted(job, &why)),
     }
 }
 
 /// Returns the job after it has turned out that its backup cannot be restored.
 pub fn with_job_aborted(job: &RestoreJob, why: &str) -> RestoreJob {
-    match &job.state {
-        RestoreJobState::Running => {
+    match job.phase() {
+        RestorePhase::Restoring => {
             with_job_state(job, RestoreJobState::RollingBack(why.to_owned()))
         }
-        RestoreJobState::RollingBack(first) if job.restores_undo_backup() => {
+        RestorePhase::RestoringUndoBackup(first) => {
             let why = format!(
-                "{first}; its undo backup {} was not restored: {why}",
+                "{}; its undo backup {} was not restored: {why}",
+                first.message(),
                 job.backup
             );
             RestoreJob {
@@ -82,7 +81,10 @@ pub fn with_job_aborted(job: &RestoreJob, why: &str) -> RestoreJob {
                 ..with_job_state(job, RestoreJobState::RollingBack(why))
             }
         }
-        _ => job.clone(),
+        RestorePhase::AssigningAliases
+        | RestorePhase::RollingBack(_)
+        | RestorePhase::Finished
+        | RestorePhase::Failed(_) => job.clone(),
     }
 }
 

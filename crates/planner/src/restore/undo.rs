@@ -47,15 +47,10 @@ pub fn collections_to_back_up(
     Ok(intact.cloned().collect())
 }
 
-/// Every controller derives the same token, so each attempt makes one backup.
-fn request_token(job: &RestoreJob, attempt: u32) -> Token {
-    let prefix = Requester::UNDO_TOKEN_PREFIX;
-    Token(format!("{prefix}{attempt}{}", job.token))
-}
-
 /// Whether `token` is that of one of the job's attempts.
 pub fn is_request_of(job: &RestoreJob, token: &Token) -> bool {
-    (1..=MAX_ATTEMPTS).any(|attempt| request_token(job, attempt) == *token)
+    (1..=MAX_ATTEMPTS)
+        .any(|attempt| Requester::of_undo_backup(job, attempt).request_token == *token)
 }
 
 /// The request for one attempt.
@@ -66,10 +61,7 @@ pub fn backup_request(
     now: Utc,
 ) -> BackupRequest {
     BackupRequest {
-        requester: Requester {
-            request_token: request_token(job, attempt),
-            name: job.requested_by.clone(),
-        },
+        requester: Requester::of_undo_backup(job, attempt),
         scope: match names {
             [name] => BackupScope::OneCollection(name.clone()),
             _ => BackupScope::AllCollections,

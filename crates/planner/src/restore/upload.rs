@@ -11,20 +11,14 @@ use super::fold::point_in_time_id;
 use super::request::Refusal;
 use crate::backup::catalog::CatalogedBackup;
 use crate::backup::schedule::Interval;
-use crate::ids::Token;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
-use crate::records::RestoreJob;
 use crate::records::backup::check_manifest::validated_shard_ids;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
-use crate::records::backup::{
-    BackupManifest, CollectionDescription, Requester, ShardKey, Sharding,
-};
+use crate::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
+use crate::records::{Interruption, RestoreJob, RestoreKind, RestorePhase};
 use crate::time::Utc;
-
-/// Begins the owner of an upload's restore, which ends with the id of its backup.
-const OWNER_PREFIX: &str = "upload-";
 
 /// Qdrant's parameter `priority`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -216,22 +210,12 @@ pub fn backup_id(
     point_in_time_id(backups, interval, latest.min(now))
 }
 
-/// The requester of an upload's backup, whose name is also the owner of its restore. By its token, earlier releases take
-/// it for an undo backup, which they never choose by default.
-pub fn requester(backup: BackupId, unique: &str) -> Requester {
-    Requester {
-        request_token: Token(format!("{}{unique}", Requester::UNDO_TOKEN_PREFIX)),
-        name: format!("{OWNER_PREFIX}{backup}"),
+/// Why this job has failed, if that needs an alarm because it is an upload's and no operator has asked for it.
+pub fn unwanted_failure(job: &RestoreJob) -> Option<&str> {
+    match (job.kind(), job.phase()) {
+        (RestoreKind::Upload, RestorePhase::Failed(Interruption::Error(why))) => Some(why),
+        _ => None,
     }
-}
-
-/// Whether the failure of this job needs an alarm, because it is an upload's and no operator has asked for it.
-pub fn is_unwanted_failure(job: &RestoreJob, why: &str) -> bool {
-    job.requested_by.starts_with(OWNER_PREFIX) && !is_cancellation(why)
-}
-
-pub fn is_cancellation(why: &str) -> bool {
-    why.contains(super::rollback::CANCELLED_BY)
 }
 
 /// Adds to the job's `upload` the files of the shards that it lacks and the replaced collection has. This comes before

@@ -19,6 +19,7 @@
 mod backup;
 mod destruction;
 mod handover;
+mod kinds;
 mod membership;
 mod protection;
 mod stored_records;

@@ -7,7 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use planner::ids::PeerId;
-use planner::restore::upload::is_cancellation;
+use planner::records::Interruption;
 use serde::Deserialize;
 
 use super::Shared;
@@ -100,7 +100,7 @@ pub(super) async fn upload(State(shared): State<Shared>, Json(upload): Json<Uplo
     let file = match upload {
         Upload::File(file) => file,
         Upload::Unheard(why) => {
-            if !is_cancellation(&why) {
+            if !Interruption::is_cancellation_in(&why) {
                 tracing::warn!(event = events::RESTORE_FAILED, "{why}");
                 failed.raise(why);
             }

@@ -20,8 +20,9 @@ use serde_json::json;
 use super::{Overview, build_overview};
 use crate::api::control_port::tests::shared_status;
 use crate::api::metrics::{self, tests::controller};
+use crate::config::RepairMode;
 use crate::runtime::cluster::ClusterAtPlanning;
-use crate::runtime::status::{Raft, Status};
+use crate::runtime::status::{Planning, Raft, Status};
 
 const GOLDEN: &str = "src/api/page/tests/verdicts.json";
 
@@ -105,7 +106,7 @@ impl Cluster {
 
     fn unobserved(&mut self, why: &str) -> &mut Self {
         self.leader.controller.cluster = None;
-        self.leader.controller.plan = json!({"steward": true, "why": why});
+        self.leader.controller.planning = Planning::ClusterUnreadable(why.to_owned());
         self
     }
 
@@ -158,7 +159,7 @@ const STATES: [(&str, Change, &str, u8); 27] = [
     }, "repairing", 1),
     ("paused with a lost node", |it| it.lose_node().pause(), "not_repairing", 1),
     ("a dry run with a lost node", |it| {
-        it.leader.controller.plan = json!({"dry_run": true});
+        it.leader.controller.planning = Planning::Planned(RepairMode::DryRun);
         it.lose_node()
     }, "not_repairing", 1),
     ("no task is ready yet", Cluster::unready, "forming", 1),

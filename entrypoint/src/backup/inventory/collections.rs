@@ -8,6 +8,7 @@ use planner::backup::catalog::BackupContents;
 use planner::backup::folder::{RecordRead, catalog_entry};
 use planner::ids::StoreId;
 use planner::names::CollectionName;
+use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
 use planner::records::write_log::may_be_unshipped;
@@ -52,7 +53,7 @@ impl CollectionBackup {
             points: entry.points(),
             bytes: bytes.fold(0, u64::saturating_add),
             restorable: status.is_some_and(|it| it.is_restorable()),
-            label: contents.label().map(str::to_owned),
+            label: contents.kind.label().map(str::to_owned),
             drops_to: None,
         }
     }
@@ -69,7 +70,7 @@ pub(crate) fn mark_drops(backups: &mut [CollectionBackup], points_now: Option<u6
                 next = Some(points);
             }
             // What a restore has removed is no drop, also for the backup before this one.
-            (Some(points), Some(BackupContents::UNDO_LABEL)) => next = Some(points),
+            (Some(points), label) if label == BackupKind::Undo.label() => next = Some(points),
             _ => {}
         }
     }
@@ -107,7 +108,7 @@ impl Inventory {
     ) -> Result<Option<(BackupManifest, BackupContents)>> {
         let folder = self.store.read_all_records(backup).await;
         let contents = catalog_entry(&folder, store_id, "").contents().cloned();
-        let contents = contents.filter(|it| !it.is_upload);
+        let contents = contents.filter(|it| it.kind != BackupKind::Upload);
         match folder.manifest {
             RecordRead::Valid(manifest) => Ok(contents.map(|contents| (manifest, contents))),
             RecordRead::Unreadable(why) => anyhow::bail!("cannot read backup {backup}: {why}"),
@@ -154,7 +155,7 @@ impl Inventory {
             };
             let mut damaged = BTreeSet::new();
             // What a restore has made does not hold the live collection's recent state.
-            let is_ordinary = !contents.is_made_by_a_restore();
+            let is_ordinary = !contents.kind.is_made_by_a_restore();
             let entries = manifest.collections.iter();
             for entry in entries.filter(|it| is_ordinary || !live.contains(&it.name.0)) {
                 let one = CollectionBackup::of(backup, &contents, entry);
@@ -195,7 +196,7 @@ mod tests {
             drops_to: None,
             label: label.map(str::to_owned),
         };
-        let (undo, fold) = (Some(BackupContents::UNDO_LABEL), Some("from the write log"));
+        let (undo, fold) = (BackupKind::Undo.label(), BackupKind::RestoreFold.label());
         let mut backups = [
             (200, undo),
             (200, None),

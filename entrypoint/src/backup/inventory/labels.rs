@@ -3,6 +3,7 @@
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::RetentionDecision;
+use planner::records::BackupKind;
 use planner::records::backup::VerificationLevel;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -34,8 +35,8 @@ fn state(backup: &CatalogedBackup) -> String {
         BackupState::Finished(contents) => {
             let all = &contents.collections;
             let complete = all.values().filter(|one| one.has_all_shards).count();
-            let kind = match contents.label() {
-                Some(label) if contents.is_upload => {
+            let kind = match contents.kind.label() {
+                Some(label) if contents.kind == BackupKind::Upload => {
                     let delay = std::time::Duration::from_secs(contents.delay_seconds);
                     format!(", {label} at {}", backup.id.time().plus(delay))
                 }

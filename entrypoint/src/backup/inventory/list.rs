@@ -5,6 +5,7 @@ use anyhow::Result;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
 use planner::backup::prune::retention::{RetentionDecision, decide_retention};
 use planner::ids::StoreId;
+use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -152,8 +153,8 @@ fn listed(backup: &CatalogedBackup, decision: Option<&RetentionDecision>) -> Lis
         pinned: backup.pinned,
         restorable: contents
             .is_some_and(|it| it.collections.values().any(|one| one.is_restorable())),
-        made_by_restore: contents.is_some_and(|it| it.is_made_by_a_restore()),
-        uploaded: contents.is_some_and(|it| it.is_upload),
+        made_by_restore: contents.is_some_and(|it| it.kind.is_made_by_a_restore()),
+        uploaded: contents.is_some_and(|it| it.kind == BackupKind::Upload),
         labels: DisplayLabels::of(backup, decision),
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use planner::ids::Token;
+use planner::records::UPLOADED;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::layout::shard_file_path;
-use planner::records::backup::{BackupTrigger, ManifestCollection, Requester, UPLOADED};
+use planner::records::backup::{BackupTrigger, ManifestCollection, Requester};
 
 use super::sample::{self, backup};
 use super::{LONG, bench};

@@ -14,9 +14,10 @@ use planner::backup::write_log::listing::{DescriptionId, LoggedCollection};
 use planner::backup::write_log::upkeep::{HINDSIGHT, newest_full_backup_by, window};
 use planner::ids::{StoreId, TaskId};
 use planner::names::{CollectionName, ShardId};
+use planner::records::FOLDED;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::{
-    BackupManifest, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription, FOLDED,
+    BackupManifest, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription,
     ManifestCollection, ManifestSnapshotEntry, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
 };
 use planner::records::write_log::{Millis, millis, second};

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 use planner::ids::TaskId;
 use planner::names::CollectionName;
+use planner::records::FOLDED;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
-    BackupManifest, BackupProvenance, BackupScope, BackupTrigger, FOLDED, ManifestCollection,
+    BackupManifest, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
     RESTIC_BACKUP_RECORD_FORMAT,
 };
 use planner::records::{LostShards, RestoreJob};

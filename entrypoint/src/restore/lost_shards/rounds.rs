@@ -29,9 +29,14 @@ const LOADS_AT_ONCE: usize = 4;
 impl Restore<'_, RestoreJob> {
     pub(in crate::restore) async fn restore_lost_shards(
         &self,
-        name: &CollectionName,
         lost: &LostShards,
     ) -> StepResult<()> {
+        let name = self
+            .record
+            .collections
+            .keys()
+            .next()
+            .context("the job has no collection")?;
         let (context, scope) = (self.context, &self.store_and_generation);
         // The replicas are read after the loads, so that one which has just ended shows in either.
         let reports = context

@@ -73,7 +73,7 @@ pub(crate) fn summary(backups: &[CatalogedBackup]) -> Vec<Backup> {
             }),
             pinned: backup.pinned,
             is_being_deleted: backup.tombstoned,
-            label: contents.and_then(|it| it.label()).map(str::to_owned),
+            label: contents.and_then(|it| it.kind.label()).map(str::to_owned),
         }
     };
     backups.iter().map(backup).collect()

@@ -14,7 +14,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Backup, Outcome};
+use crate::config::RepairMode;
 use crate::runtime::cluster::ClusterAtPlanning;
+
+/// How the controller's latest attempt to plan has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Planning {
+    /// This task is not the leader, or has only just become it.
+    #[default]
+    NotTried,
+    /// Holds the error.
+    ClusterUnreadable(String),
+    Planned(RepairMode),
+}
 
 /// The part of the status that the controller writes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
@@ -22,6 +34,9 @@ pub struct ControllerStatus {
     /// The body of `/v1/plan`.
     #[serde(default)]
     pub plan: Value,
+    /// What the verdict needs of that plan.
+    #[serde(skip)]
+    pub planning: Planning,
     /// Whether every shard has all its replicas.
     #[serde(rename = "whole", default)]
     pub is_fully_replicated: bool,

@@ -26,8 +26,8 @@ pub(crate) use self::backups::{Backup, BackupBytes, summary};
 pub(crate) use self::canary::Outcome;
 pub(crate) use self::canary::{Step, StepName};
 pub(crate) use self::jobs::{
-    BackupStatus, BackupSummary, CanaryStatus, ComparisonStatus, ControllerStatus, RestoreStatus,
-    VerificationStatus, WriteLogStatus,
+    BackupStatus, BackupSummary, CanaryStatus, ComparisonStatus, ControllerStatus, Planning,
+    RestoreStatus, VerificationStatus, WriteLogStatus,
 };
 use crate::platform::vitals::{LoadHistory, Vitals};
 use crate::runtime::signals::InterJobSignals;

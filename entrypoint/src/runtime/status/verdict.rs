@@ -3,7 +3,8 @@
 use planner::records::verdict::State;
 use planner::verdict::{self, Cluster, ClusterAlarm, Situation, Verdict};
 
-use super::Status;
+use super::{Planning, Status};
+use crate::config::RepairMode;
 
 impl Status {
     /// The alarms of all reachable tasks, the most urgent first.
@@ -17,21 +18,19 @@ impl Status {
     pub(crate) fn own_verdict(&self, why_not_the_leaders: Option<&str>) -> Verdict {
         let mut others = self.observations.other_node_reports.values();
         let is_any_task_ready = self.ready || others.any(|it| it.details.is_admitted_to_serve);
-        let plan = &self.controller.plan;
-        let is_set = |field| plan.get(field).is_some_and(|it| it == true);
-        let unreadable = plan.get("why").filter(|_| is_set("steward"));
+        let planning = &self.controller.planning;
         let leader = self.observations.raft.as_ref().and_then(|it| it.leader);
-        let why_unknown = match unreadable.and_then(|it| it.as_str()) {
-            Some(why) => why,
-            None if !is_any_task_ready => &self.phase_reason,
-            None if leader.is_none() => "the node that responds knows of no leader",
-            None => why_not_the_leaders.unwrap_or("the leader has not read the cluster yet"),
+        let why_unknown = match planning {
+            Planning::ClusterUnreadable(why) => why,
+            _ if !is_any_task_ready => &self.phase_reason,
+            _ if leader.is_none() => "the node that responds knows of no leader",
+            _ => why_not_the_leaders.unwrap_or("the leader has not read the cluster yet"),
         };
         let cluster = self.controller.cluster.as_deref().map(|seen| Cluster {
             view: &seen.view,
             report: &seen.report,
             under_replicated_shards: seen.replica_counts.under_replicated,
-            is_dry_run: is_set("dry_run"),
+            is_dry_run: *planning == Planning::Planned(RepairMode::DryRun),
         });
         let restore = &self.restore;
         let progress = restore.restored_and_total_collections.unwrap_or_default();

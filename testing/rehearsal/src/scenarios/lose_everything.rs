@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use planner::alarms::AlarmName;
+use planner::records::FOLDED;
 use planner::records::RESTORE_PROGRESS_KEY;
-use planner::records::backup::FOLDED;
 use planner::records::backup::ids::BackupId;
 use planner::restore::request::RestoreRequest;
 

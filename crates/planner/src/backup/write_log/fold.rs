@@ -7,11 +7,12 @@ use super::history::{Deletion, History};
 use super::listing::{Listing, LoggedCollection};
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
+use crate::records::FOLDED;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{
-    BackupManifest, CollectionDescription, FOLDED, ManifestCollection, ManifestSnapshotEntry,
-    PointCount, layout,
+    BackupManifest, CollectionDescription, ManifestCollection, ManifestSnapshotEntry, PointCount,
+    layout,
 };
 use crate::records::write_log::{Millis, millis, second};
 use crate::time::Utc;

@@ -45,7 +45,7 @@ pub fn backups_with<'a>(
     name: &'a CollectionName,
 ) -> impl Iterator<Item = BackupId> {
     let has_it = |contents: &BackupContents| {
-        !contents.is_made_by_a_restore()
+        !contents.kind.is_made_by_a_restore()
             && contents
                 .collections
                 .get(name)
@@ -68,7 +68,8 @@ pub fn window(
     reference: Option<BackupId>,
     until: Utc,
 ) -> (Utc, BTreeSet<BackupId>) {
-    let real = ended_by(backups, until).filter(|it| it.contents().is_some_and(|it| !it.is_folded));
+    let real =
+        ended_by(backups, until).filter(|it| it.contents().is_some_and(|it| !it.kind.is_folded()));
     let newest = reference.map_or(until, BackupId::time);
     let full =
         (real.clone()).filter(|it| it.contents().is_some_and(|it| it.covers_all_collections));
@@ -150,13 +151,13 @@ pub fn may_delete_quarter(
     now: Utc,
 ) -> bool {
     let finished = || backups.iter().filter_map(|it| Some((it, it.contents()?)));
-    let good = finished().filter(|(_, it)| it.is_complete() && !it.is_folded);
+    let good = finished().filter(|(_, it)| it.is_complete() && !it.kind.is_folded());
     let Some(newest) = good.map(|(backup, _)| backup.id.time()).max() else {
         return false;
     };
     let margin = interval.length().max(HOUR) + QUARTER * 2;
     let is_pinned = finished().filter(|(it, _)| it.pinned).any(|(pinned, own)| {
-        let mut later = finished().filter(|(it, of)| it.id > pinned.id && !of.is_folded);
+        let mut later = finished().filter(|(it, of)| it.id > pinned.id && !of.kind.is_folded());
         later.next().is_some_and(|(next, of)| {
             of.generation != own.generation
                 && (pinned.id.time().minus(margin)..=next.id.time()).contains(&start)

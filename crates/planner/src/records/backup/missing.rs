@@ -9,7 +9,6 @@ use crate::names::ShardId;
 
 /// A shard or collection that is missing from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct MissingShardOrCollection {
     /// The missing shard; `None` if the whole collection is missing.
     pub shard: Option<ShardId>,

@@ -1,7 +1,7 @@
 //! Parses and validates a backup record, returning either a trusted value or a one-line error.
 //!
 //! The order of the checks matters. The format number comes first, so that a newer record is not reported as corrupt.
-//! Then the schema is checked, rejecting unknown fields, and finally that the record is stored at the right path.
+//! Then the required fields and the schema are checked, and finally that the record is stored at the right path.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use crate::records::backup::{
     VerificationRecord,
 };
 use crate::records::backup::{check_manifest, check_plan};
+use crate::records::check_required_fields;
 
 /// A backup record that [`read`] can parse and validate.
 pub trait Record: DeserializeOwned {
@@ -66,6 +67,7 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
         }
         _ => {}
     }
+    check_required_fields(&value).map_err(RecordFault::NewerFields)?;
     // Parse the bytes again instead of `value`, so that errors have line numbers and duplicate keys are rejected.
     let record: R =
         serde_json::from_slice(bytes).map_err(|why| RecordFault::InvalidField(why.to_string()))?;

@@ -5,6 +5,7 @@ use core::fmt;
 use derive_more::Display;
 
 use crate::names::{CollectionName, ShardId};
+use crate::records::UnknownRequiredFields;
 use crate::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 
@@ -41,7 +42,9 @@ pub enum RecordFault {
         "the backup record has format {_0}, but this version reads only up to format {RESTIC_BACKUP_RECORD_FORMAT}"
     )]
     NewerFormat(u64),
-    /// A field is missing, unknown, malformed or of the wrong type.
+    #[display("the backup record {_0}")]
+    NewerFields(UnknownRequiredFields),
+    /// A field is missing, malformed or of the wrong type.
     #[display("the backup record does not match the expected schema: {_0}")]
     InvalidField(String),
     /// The backup id in the record differs from the name of its directory.
@@ -121,7 +124,7 @@ impl RejectedRecord {
     /// The suggested action for the operator.
     fn advice(&self) -> &'static str {
         match &self.fault {
-            RecordFault::NewerFormat(_) => "use a newer image",
+            RecordFault::NewerFormat(_) | RecordFault::NewerFields(_) => "use a newer image",
             RecordFault::FolderNameNotBackupId | RecordFault::NotARecordPath => {
                 "the file is left alone; move it elsewhere if it is yours"
             }

@@ -7,7 +7,6 @@ use crate::records::backup::ids::Sha256;
 
 /// The samples stored in a shard's result record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct VerificationSamples {
     /// Points that were identical before and after the snapshot.
     pub points: Vec<SampledPointFingerprint>,
@@ -28,7 +27,6 @@ pub enum SampledPointId {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SampledPointFingerprint {
     pub id: SampledPointId,
     #[serde(rename = "payload")]
@@ -39,7 +37,6 @@ pub struct SampledPointFingerprint {
 
 /// A sample search and its results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SampledSearch {
     /// The vector name; empty for the default vector.
     #[serde(rename = "vector")]
@@ -54,7 +51,6 @@ pub struct SampledSearch {
 
 /// One result of a sample search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SearchHit {
     pub id: SampledPointId,
     /// The point's similarity to the query.

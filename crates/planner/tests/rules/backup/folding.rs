@@ -14,6 +14,7 @@ use planner::backup::write_log::upkeep::{
     extra_backup_id, file_that_tests_the_log, may_delete_quarter, newest_full_backup_by, window,
 };
 use planner::names::ShardId;
+use planner::records::BackupKind;
 use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
@@ -205,7 +206,7 @@ fn recovery_folds_again_after_a_failure_and_gives_up_after_three() {
         assert_eq!(order.failures.get(&name("tenants")), None);
         let id = recovery_id(&backups, None, at("2026-02-28T09:20:00Z"));
         backups.push(restic(&id.to_string()));
-        sample::contents(&mut backups[failures + 1]).is_folded = true;
+        sample::contents(&mut backups[failures + 1]).kind = BackupKind::RecoveryFold;
         assert_eq!(fold_order(&backups, &record, lost.as_ref()), None);
         record.corrupt_collections.insert((id, name("notes")));
     }
@@ -315,7 +316,7 @@ fn the_log_is_deleted_only_a_day_before_a_good_backup() {
     assert!(!may(old, &[]));
     for spoil in [
         |it: &mut [_]| sample::standing(&mut it[1], "notes").failed_verification = true,
-        |it: &mut [_]| sample::contents(&mut it[1]).is_folded = true,
+        |it: &mut [_]| sample::contents(&mut it[1]).kind = BackupKind::RecoveryFold,
         |it: &mut [_]| sample::contents(&mut it[1]).covers_all_collections = false,
     ] {
         let mut backups = backups.clone();

@@ -360,7 +360,7 @@ fn unfinished_collections_are_excluded_from_backups() {
 }
 
 #[test]
-fn the_record_round_trips_and_rejects_unknown_content() {
+fn the_record_round_trips_and_ignores_unknown_fields() {
     let job = with_job_state(
         &with_collection_state(&job(), &name("notes-2"), JobCollectionState::Restoring),
         RestoreJobState::AssigningAliases,
@@ -386,7 +386,7 @@ fn the_record_round_trips_and_rejects_unknown_content() {
     );
     let mut more = value;
     more["urgent"] = json!(true);
-    assert!(serde_json::from_value::<RestoreJob>(more).is_err());
+    assert_eq!(serde_json::from_value::<RestoreJob>(more).unwrap(), job);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, 
 use planner::backup::prune::reasons::KeepReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::backup::schedule::Interval;
+use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupTrigger, VerificationLevel};
 use planner::time::Utc;
@@ -93,9 +94,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
         let made = |trigger, covers_all_collections| {
             BackupState::Finished(BackupContents {
                 trigger,
-                is_undo_backup: false,
-                is_upload: false,
-                is_folded: false,
+                kind: BackupKind::Ordinary,
                 covers_all_collections,
                 generation: generation(1),
                 newer_qdrant_version: None,

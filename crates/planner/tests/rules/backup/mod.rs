@@ -28,7 +28,7 @@ mod resuming;
 mod resuming_restores;
 mod retaining;
 mod rolling_back;
-mod sample;
+pub mod sample;
 mod schedule;
 mod schedulers;
 mod schema;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use planner::ids::Token;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
+use planner::records::BackupKind;
 use planner::records::backup::BackupTrigger;
 use planner::records::backup::{BackupManifest, BackupScope};
 use planner::records::{FORMAT, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup};
@@ -270,13 +271,13 @@ fn a_misspelled_collection_is_not_blamed_on_the_newest_backup() {
 #[test]
 fn the_fold_of_a_recovery_is_the_newest_backup_and_that_of_a_point_in_time_is_not() {
     const FOLD: &str = "20260228T093007Z";
-    for (trigger, chosen) in [
-        (BackupTrigger::Scheduled, FOLD),
-        (BackupTrigger::Manual, SLOT),
+    for (kind, trigger, chosen) in [
+        (BackupKind::RecoveryFold, BackupTrigger::Scheduled, FOLD),
+        (BackupKind::RestoreFold, BackupTrigger::Manual, SLOT),
     ] {
         let mut fold = sample::seen(FOLD, &["notes"]);
         let contents = sample::contents(&mut fold);
-        (contents.is_folded, contents.trigger) = (true, trigger);
+        (contents.kind, contents.trigger) = (kind, trigger);
         let backups = [sample::seen(SLOT, &["notes"]), fold];
         assert_eq!(
             newest_usable_backup(&backups, &replace(false)),
@@ -288,7 +289,7 @@ fn the_fold_of_a_recovery_is_the_newest_backup_and_that_of_a_point_in_time_is_no
 #[test]
 fn a_repeated_request_does_not_choose_the_undo_backup() {
     let mut undo = sample::seen("20260228T093007Z", &["notes"]);
-    sample::contents(&mut undo).is_undo_backup = true;
+    sample::contents(&mut undo).kind = BackupKind::Undo;
     let backups = [sample::seen(SLOT, &["notes"]), undo];
     assert_eq!(
         newest_usable_backup(&backups, &replace(false)),

@@ -134,11 +134,24 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
 }
 
 #[test]
-fn unknown_or_malformed_fields_are_refused() {
-    let changes: [&dyn Fn(&mut Value); 11] = [
-        &|all| all["novelty"] = json!(1),
-        &|all| all["collections"][0]["novelty"] = json!(1),
-        &|all| all["collections"][0]["files"][0]["novelty"] = json!(1),
+fn an_unknown_field_is_ignored_unless_the_record_requires_it() {
+    let mut value = serde_json::to_value(manifest()).unwrap();
+    for place in ["", "/source", "/collections/0", "/collections/0/files/0"] {
+        value.pointer_mut(place).unwrap()["novelty"] = json!(1);
+    }
+    let read = |value: &Value| read_manifest(&serde_json::to_vec(value).unwrap());
+    assert_eq!(read(&value), Ok(manifest()));
+    value["required"] = json!(["novelty"]);
+    assert_eq!(
+        read(&value).expect_err("required").to_string(),
+        "sets/20260228T091500Z/manifest.json: the backup record requires the fields [\"novelty\"], which this \
+         version does not know: use a newer image"
+    );
+}
+
+#[test]
+fn malformed_fields_are_refused() {
+    let changes: [&dyn Fn(&mut Value); 8] = [
         &|all| all["collections"][0]["files"][0]["sha256"] = json!("00FF".repeat(16)),
         &|all| all["collections"][0]["files"][0]["sha256"] = json!("00"),
         &|all| all["collections"][0]["files"][0]["bytes"] = json!(-1),

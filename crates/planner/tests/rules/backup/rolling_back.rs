@@ -3,7 +3,7 @@
 use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::operations::{Condition, Work};
 use planner::records::backup::ids::BackupId;
-use planner::records::{JobCollectionState, RestoreJob, RestoreJobState, UndoBackup};
+use planner::records::{JobCollectionState, RestoreJob, RestoreJobState, RestorePhase, UndoBackup};
 use planner::restore::job::{
     JobStep, next_job_step, with_backup_corrupt, with_collection_state, with_job_state,
 };
@@ -57,7 +57,7 @@ fn the_undo_backup_is_restored_while_the_names_stay_closed() {
 #[test]
 fn a_corrupt_undo_backup_ends_the_rollback_and_is_named() {
     let once = with_backup_corrupt(&undoing(), "a file is short");
-    assert!(once.restores_undo_backup());
+    assert!(matches!(once.phase(), RestorePhase::RestoringUndoBackup(_)));
     let twice = with_backup_corrupt(&once, "a file is short");
     let why = format!(
         "cancelled; its undo backup {} was not restored: a file is short",

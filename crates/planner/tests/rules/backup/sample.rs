@@ -13,6 +13,7 @@ use planner::cluster::view::{
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
+use planner::records::BackupKind;
 use planner::records::NodeDetails;
 use planner::records::backup::ids::{BackupId, Sha256};
 use planner::records::backup::{
@@ -232,9 +233,7 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
         id,
         state: BackupState::Finished(BackupContents {
             trigger: BackupTrigger::Scheduled,
-            is_undo_backup: false,
-            is_upload: false,
-            is_folded: false,
+            kind: BackupKind::Ordinary,
             covers_all_collections: true,
             generation: generation(1),
             newer_qdrant_version: None,

@@ -299,14 +299,13 @@ fn every_field_of_the_schema_is_written() {
 
 #[test]
 fn reader_rejects_what_the_schema_rejects() {
-    let changes: [&dyn Fn(&mut Value); 14] = [
-        &|all| all["novelty"] = json!(1),
+    let changes: [&dyn Fn(&mut Value); 13] = [
+        &|all| all["required"] = json!(["novelty"]),
         &|all| all["format"] = json!(3),
         &|all| all["set"] = json!("2026-02-28T09:15:00Z"),
         &|all| all["started"] = json!("20260228T091500Z"),
         &|all| all["origin"] = json!("moon"),
         &|all| all["asked"] = json!("on call"),
-        &|all| all["asked"]["why"] = json!("a test"),
         &|all| all["scope"] = json!({"one": "a", "two": "b"}),
         &|all| all["collections"] = json!([]),
         &|all| all["collections"][0]["files"][0]["path"] = json!("../c000/s0-2.shard"),

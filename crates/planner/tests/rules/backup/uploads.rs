@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::names::ShardId;
-use planner::records::backup::{
-    BackupManifest, CollectionDescription, ShardKey, Sharding, UPLOADED,
-};
+use planner::records::UPLOADED;
+use planner::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
 use planner::restore::request::RestoreRequest;
 use planner::restore::upload::Priority::{Replica, Snapshot};
 use planner::restore::upload::{
