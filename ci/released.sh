@@ -3,7 +3,7 @@
 #
 #   ci/released.sh COMMIT DIRECTORY
 #
-# All releases share the dependencies in DIRECTORY, so build one at a time.
+# All releases share the dependencies in DIRECTORY, so their builds take turns.
 set -euo pipefail
 [ "$#" = 2 ] || { echo "$0: expected COMMIT DIRECTORY" >&2 && exit 2; }
 commit="$1" folder="$(realpath -m "$2")"
@@ -14,6 +14,9 @@ if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     exit 0
 fi
 
+mkdir -p "$folder"
+exec {lock}>"$folder/lock"
+flock "$lock"
 rm -rf "$folder/source"
 mkdir -p "$folder/source"
 # Touch the files: Cargo compares modification times, and the previously built commit may have newer ones.

@@ -208,14 +208,13 @@ impl JobMaker<'_> {
         job.env(older::RELEASED, self.target.join("released").join(release))
     }
 
-    /// Builds the releases that `cases` need. They share their dependencies, so they take turns.
+    /// Builds the releases that `cases` need.
     fn releases_for(&self, cases: &[Job]) -> Vec<Job> {
         let mut builds: Vec<Job> = Vec::new();
         for release in [NEWEST_RELEASE].iter().chain(&OLDER_RELEASES) {
             let name = build_name(release);
             if cases.iter().any(|case| case.after.as_ref() == Some(&name)) {
-                let mut build = Job::new(&name, Load::Idle, "ci/released.sh").arg(release);
-                build.after = builds.last().map(|previous| previous.name.clone());
+                let build = Job::new(&name, Load::Idle, "ci/released.sh").arg(release);
                 builds.push(build.arg(self.target.join("released")));
             }
         }
