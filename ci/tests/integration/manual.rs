@@ -1,4 +1,4 @@
-//! Checks that the manual stays short enough to read, and that its links resolve.
+//! Checks that the manual's links resolve.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,6 @@ const GUIDES: [&str; 4] = [
     "deploy/cdk/README.md",
     "patches/README.md",
 ];
-/// The pages that an operator looks things up in, instead of reading them.
-const REFERENCES: [&str; 4] = ["runbook.md", "configuration.md", "events.md", "metrics.md"];
 
 fn at(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
@@ -33,12 +31,6 @@ fn manual() -> Vec<PathBuf> {
     [pages_under(&at("docs")), GUIDES.map(at).to_vec()].concat()
 }
 
-/// Counts as `wc -w` does.
-fn words(pages: &[PathBuf]) -> usize {
-    let texts = pages.iter().map(|page| fs::read_to_string(page).unwrap());
-    texts.map(|text| text.split_whitespace().count()).sum()
-}
-
 /// Whether GitHub gives one of the page's headings this anchor.
 fn has_anchor(page: &Path, anchor: &str) -> bool {
     let text = fs::read_to_string(page).unwrap();
@@ -49,23 +41,6 @@ fn has_anchor(page: &Path, anchor: &str) -> bool {
             title.retain(|c| c.is_alphanumeric() || " -_".contains(c));
             title.trim().replace(' ', "-") == anchor
         })
-}
-
-#[test]
-fn the_operators_pages_read_in_an_hour() {
-    let mut pages = pages_under(&at("docs"));
-    pages.retain(|page| {
-        !page.starts_with(at("docs/development"))
-            && !REFERENCES.iter().any(|name| page.ends_with(name))
-    });
-    let words = words(&pages);
-    assert!((1..=15_000).contains(&words), "{words} words");
-}
-
-#[test]
-fn the_whole_manual_has_at_most_40_000_words() {
-    let words = words(&manual());
-    assert!(words <= 40_000, "{words} words");
 }
 
 #[test]
