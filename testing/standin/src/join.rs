@@ -119,7 +119,7 @@ async fn move_address(settings: &Settings, client: &Wire, state: &Persistent) ->
         }
         tokio::time::sleep(Duration::from_secs(pause)).await;
     }
-    Err(Fatal::panic("Failed to recover from any known peers"))
+    Err(Fatal::unrecovered("Failed to recover from any known peers"))
 }
 
 /// Admits a new peer. An existing peer with the same address and no replicas is removed first.

@@ -44,10 +44,17 @@ impl Fatal {
 
     /// Imitates a panic on Qdrant's main thread.
     pub(crate) fn panic(why: impl std::fmt::Display) -> Self {
-        let message = format!(
-            "Panic occurred: Can't initialize consensus: Failed to initialize Consensus for new \
-             Raft state\n\nCaused by:\n    {why}"
-        );
+        Self::of_consensus("Failed to initialize Consensus for new Raft state", why)
+    }
+
+    /// The same for a member that can tell no peer of its new address.
+    pub(crate) fn unrecovered(why: impl std::fmt::Display) -> Self {
+        Self::of_consensus("Failed to recover Consensus from existing Raft state", why)
+    }
+
+    fn of_consensus(what: &str, why: impl std::fmt::Display) -> Self {
+        let message =
+            format!("Panic occurred: Can't initialize consensus: {what}\n\nCaused by:\n    {why}");
         Self { code: 101, message }
     }
 }

@@ -26,7 +26,10 @@ pub(super) const ADDRESSES_CHANGE: Scenario = Scenario {
 fn all_moved(moved: &mut Setup) {
     setup(moved);
     moved.allowed.events.push("qdrant.exited");
-    let crashes = ["exited with code 101", "recover from any known peers"];
+    let crashes = [
+        "exited with code 101",
+        "Failed to recover Consensus from existing Raft state",
+    ];
     moved.allowed.crashes.extend(crashes);
 }
 

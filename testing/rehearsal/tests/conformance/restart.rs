@@ -59,13 +59,12 @@ async fn lone_restart_under_a_new_address_ends(lab: Lab) {
     spec.dir = node.spec.dir.clone();
     let mut again = spec.start();
     assert_eq!(again.exit(s(20)).await.code(), Some(101));
-    assert!(
-        again
-            .log()
-            .contains("Failed to recover from any known peers"),
-        "{}",
-        again.tail()
-    );
+    for text in [
+        "Failed to recover Consensus from existing Raft state",
+        "Failed to recover from any known peers",
+    ] {
+        assert!(again.log().contains(text), "{}", again.tail());
+    }
 }
 
 /// Recovery from quorum loss: one survivor is reinitialized alone, and a second survivor joins it using its old peer
