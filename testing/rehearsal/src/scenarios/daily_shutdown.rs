@@ -72,6 +72,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
                 // No ECS stop timeout applies here, so the task can have more time to shut down.
                 same.env.push(("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()));
+
+                // The final backup ended the cluster, so the task forms the next one from its own data.
+                let events = ["requorum.claimed", "requorum.formed"];
+                same.allowed.events.extend(events);
             },
             run: |world| Box::pin(same_disk(world)),
         },

@@ -302,7 +302,7 @@ async fn entry(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.step(command(&task, &["rescue", "skip-entry", &index.to_string()]).await?);
     world
-        .repaired("the entry was skipped", since, world.size())
+        .repaired("Qdrant passed over the entry", since, world.size())
         .await?;
     world.same_as(&before)?;
     kill_and_repair(world, &points, &task, "its replacement replays the log").await?;

@@ -7,6 +7,7 @@ use super::changes::lose_nothing;
 use super::ledger::WINDOW;
 use super::{WEIGHT, begin, check, expect, has_logged, host, kill, lose, made, pass, recover};
 use crate::direct::{Direct, Weight};
+use crate::ecs::task::Pause;
 use crate::scenarios::prelude::*;
 use crate::world::absence::Away;
 
@@ -92,7 +93,17 @@ pub(super) async fn one_by_one(world: &World) -> Result<(), Failure> {
 pub(super) async fn revived(world: &World) -> Result<(), Failure> {
     let ledger = begin(world, 3).await?;
     let crash = async {
-        ordinary(world)?.crash();
+        // A Qdrant that restarts within its peers' retries misses nothing, so its entrypoint waits.
+        let task = ordinary(world)?;
+        task.pause(Pause::Entrypoint);
+        task.crash();
+        let text = "Failed to update shard";
+        let has_missed_a_write = || has_logged(world, text).then_some(());
+        world
+            .aim(text, timing::REPAIRED, has_missed_a_write)
+            .await?;
+        task.resume();
+
         let text = "using diff transfer";
         let is_revived = || has_logged(world, text).then_some(());
         world.aim(text, timing::REPAIRED, is_revived).await?;
