@@ -106,6 +106,8 @@ pub(crate) struct Setup {
     pub released: Option<&'static str>,
     /// Whether the case needs an otherwise idle machine.
     pub alone: bool,
+    /// Whether the case rolls a cluster under heavy writes, which takes two cores on a real Qdrant.
+    pub heavy: bool,
     /// The second byte of the case's addresses, if a recorded store names them.
     pub network: Option<u8>,
     /// Whether the case tests repair: replicas are monitored and the controller's timeouts are shortened.
@@ -174,6 +176,7 @@ impl Setup {
             alone: false,
             network: None,
             repairs: false,
+            heavy: false,
             collects_violations: false,
             policy: POLICY,
             longest: Duration::from_secs(300),

@@ -20,6 +20,7 @@ pub(super) const INTERRUPTED_BACKUP: [&str; 3] =
 /// The default setup of a rolling update, with task protection and the ECS API.
 pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
     super::repairing::setup(setup);
+    setup.heavy = true;
     setup.longest = Duration::from_secs(420);
     setup.policy.percent = Percent { minimum, maximum };
     // Allow these warnings. Tasks start and stop constantly, so a repair step may already be done. ECS refuses to

@@ -241,7 +241,7 @@ fn load_of(selection: &str, on_real_qdrant: bool) -> Load {
             if setup.alone {
                 return Load::Machine;
             }
-            if setup.repairs && on_real_qdrant {
+            if setup.heavy && on_real_qdrant {
                 heaviest = Load::TwoCores;
             }
         }

@@ -21,7 +21,7 @@ pub(super) enum Load {
     Idle,
     /// About one core, as most cases do.
     Core,
-    /// About two cores, as a cluster of real Qdrants under writes does.
+    /// About two cores, as a cluster of real Qdrants under heavy writes does.
     TwoCores,
     /// All cores.
     Machine,
