@@ -86,6 +86,7 @@ impl FinalBackup {
             ),
             storage_dir: &self.storage_dir,
             use_restic_repository: self.use_restic_repository,
+            data_label: Some(label),
             // Reject an incomplete backup only if several tasks take part: a retry can then use other replicas, and
             // older complete backups exist as a fallback.
             must_be_complete: self.mode == FinalBackupMode::WithAllStoppingTasks,

@@ -17,6 +17,7 @@ use planner::cluster::view::ClusterView;
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::names::{CollectionName, ShardRef};
 use planner::observed::Observed;
+use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::missing::MissingShardOrCollection;
 use planner::records::backup::{
@@ -76,6 +77,8 @@ pub(super) struct BackupRun<'a> {
     pub(super) use_restic_repository: bool,
     /// Whether to fail instead of omitting a shard that another attempt could include.
     pub(super) must_be_complete: bool,
+    /// Set for a final backup, which can begin before its generation is published, and has no successor to make up for that.
+    pub(super) data_label: Option<&'a DataLabel>,
 }
 
 pub(super) fn backup_provenance(
@@ -329,8 +332,7 @@ impl BackupRun<'_> {
         if by_backup.is_empty() {
             return Ok(inherited);
         }
-        let formed = metadata::CLUSTER_IDENTITY.read(self.client).await?;
-        let Some(formed) = formed.filter(|it| !it.quorum_loss_survivors.is_empty()) else {
+        let Some(bootstrapper) = self.quorum_recovered_by().await? else {
             return Ok(inherited);
         };
         for (backup, names) in by_backup {
@@ -340,10 +342,22 @@ impl BackupRun<'_> {
                 .await?
                 .collections;
             let known = (entries.into_iter())
-                .filter(|it| names.contains(&it.name) && is_inherited(it, formed.bootstrapper));
+                .filter(|it| names.contains(&it.name) && is_inherited(it, bootstrapper));
             inherited.extend(known.map(|it| it.name));
         }
         Ok(inherited)
+    }
+
+    /// The peer whose state this generation continues, if it began with a quorum recovery.
+    async fn quorum_recovered_by(&self) -> Result<Option<PeerId>> {
+        if let Some(label) = self.data_label {
+            return Ok(label
+                .bootstrapper
+                .filter(|_| !label.quorum_loss_survivors.is_empty()));
+        }
+        let formed = metadata::CLUSTER_IDENTITY.read(self.client).await?;
+        let recovered = formed.filter(|it| !it.quorum_loss_survivors.is_empty());
+        Ok(recovered.map(|it| it.bootstrapper))
     }
 
     /// The replica that the previous backup read for each shard of these collections. Read errors are ignored, because

@@ -79,6 +79,7 @@ impl BackupScheduler {
             storage_dir: &self.settings.storage_dir,
             use_restic_repository: self.settings.use_restic_repository,
             must_be_complete: false,
+            data_label: None,
         }
     }
 
