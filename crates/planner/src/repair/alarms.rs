@@ -221,6 +221,11 @@ impl RepairAlarmTracker {
             RepairAlarm::BlockedTooLong(AlarmSubject::Transfer { .. }) => {
                 timer.age >= settings.lost_replica_timeout.saturating_mul(4)
             }
+            // A hung peer is not replaced before its grace period, however short `lost_copy_timeout` is.
+            RepairAlarm::BlockedTooLong(AlarmSubject::Peer(_)) => {
+                let wait = (settings.lost_replica_timeout).max(settings.unresponsive_grace_period);
+                timer.age >= wait.saturating_mul(2)
+            }
             // Use twice `lost_copy_timeout`, by which time any legitimate wait has ended.
             RepairAlarm::BlockedTooLong(_) => {
                 timer.age >= settings.lost_replica_timeout.saturating_mul(2)

@@ -116,6 +116,19 @@ fn an_unreachable_peer_not_confirmed_dead_raises_an_alarm_until_it_returns() {
 }
 
 #[test]
+fn a_short_lost_copy_timeout_raises_no_alarm_within_a_peers_grace_period() {
+    let mut sim = three();
+    sim.settings.lost_replica_timeout = Duration::from_secs(30);
+    sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
+    (0..60).for_each(|_| drop(sim.tick()));
+    let mut monitor = Monitor::new();
+    let grace_period = sim.settings.unresponsive_grace_period.as_secs();
+    assert_eq!(monitor.see(&sim, grace_period + 10), []);
+    let stuck = RepairAlarm::BlockedTooLong(AlarmSubject::Peer(PeerId(3)));
+    assert!(monitor.see(&sim, grace_period).contains(&stuck));
+}
+
+#[test]
 fn no_stuck_alarm_is_raised_while_paused() {
     let mut sim = three();
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
