@@ -423,6 +423,7 @@ mod tests {
     async fn a_newer_or_invalid_request_is_reported_and_not_replaced() {
         let (mut more, mut zero) = (released("word"), released("word"));
         (more["urgent"], zero["format"]) = (json!(true), json!(0));
+        more["required"] = json!(["urgent"]);
         for (value, expected) in [
             (json!({"format": 2, "who": "knows"}), "format 2"),
             (more, "urgent"),
