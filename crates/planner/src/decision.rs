@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 
 use crate::ids::{GenerationId, PeerId, TaskId};
+use crate::observation::LogPosition;
 use crate::records::{
     Admission, ClaimMode, ClusterIdentity, NodeState, RecoveryStatus, StoppedForRecoveryClaim,
 };
@@ -38,6 +39,8 @@ pub struct Decision {
     pub renew_claim_lease: bool,
     /// Make a probe write to check whether Raft still commits.
     pub make_probe_write: bool,
+    /// Find the end of this generation's write log, which is at least this task's position.
+    pub read_log_after: Option<LogPosition>,
     /// Whether the load balancer may send traffic to this task.
     pub ready: Result<(), NotReady>,
     /// Whether to report to other tasks that no Raft write has committed on this node for the loss timeout.

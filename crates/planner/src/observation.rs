@@ -124,6 +124,10 @@ pub struct Store {
     /// Whether any backup exists, in which case a lost cluster is restored instead of starting empty. `None` if this
     /// was not checked.
     pub has_backups: Option<bool>,
+    /// There is no backup, but a write log, from which a lost cluster is restored too. False if this was not checked.
+    pub has_only_write_log: bool,
+    /// The answer to [`crate::decision::Decision::read_log_after`]; `None` until the log has been read.
+    pub log_end: Option<Observed<LogPosition>>,
     /// The store has restic snapshots, but no backup's manifest and no formed generation. False if this was not checked.
     pub has_bare_repository: bool,
     /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
@@ -131,6 +135,13 @@ pub struct Store {
     /// An operator has chosen the backup to restore after the loss of the highest formed generation, and there has been
     /// no backup since. False if this was not checked.
     pub has_restore_choice: bool,
+}
+
+/// A place in one generation's Raft log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LogPosition {
+    pub generation: GenerationId,
+    pub index: u64,
 }
 
 /// A generation's clean-shutdown record, with the current state of its final backup.

@@ -65,7 +65,13 @@ pub struct BackupStore {
     niceness: i32,
     /// Whether reads run concurrently and may overtake writes.
     unordered: bool,
-    served: Arc<AtomicU64>,
+    served: Arc<Served>,
+}
+
+#[derive(Default)]
+struct Served {
+    bytes: AtomicU64,
+    failures: AtomicU64,
 }
 
 struct Shared {
@@ -129,7 +135,7 @@ impl BackupStore {
     }
 
     /// Opens the backups in another cluster's `store`, using the default password or one of `passwords`. The new handle
-    /// shares only the counter of served bytes with `self`.
+    /// shares only the counters of served files with `self`.
     pub(crate) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Password]) -> Self {
         let passwords = passwords.iter().map(|it| it.expose().to_owned()).collect();
         let restic = BackupRepository::new(Arc::clone(&store), ::repository::OPEN)
@@ -571,11 +577,20 @@ impl BackupStore {
 
     /// The number of bytes of backup files that this task has served to Qdrant for restores.
     pub(crate) fn bytes_served(&self) -> u64 {
-        self.served.load(Ordering::Relaxed)
+        self.served.bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn add_bytes_served(&self, bytes: usize) {
-        self.served.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.served.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// How often this task could not read a backup file that Qdrant had asked for.
+    pub(crate) fn files_not_served(&self) -> u64 {
+        self.served.failures.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_file_not_served(&self) {
+        self.served.failures.fetch_add(1, Ordering::Relaxed);
     }
 
     /// How many bytes this task has read from Qdrant and added to the restic repository for backups.

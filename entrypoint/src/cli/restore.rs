@@ -202,6 +202,7 @@ mod tests {
             undo_backup: Some(UndoBackup::Made(undo)),
             until: None,
             lost_shards: None,
+            further_losses: Default::default(),
         };
         let way_back = "deleted notes, that comes back from undo backup 20260301T000000Z";
         assert!(describe_cancellation(&job).contains(way_back));

@@ -17,7 +17,9 @@ use planner::records::{
     CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_PROGRESS_KEY,
     RestoreProgress,
 };
-use planner::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
+use planner::restore::choose::{
+    ChosenBackup, SkipReason, choose_after_total_loss, has_nothing_to_recover,
+};
 use planner::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
 use planner::restore::disaster_recovery::{self, RestoreStep};
 use planner::restore::fallback;
@@ -28,6 +30,7 @@ use super::aliases_and_quotas::restore_quotas;
 use super::batch::{BatchOutcome, CollectionToRestore};
 use super::context::{BackupLookup, RecordAtStepStart, RestoreContext, StoreAndGeneration};
 use super::driver::{Restore, RestoreRecord};
+use super::fold::LogOutcome;
 use super::foreign_data;
 use super::outcome::{StepError, StepResult, transient};
 use super::{PAUSE, STALL_TIMEOUT};
@@ -228,6 +231,14 @@ impl Restore<'_, RestoreProgress> {
             return Err(StepError::NeedsOperatorDecision(what));
         }
         let Some(backup) = backup else {
+            self.ensure_no_foreign_data().await?;
+            match self.fold_log(catalog.backups()).await? {
+                LogOutcome::Folded => return Ok(()),
+                LogOutcome::AddsNothing if has_nothing_to_recover(catalog.backups(), record) => {
+                    return self.finish(None).await;
+                }
+                LogOutcome::AddsNothing | LogOutcome::Unused => {}
+            }
             let why = match skipped_newer_backups.first() {
                 Some((backup, why)) => format!("the newest is {backup}: {why}"),
                 None => "the store has no backups".to_owned(),
@@ -238,7 +249,7 @@ impl Restore<'_, RestoreProgress> {
         };
         let manifest = context.manifest(backup).await?;
         self.ensure_no_foreign_data().await?;
-        if self.fold_log(catalog.backups()).await? {
+        if self.fold_log(catalog.backups()).await? == LogOutcome::Folded {
             return Ok(());
         }
         for (backup, why) in &skipped_newer_backups {

@@ -10,6 +10,7 @@ use planner::backup::write_log::fold::{Fold, discard};
 use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, Requester};
 use planner::records::write_log::second;
 use planner::records::{RestoreJob, RestoreProgress};
@@ -35,23 +36,37 @@ const MAX_ERRORS: u32 = 3;
 /// first backup.
 pub(super) const KEEP: Duration = Duration::from_secs(24 * 3600);
 
+/// What has come of the write log in a disaster recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LogOutcome {
+    /// The store or the record has changed, so the next step chooses again.
+    Folded,
+    AddsNothing,
+    /// It is not folded again, or cannot be, whatever it has.
+    Unused,
+}
+
 impl Restore<'_, RestoreProgress> {
-    /// Folds the log into a new backup if it adds anything, and returns whether it did.
-    pub(super) async fn fold_log(&self, backups: &[CatalogedBackup]) -> StepResult<bool> {
+    /// Folds the log into a new backup if it adds anything.
+    pub(super) async fn fold_log(&self, backups: &[CatalogedBackup]) -> StepResult<LogOutcome> {
         let context = self.context;
-        if !context.has_write_log || context.fold_errors.load(Ordering::Relaxed) >= MAX_ERRORS {
-            return Ok(false);
+        if !context.has_write_log {
+            return Ok(LogOutcome::AddsNothing);
+        }
+        if context.fold_errors.load(Ordering::Relaxed) >= MAX_ERRORS {
+            return Ok(LogOutcome::Unused);
         }
         let formed = metadata::CLUSTER_IDENTITY.read(&context.client).await;
         let previous = formed.map_err(|error| transient(&error))?;
         let previous = previous.and_then(|it| it.previous_generation);
         let Some(order) = fold_order(backups, &self.record, previous.as_ref()) else {
-            return Ok(false);
+            return Ok(LogOutcome::Unused);
         };
         context.publish_needs_decision(None);
         context.publish_activity("Folding the write log into a backup");
         let why = match self.fold(backups, order, previous.as_ref()).await {
-            Ok(has_folded) => return Ok(has_folded),
+            Ok(true) => return Ok(LogOutcome::Folded),
+            Ok(false) => return Ok(LogOutcome::AddsNothing),
             Err(why) => format!("cannot fold the write log: {why:#}"),
         };
         if context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS {
@@ -61,7 +76,7 @@ impl Restore<'_, RestoreProgress> {
             event = events::RESTORE_SKIPPED,
             "Restoring the backup alone: {why}; the log is kept for `entrypoint restore --until`"
         );
-        Ok(false)
+        Ok(LogOutcome::Unused)
     }
 
     async fn fold(
@@ -70,12 +85,7 @@ impl Restore<'_, RestoreProgress> {
         order: FoldOrder,
         previous: Option<&GenerationId>,
     ) -> Result<bool> {
-        let builder = FoldBuilder::read(
-            &self.context.backup_store,
-            backups,
-            Some(order.reference),
-            None,
-        );
+        let builder = FoldBuilder::read(&self.context.backup_store, backups, order.reference, None);
         let Some(mut builder) = builder.await? else {
             return Ok(false);
         };
@@ -97,9 +107,12 @@ impl Restore<'_, RestoreProgress> {
             }
         }
         let Some(fold) = builder.plan() else {
-            if order.is_false_end(&builder.history, previous) {
-                let loss = format!("writes since {} are missing", order.reference.time());
-                pin_backup_with_loss(&self.context.backup_store, order.reference, loss).await?;
+            if let Some(reference) = order
+                .reference
+                .filter(|_| order.is_false_end(&builder.history, previous))
+            {
+                let loss = format!("writes since {} are missing", reference.time());
+                pin_backup_with_loss(&self.context.backup_store, reference, loss).await?;
             }
             return Ok(false);
         };
@@ -167,14 +180,10 @@ impl Restore<'_, RestoreJob> {
         }
     }
 
-    /// The job's backup, if an earlier step has folded it.
-    pub(super) async fn own_fold(&self) -> Result<Option<BackupManifest>> {
-        let existing = valid_record_or_absent(
-            self.context
-                .backup_store
-                .read_manifest(self.record.backup)
-                .await,
-        )?;
+    /// This backup, if an earlier step of the job has folded it.
+    pub(super) async fn own_fold(&self, backup: BackupId) -> Result<Option<BackupManifest>> {
+        let existing =
+            valid_record_or_absent(self.context.backup_store.read_manifest(backup).await)?;
         Ok(existing.filter(|it| it.requester == Some(self.requester())))
     }
 
@@ -184,7 +193,7 @@ impl Restore<'_, RestoreJob> {
         let announced = Announcement::of(&self.context.client, job)
             .await
             .map_err(|error| transient(&error))?;
-        let fold = if let Some(own) = self.own_fold().await? {
+        let fold = if let Some(own) = self.own_fold(job.backup).await? {
             own
         } else {
             let activity = format!("Folding the write log up to {until}");

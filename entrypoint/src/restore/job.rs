@@ -27,7 +27,7 @@ impl RestoreRecord for RestoreJob {
         match job::next_job_step(&restore.record) {
             JobStep::Ended => Ok(()),
             JobStep::Fold(until) => restore.fold_until(until).await,
-            JobStep::RestoreLostShards(lost) => restore.restore_lost_shards(&lost).await,
+            JobStep::RestoreLostShards => restore.restore_lost_shards().await,
             JobStep::CloseReplacedCollections => restore.close_replaced().await,
             JobStep::BackUpReplacedCollections => restore.back_up_replaced().await,
             JobStep::MarkCollectionsRestoring(names) => restore.claim(&names).await,

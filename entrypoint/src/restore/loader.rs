@@ -20,6 +20,7 @@ use qdrant_api::{Client, Cluster, Recovery};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::backup::BackupStore;
 use crate::backup::write_log::shipper::Shipper;
 use crate::config::Secret;
 use crate::log::error_chain;
@@ -103,6 +104,8 @@ pub(crate) struct ReplicaLoader {
     control_port: u16,
     key: Option<Secret>,
     shipper: Shipper,
+    /// The store from which the control port serves the files.
+    store: BackupStore,
     /// Entries are never removed, so that a delayed request cannot overwrite a loaded replica.
     loads: Arc<watch::Sender<BTreeMap<LoadsKey, SnapshotLoadsByShard>>>,
 }
@@ -113,12 +116,14 @@ impl ReplicaLoader {
         control_port: u16,
         key: Option<Secret>,
         shipper: Shipper,
+        store: BackupStore,
     ) -> Self {
         Self {
             qdrant,
             control_port,
             key,
             shipper,
+            store,
             loads: Arc::default(),
         }
     }
@@ -169,6 +174,7 @@ impl ReplicaLoader {
                     ReplicaSnapshotLoad {
                         snapshot_url_path,
                         state,
+                        failure: None,
                     },
                 );
             }
@@ -178,11 +184,17 @@ impl ReplicaLoader {
             let loader = self.clone();
             tokio::spawn(async move {
                 let load = order.run(&loader.qdrant, control_port, loader.key.as_ref());
-                let state = match &order.lost_in {
+                let (state, failure) = match &order.lost_in {
                     Some(job) => {
-                        lost_shards::load_if_vacant(&loader.qdrant, job, &order, load).await
+                        lost_shards::load_if_vacant(
+                            (&loader.qdrant, &loader.store),
+                            job,
+                            &order,
+                            load,
+                        )
+                        .await
                     }
-                    None => load.await,
+                    None => (load.await, None),
                 };
                 // A live shard may have taken writes by now. Its log goes on from that of the lost replicas instead.
                 if state == SnapshotLoadState::Loaded
@@ -204,6 +216,7 @@ impl ReplicaLoader {
                         ReplicaSnapshotLoad {
                             snapshot_url_path,
                             state,
+                            failure,
                         },
                     );
                 });
@@ -241,7 +254,9 @@ mod tests {
         }
         let route = "/collections/c/shards/0/snapshots/recover";
         qdrant.replace_routes(1, Router::new().route(route, put(recover)));
-        let loader = ReplicaLoader::new(qdrant.client, 6336, None, Shipper::default());
+        let nothing = Arc::new(crate::store::DirectoryStore::new("/nonexistent"));
+        let store = BackupStore::new(nothing, LONG_POLL_TIMEOUT, crate::backup::OPEN);
+        let loader = ReplicaLoader::new(qdrant.client, 6336, None, Shipper::default(), store);
         (loader, end, calls)
     }
 

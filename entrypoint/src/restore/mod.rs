@@ -14,7 +14,7 @@
 //! | [`job_end`] | the record of how it has ended, and the repair of a late write |
 //! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
-//! | [`lost_shards`] | the job that restores lost shards into their live collection |
+//! | [`lost_shards`] | the job that restores lost shards into their live collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
 //! | [`fold`], [`replay`] | folds the write log into a backup, and bounds the attempts to load that |
@@ -165,7 +165,7 @@ impl Restorer {
             .borrow()
             .as_ref()
             .map(|leader| leader.may_be_restoring);
-        let has_lost_shards = self.lost_shards.due(&self.context).is_some();
+        let has_lost_shards = self.lost_shards.is_due(&self.context);
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,

@@ -116,6 +116,6 @@ impl Restore<'_, RestoreJob> {
     }
 }
 
-fn list<'a>(names: impl Iterator<Item = &'a CollectionName>) -> String {
+pub(super) fn list<'a>(names: impl Iterator<Item = &'a CollectionName>) -> String {
     names.map(|it| it.0.as_str()).collect::<Vec<_>>().join(", ")
 }

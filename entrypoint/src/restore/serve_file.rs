@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use futures::StreamExt as _;
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -158,6 +158,7 @@ impl FileServer {
             Err(refused) => {
                 // Do not let requests for arbitrary paths flood the log.
                 if !matches!(refused, NotServed::Name) {
+                    self.backup_store.add_file_not_served();
                     tracing::warn!(
                         event = events::BACKUP_NOT_LENT,
                         path,
@@ -176,7 +177,10 @@ impl FileServer {
         tokio::spawn(stream_file(file, sender, self.idle));
         let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
         let counter = self.backup_store.clone();
-        let chunks = chunks.inspect_ok(move |chunk| counter.add_bytes_served(chunk.len()));
+        let chunks = chunks.inspect(move |chunk| match chunk {
+            Ok(chunk) => counter.add_bytes_served(chunk.len()),
+            Err(_) => counter.add_file_not_served(),
+        });
         (head, Body::from_stream(chunks)).into_response()
     }
 

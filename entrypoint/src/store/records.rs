@@ -12,7 +12,7 @@ use planner::records::backup::ids::Sha256;
 use planner::records::backup::layout;
 use planner::records::{
     Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, HeartbeatRecord,
-    StoreIdentity,
+    StoreIdentity, write_log,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -219,6 +219,8 @@ impl StoreRecords {
             has_backups,
             clean_shutdown: None,
             has_restore_choice: false,
+            has_only_write_log: false,
+            log_end: None,
             has_bare_repository: false,
         };
         if depth == ReadScope::Full {
@@ -226,6 +228,7 @@ impl StoreRecords {
             let lost = store.current_cluster_identity().map(|it| &it.generation);
             store.has_restore_choice = listed.contains(&restore_choice::key(lost)?)
                 && self.restore_choice(lost).await?.is_some();
+            store.has_only_write_log = newest.is_none() && self.has_write_log().await?;
             let is_unused = newest.is_none() && store.current_cluster_identity().is_none();
             store.has_bare_repository = is_unused && self.has_restic_snapshots().await?;
         }
@@ -308,6 +311,11 @@ impl StoreRecords {
             }
         }
         Ok(None)
+    }
+
+    async fn has_write_log(&self) -> Result<bool, StoreError> {
+        let quarters = self.store.folders(&Prefix::new(write_log::FOLDER)?).await?;
+        Ok(!quarters.is_empty())
     }
 
     /// Whether `restic/`, or the store itself, is a repository with snapshots.

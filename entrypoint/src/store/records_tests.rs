@@ -427,3 +427,16 @@ async fn a_repository_without_records_is_not_an_unused_store() {
         assert!(look(&mut a).await.has_bare_repository);
     }
 }
+
+#[tokio::test]
+async fn the_write_log_counts_while_there_is_no_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = records(dir.path(), "a");
+    assert!(!look(&mut a).await.has_only_write_log);
+    for (folder, file, is_alone) in [("log", "0-0", true), ("sets", "manifest.json", false)] {
+        let folder = dir.path().join(folder).join("20260228T091500Z");
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join(file), "{}").unwrap();
+        assert_eq!(look(&mut a).await.has_only_write_log, is_alone);
+    }
+}

@@ -63,6 +63,7 @@ impl Cluster {
         let details = NodeDetails {
             supports_restic_repository: true,
             restores_shards: true,
+            restores_whole_losses: true,
             ..NodeDetails::default()
         };
         let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);

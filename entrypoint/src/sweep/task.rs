@@ -132,7 +132,13 @@ impl Task {
         let requests = RestoreRequests::new(config, client.clone(), sources.clone());
         let handles = SubsystemHandles {
             file_server: FileServer::new(store.clone()),
-            replica_loader: ReplicaLoader::new(client.clone(), CONTROL, None, Default::default()),
+            replica_loader: ReplicaLoader::new(
+                client.clone(),
+                CONTROL,
+                None,
+                Default::default(),
+                store.clone(),
+            ),
             backup_requests: BackupRequests::new(config, client.clone()),
             inventory: Inventory::new(config, store.clone()),
             restore_requests: requests,

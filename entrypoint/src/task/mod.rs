@@ -3,6 +3,7 @@
 mod alarms;
 mod decision_log;
 mod dispatch;
+mod log_end;
 mod node_orders;
 mod observe;
 mod planner_settings;
@@ -28,6 +29,7 @@ use planner::membership::health::{Fault, QdrantHealthTracker};
 use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
+use planner::observed::Observed;
 use planner::records::verification::VerificationAssignment;
 use planner::records::{FORMAT, HeartbeatRecord, NodeState, RescueStatus};
 use planner::settings::Settings;
@@ -131,6 +133,7 @@ pub(crate) struct Task {
     pub(crate) generation: Option<GenerationId>,
     pub(crate) claim_lease_counter: u64,
     pub(crate) should_probe_commit: bool,
+    pub(crate) log_end: log_end::LogEndReader,
     pub(crate) last_iteration: Option<Instant>,
     pub(crate) freeze_detector: FreezeDetector,
     /// When the task last acted or changed its decision. The loop slows down while it is idle.
@@ -361,6 +364,9 @@ impl Task {
         observation.stopped_tasks = self
             .silent_peers
             .observe(&observation, &self.settings.service);
+        if let Observed::Known(store) = &mut observation.store {
+            store.log_end = self.log_end.answer();
+        }
         let now = Instant::now();
         let wakes = self.qdrant.suspension().freeze_count();
         let passed = ElapsedTime {
@@ -386,6 +392,7 @@ impl Task {
         self.state = decision.reported_state;
         self.generation.clone_from(&decision.generation);
         self.should_probe_commit = decision.make_probe_write;
+        self.log_end.ask(decision.read_log_after.as_ref());
         self.update_liveness_and_leadership(&observation, &decision, passed, !desired_settled);
         ObservedIteration {
             observation,

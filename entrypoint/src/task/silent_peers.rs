@@ -7,6 +7,7 @@ use planner::cluster::view::SilentPeer;
 use planner::ids::{PeerId, TaskId};
 use planner::observation::Observation;
 use planner::records::write_log::Millis;
+use planner::records::{NodeReport, NodeState};
 
 use crate::config::Config;
 use crate::platform::aws::service_api::EcsApi;
@@ -71,8 +72,13 @@ impl SilentPeers {
             .as_ref()
             .map(|ecs| ecs.among(tasks.cloned().collect()))
             .unwrap_or_default();
+        // The task of a silent peer responds with another peer id, or as an empty one.
+        let has_quarantined = |task: &TaskId| {
+            let has_left = |it: &NodeReport| it.peer_id.is_some() || it.state == NodeState::Empty;
+            reports().any(|it| it.task == *task && it.has_quarantined_data && has_left(it))
+        };
         let describe = |it: &LastReport| SilentPeer {
-            has_stopped: stopped.contains(&it.task),
+            cannot_return: stopped.contains(&it.task) || has_quarantined(&it.task),
             log_due: it.log_due,
         };
         self.latest = silent.map(|(peer, it)| (*peer, describe(it))).collect();

@@ -27,6 +27,7 @@ use crate::runtime::status::{SharedState, Status};
 use crate::task::decision_log;
 use crate::verify;
 
+use super::log_end::LogEndReader;
 use super::planner_settings::{controller_settings, membership_settings};
 use super::silent_peers::SilentPeers;
 use super::{BackupHandles, Task, TaskDependencies};
@@ -106,6 +107,7 @@ impl Task {
                 can_restore_from_other_stores: true,
                 closes_names: Some(qdrant.has_patch("closed-for-restore")),
                 restores_shards: true,
+                restores_whole_losses: true,
                 supports_replica_comparison: true,
                 supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
                 acks_after_all_replicas: qdrant.acks_after_all_replicas(),
@@ -222,6 +224,8 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             shared_state.clone(),
             leadership.clone(),
         );
+        let logged = config.write_log_keep().map(|_| backup_store.clone());
+        let log_end = LogEndReader::new(logged, settings.task.clone());
         let task = Self {
             health: QdrantHealthTracker::new(config.dead_timeout),
             rescue: None,
@@ -244,6 +248,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             generation: None,
             claim_lease_counter: 0,
             should_probe_commit: false,
+            log_end,
             last_iteration: None,
             freeze_detector,
             last_activity: Instant::now(),

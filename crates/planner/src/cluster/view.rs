@@ -97,8 +97,8 @@ impl ServiceView {
 /// What is known of a peer that does not respond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SilentPeer {
-    /// ECS reports its task as stopped, so its disk is gone.
-    pub has_stopped: bool,
+    /// ECS reports its task as stopped, or that task has quarantined the peer's data.
+    pub cannot_return: bool,
     /// [`NodeDetails::log_due`] in its last report.
     pub log_due: Option<Millis>,
 }

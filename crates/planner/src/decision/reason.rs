@@ -90,6 +90,8 @@ pub enum Reason {
     ConsensusStopped,
     /// Raft cannot commit, and this disk holds no collections.
     NoQuorumAndNoData,
+    /// Quorum is lost, and the write log has more than any survivor.
+    StoreIsNewer,
     /// Quorum is lost, and this task is the most up-to-date survivor.
     MayClaimQuorumRecovery,
     /// Another survivor has claimed the next generation. Qdrant is stopped so that its replicas accept no writes that
@@ -222,6 +224,10 @@ impl fmt::Display for Reason {
             Self::NoQuorumAndNoData => {
                 f.write_str("Raft cannot commit, and this node holds no collections")
             }
+            Self::StoreIsNewer => f.write_str(
+                "the store has newer data than the surviving nodes; an empty task restores it, and this node then \
+                 quarantines its data",
+            ),
             Self::MayClaimQuorumRecovery => f.write_str(
                 "quorum is lost, and this node is the survivor with the highest commit index",
             ),

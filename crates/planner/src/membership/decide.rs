@@ -91,6 +91,7 @@ impl Decision {
             suspend_qdrant: false,
             renew_claim_lease: false,
             make_probe_write: false,
+            read_log_after: None,
             ready: Err(NotReady::NotMember),
             quorum_lost: false,
             commit_index: None,

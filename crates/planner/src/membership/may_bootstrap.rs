@@ -36,8 +36,8 @@ pub(crate) struct AllowedClaim {
     pub(crate) alarm: Option<Alarm>,
 }
 
-/// Decides whether a new cluster starts empty or from the backups. Existing backups are restored, unless the cluster
-/// adopts another stack's store.
+/// Decides whether a new cluster starts empty or from the store. Backups and the write log are restored, unless the
+/// cluster adopts another stack's store.
 fn desired_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
     match store.has_backups {
         None => {
@@ -46,6 +46,9 @@ fn desired_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRe
         }
         Some(true) if !adopts_store(settings, store) => Ok(ClaimMode::Restore),
         Some(false) if store.has_bare_repository => Err(restore_needed(None, BARE_REPOSITORY)),
+        Some(false) if store.has_only_write_log && !adopts_store(settings, store) => {
+            Ok(ClaimMode::Restore)
+        }
         Some(_) => Ok(ClaimMode::Bootstrap),
     }
 }
@@ -188,7 +191,7 @@ pub(crate) fn may_bootstrap(
                 }));
             }
             let reason = match mode {
-                ClaimMode::Restore if !settings.auto_restore && !store.has_restore_choice => {
+                ClaimMode::Restore if awaits_choice(settings, store) => {
                     return Err(restore_needed(Some(lost), MANUAL_RESTORE));
                 }
                 ClaimMode::Restore => Reason::MayRestore(Some(lost.clone())),
@@ -207,6 +210,11 @@ pub(crate) fn may_bootstrap(
 const BARE_REPOSITORY: &str = "the store has only a restic repository: copy identity.json, sets/, log/ and restic/ from the original store";
 const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator to choose a backup";
 
+/// Whether an operator has yet to choose a backup. The write log alone leaves nothing to choose.
+fn awaits_choice(settings: &Settings, store: &Store) -> bool {
+    !settings.auto_restore && !store.has_restore_choice && !store.has_only_write_log
+}
+
 fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusal {
     let lost = lost.cloned();
     ClaimRefusal::alarm(Alarm::RestoreNeedsOperator { lost, why })
@@ -222,7 +230,7 @@ fn may_restore_unrecorded(
     memory: &MembershipState,
     store: &Store,
 ) -> Result<AllowedClaim, ClaimRefusal> {
-    if !settings.auto_restore && !store.has_restore_choice {
+    if awaits_choice(settings, store) {
         return Err(restore_needed(None, MANUAL_RESTORE));
     }
     if store.identity.is_none() {

@@ -8,7 +8,7 @@ use crate::membership::joiner::leave_stuck_lost_generation;
 use crate::membership::memory::{MembershipState, QdrantMustNotRun};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
-use crate::membership::quorum_recovery::{claim, may_claim, survivors};
+use crate::membership::quorum_recovery::{claim, may_claim, source, survivors};
 use crate::membership::{clean_shutdown, evidence, fencing, quarantine, suspension};
 use crate::observation::{Observation, Probe, Qdrant, QdrantProcess};
 use crate::observed::Observed;
@@ -53,6 +53,7 @@ pub(crate) fn decide(
         };
     }
     commits::report_suspected_quorum_loss(settings, memory, observation, label, &mut decision);
+    source::compare_with_store(settings, memory, observation, label, &mut decision);
     decision
 }
 

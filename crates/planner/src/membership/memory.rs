@@ -11,7 +11,7 @@ use crate::ids::{PeerId, Token};
 use crate::membership::evidence;
 use crate::membership::quorum_recovery::missing_peers;
 use crate::membership::unreachable_timer::LivenessEvidence;
-use crate::observation::{Dns, Observation, Probe, QdrantProcess, Store};
+use crate::observation::{Dns, LogPosition, Observation, Probe, QdrantProcess, Store};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::settings::{DNS_RESPONSES_TO_BOOTSTRAP, MAX_ADDRESSES_PER_DNS_RESPONSE, Settings};
@@ -33,6 +33,8 @@ pub struct MembershipState {
     pub timer_step: Duration,
     /// How long this node has gone without a Raft commit.
     pub without_commit_for: Duration,
+    /// The end of the write log when it was last read, unless the store has lost it since.
+    pub(crate) log_end: Option<LogPosition>,
     /// How many times Qdrant's consensus thread has stopped with no stable period in between.
     pub(crate) consensus_stop_count: u8,
     /// How long Qdrant's consensus thread has run since it last stopped or lost its leader.
@@ -159,6 +161,13 @@ impl MembershipState {
                 self.quorum_loss_timer.observe(settings, step, watched);
             }
             false => self.quorum_loss_timer = UnreachableTimer::default(),
+        }
+        if let Observed::Known(store) = &observation.store {
+            if let Some(Observed::Known(end)) = &store.log_end {
+                self.log_end = Some(end.clone());
+            }
+            self.log_end
+                .take_if(|_| store.has_backups == Some(false) && !store.has_only_write_log);
         }
         self.others_cannot_claim_for =
             match missing_peers::no_higher_priority_peer_can_claim(settings, observation)

@@ -58,9 +58,19 @@ pub struct RestoreJob {
     /// The time up to which the write log is to be folded into `backup`. It is removed once that backup exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Utc>,
-    /// Set if the job restores only these shards, into its one collection, which is live.
+    /// Set if the job restores only these shards, into its first collection, which is live.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_shards: Option<LostShards>,
+    /// The same for its other collections.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub further_losses: BTreeMap<CollectionName, Loss>,
+}
+
+/// The lost shards of one collection, and the backup into which they are folded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    pub backup: BackupId,
+    pub lost: LostShards,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +81,9 @@ pub struct LostShards {
     pub source: ShardSource,
     /// How many rounds of loads have begun from that source. Only the latest may start a load.
     pub round: u32,
+    /// How many of those have failed for a reason that lay with a loader.
+    #[serde(default, skip_serializing_if = "super::node_report::is_zero")]
+    pub excused_rounds: u32,
 }
 
 impl LostShards {
@@ -80,6 +93,7 @@ impl LostShards {
             shards,
             source: ShardSource::BackupAndLog,
             round: 0,
+            excused_rounds: 0,
         }
     }
 }
@@ -227,13 +241,14 @@ impl RestoreJob {
             undo_backup: None,
             until: None,
             lost_shards: None,
+            further_losses: BTreeMap::new(),
         }
     }
 
     /// Whether a new job makes its own backup from the write log.
     pub fn folds(&self) -> bool {
         match self.kind() {
-            RestoreKind::PointInTime(_) | RestoreKind::LostShards(_) => true,
+            RestoreKind::PointInTime(_) | RestoreKind::LostShards => true,
             RestoreKind::Backup | RestoreKind::Upload => false,
         }
     }

@@ -5,7 +5,7 @@
 
 use super::backup::ids::BackupId;
 use super::backup::{BackupManifest, BackupTrigger, ManifestSnapshotEntry, Pin, Requester};
-use super::{LostShards, RestoreJob, RestoreJobState, UndoBackup};
+use super::{RestoreJob, RestoreJobState, UndoBackup};
 use crate::ids::Token;
 use crate::time::Utc;
 
@@ -108,12 +108,12 @@ impl Requester {
 
 /// What a job restores. One that has its fold, or has ended, no longer says that it began as a fold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestoreKind<'a> {
+pub enum RestoreKind {
     Backup,
     /// A snapshot from a client, who may be gone when the job ends.
     Upload,
     PointInTime(Utc),
-    LostShards(&'a LostShards),
+    LostShards,
 }
 
 /// Why a job does not reach its goal, with the message for the operator.
@@ -161,11 +161,11 @@ pub enum RestorePhase<'a> {
 }
 
 impl RestoreJob {
-    pub fn kind(&self) -> RestoreKind<'_> {
+    pub fn kind(&self) -> RestoreKind {
         let upload = self.requested_by.strip_prefix(UPLOAD_OWNER_PREFIX);
         match (self.until, &self.lost_shards) {
             (Some(until), _) => RestoreKind::PointInTime(until),
-            (None, Some(lost)) => RestoreKind::LostShards(lost),
+            (None, Some(_)) => RestoreKind::LostShards,
             _ if upload.is_some_and(|id| id.parse::<BackupId>().is_ok()) => RestoreKind::Upload,
             _ => RestoreKind::Backup,
         }

@@ -82,6 +82,9 @@ pub struct NodeDetails {
     /// The task can restore a lost shard into its live collection. Older images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restores_shards: bool,
+    /// It can also do so for several collections in one job, and tells why a load has failed. Older images cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub restores_whole_losses: bool,
     /// A write log that reaches this time, in Unix milliseconds by the task's clock, lacks at most its last seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_due: Option<u64>,
@@ -246,8 +249,8 @@ impl NodeResources {
     }
 }
 
-fn is_zero(count: &u64) -> bool {
-    *count == 0
+pub(super) fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 /// The status of a task that holds data but cannot proceed on its own.
@@ -322,7 +325,7 @@ pub enum NodeState {
     /// The task belongs to a formed generation.
     #[display("a member")]
     Member,
-    /// The task's generation can no longer commit, and the task holds no collections.
+    /// The task's generation can no longer commit, and the task holds no collections, or older ones than the store.
     #[display("stuck")]
     Stuck,
     /// The task holds data but is not serving it, because it is fenced, blocked or waiting.

@@ -13,6 +13,9 @@ use crate::time::Utc;
 
 pub const FORMAT: u32 = 1;
 
+/// The directory of the write log in the store.
+pub const FOLDER: &str = "log";
+
 /// Unix time in milliseconds, by the clock of the task that wrote the object.
 pub type Millis = u64;
 

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup, unexplained_missing};
 use crate::names::CollectionName;
-use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
+use crate::records::{BackupKind, RestoreProgress};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DesiredCollections {
@@ -162,6 +162,18 @@ pub fn choose_after_total_loss(
     (choice, BTreeMap::new())
 }
 
+/// Whether a disaster recovery may serve an empty cluster, if the write log has no collection either. An upload is not
+/// the cluster's data, and whatever cannot be read may be.
+pub fn has_nothing_to_recover(backups: &[CatalogedBackup], record: &RestoreProgress) -> bool {
+    let is_no_source = |backup: &CatalogedBackup| match &backup.state {
+        BackupState::Finished(contents) => contents.kind == BackupKind::Upload,
+        BackupState::Unfinished { .. } | BackupState::EmptyDirectory => true,
+        BackupState::ForeignOrInvalid(_) | BackupState::Unreadable(_) => false,
+    };
+    let has_begun = !record.collections.is_empty() || !record.abandoned_backups.is_empty();
+    !has_begun && backups.iter().all(is_no_source)
+}
+
 /// The older backup to use for each collection that `newest` cannot provide, or `None` if any choice is uncertain.
 fn older_sources(
     backups: &[CatalogedBackup],
@@ -180,10 +192,11 @@ fn older_sources(
         .collect();
     let mut has_any = false;
     for name in restorable {
-        // A backup of this collection alone counts too, because an undo backup is one.
+        // A backup of this collection alone counts too, because an undo backup is one. An upload may never have served.
         let is_candidate = |it: &&CatalogedBackup| {
             let is_about_it = |listed: &BackupContents| {
-                listed.covers_all_collections || listed.collections.contains_key(name)
+                let has_it = listed.collections.contains_key(name);
+                listed.covers_all_collections || (has_it && listed.kind != BackupKind::Upload)
             };
             it.id <= newest && it.contents().is_none_or(is_about_it)
         };

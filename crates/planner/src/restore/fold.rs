@@ -24,7 +24,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct FoldOrder {
-    pub reference: BackupId,
+    /// `None` if no backup of all collections was ever made.
+    pub reference: Option<BackupId>,
     /// How many folds of each collection have failed.
     pub failures: BTreeMap<CollectionName, usize>,
     /// The reference has all writes that this generation made by this time, after which it was to make none.
@@ -70,13 +71,21 @@ pub fn fold_order(
             }
         }
     }
-    let (newest, contents) = newest_full_backup(backups)?;
-    let is_retried = contents.kind.is_folded() && failed.last().is_some_and(|last| *last < newest);
+    let is_retried = newest_full_backup(backups).is_some_and(|(newest, contents)| {
+        contents.kind.is_folded() && failed.last().is_some_and(|last| *last < newest)
+    });
     if is_retried || record.has_given_up_folding || failed.len() >= MAX_FOLDS {
         return None;
     }
     let mut others = backups.to_vec();
     others.retain(|it| !failed.contains(&it.id));
+    if newest_full_backup(&others).is_none() {
+        return Some(FoldOrder {
+            reference: None,
+            failures,
+            complete: None,
+        });
+    }
     let reference = choose_after_total_loss(&others, record).0.backup?;
     let contents = others.iter().find(|it| it.id == reference)?.contents()?;
     let is_end = |it: &&BackupContents| match it.kind.is_folded() {
@@ -96,7 +105,7 @@ pub fn fold_order(
         false => millis(reference.time()) + POLL_SLACK,
     };
     Some(FoldOrder {
-        reference,
+        reference: Some(reference),
         failures,
         complete: is_complete.then(|| (contents.generation.clone(), closed)),
     })
@@ -122,7 +131,16 @@ pub fn point_in_time_id(
     interval: Option<Interval>,
     until: Utc,
 ) -> Option<BackupId> {
-    let times = (0..3600).map(|seconds| until.minus(Duration::from_secs(seconds)));
-    let mut ids = (times.filter(|time| !is_scheduled(interval, *time))).map(BackupId::from_time);
-    ids.find(|id| backups.iter().all(|it| it.id != *id))
+    free_ids(backups, interval, until).next()
+}
+
+/// Such ids for several folds, the latest first.
+pub fn free_ids(
+    backups: &[CatalogedBackup],
+    interval: Option<Interval>,
+    until: Utc,
+) -> impl Iterator<Item = BackupId> {
+    let times = (0..3600).map(move |seconds| until.minus(Duration::from_secs(seconds)));
+    let ids = (times.filter(move |time| !is_scheduled(interval, *time))).map(BackupId::from_time);
+    ids.filter(|id| backups.iter().all(|it| it.id != *id))
 }

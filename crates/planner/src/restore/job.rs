@@ -11,8 +11,8 @@ use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{
-    JobCollectionState, LostShards, NameTakeover, Operation, OperationPhase, RestoreJob,
-    RestoreJobState, RestoreKind, RestorePhase, UndoBackup,
+    JobCollectionState, NameTakeover, Operation, OperationPhase, RestoreJob, RestoreJobState,
+    RestoreKind, RestorePhase, UndoBackup,
 };
 use crate::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
@@ -29,8 +29,8 @@ pub enum JobStep {
     Ended,
     /// Make the job's backup from earlier ones and the write log up to this time.
     Fold(Utc),
-    /// Restore these shards into their live collection ([`super::lost_shards`]).
-    RestoreLostShards(LostShards),
+    /// Restore shards into their live collections ([`super::lost_shards`]).
+    RestoreLostShards,
     /// Verify the backup, then close the collections that give up their names.
     CloseReplacedCollections,
     /// Make the undo backup.
@@ -52,7 +52,7 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     match job.phase() {
         RestorePhase::Restoring => match job.kind() {
             RestoreKind::PointInTime(until) => JobStep::Fold(until),
-            RestoreKind::LostShards(lost) => JobStep::RestoreLostShards(lost.clone()),
+            RestoreKind::LostShards => JobStep::RestoreLostShards,
             RestoreKind::Backup | RestoreKind::Upload => next_step_from_backup(job),
         },
         RestorePhase::AssigningAliases => JobStep::AssignAliases,
@@ -119,6 +119,7 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     if job.has_ended() {
         (job.source_store, job.undo_backup, job.keeps_names) = (None, None, false);
         (job.until, job.lost_shards) = (None, None);
+        job.further_losses.clear();
         job.closed.clear();
         for target in job.collections.values_mut() {
             target.existing_collection = None;

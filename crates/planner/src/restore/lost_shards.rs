@@ -1,4 +1,4 @@
-//! Plans the restore of shards that have lost all replicas, into their live collection.
+//! Plans the restore of shards that have lost all replicas, into their live collections.
 //!
 //! The collection stays open, and a replica takes writes as soon as it is loaded. A second load would lack those writes,
 //! or overwrite them. So each shard is loaded on one peer, from which repair replicates it, and loads go in *rounds*:
@@ -6,20 +6,23 @@
 //! 1. The leader records the next round, and only then checks that no peer reports a load ([`may_order_loads`]).
 //! 2. A peer first reports its load, and only then checks that the round is still the latest ([`may_load`]).
 //! 3. It reports the load until Raft has activated the replica, or has dropped that proposal.
+//!
+//! One job has all collections of a loss. [`super::lost_shard_rounds`] decides which of them a round loads, and when
+//! one turns to another source.
 
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::{with_collection_state, with_job_state};
-use super::replicas::{SnapshotLoadsByShard, check_snapshot_loads_ended};
+use super::replicas::{
+    LoadFailure, SnapshotLoadsByShard, check_snapshot_loads_ended, dead_peers_are_removed,
+};
 use crate::cluster::view::{ClusterView, Peer, ReplicaState};
 use crate::ids::{PeerId, Token};
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::obstacle::Obstacle;
-use crate::records::backup::ids::BackupId;
 use crate::records::{
-    JobCollection, JobCollectionState, LostShards, NameTakeover, RestoreJob, RestoreJobState,
-    ShardSource,
+    JobCollection, JobCollectionState, Loss, NameTakeover, RestoreJob, RestoreJobState,
 };
 use crate::repair::guard::shards_on;
 use crate::repair::peer_capacity::Headroom;
@@ -28,8 +31,10 @@ use crate::time::Utc;
 
 /// The owner of a restore that no operator has requested.
 pub const OWNER: &str = "the leader";
-/// How many rounds each source gets. A replay can kill its task, so each counts when it begins.
-const ROUNDS: u32 = 2;
+/// A larger loss takes several jobs, because each order for a load carries the job's record.
+const MAX_COLLECTIONS: usize = 256;
+
+pub type Losses = BTreeMap<CollectionName, Loss>;
 
 /// Whether nothing but a restore can give a shard with these replicas an Active one. A new shard with the id of a lost
 /// one has replicas in other states.
@@ -58,65 +63,87 @@ pub fn is_supported<'a>(mut peers: impl Iterator<Item = &'a Peer>) -> bool {
     peers.all(|peer| peer.details.restores_shards || peer.liveness.is_dead())
 }
 
-/// The job's collection never counts as begun, so no rollback deletes it and no backup leaves it out.
-pub fn new_job(
-    token: Token,
-    request: (String, Utc),
-    backup: BackupId,
-    name: CollectionName,
-    lost: LostShards,
-) -> RestoreJob {
-    let collection = JobCollection {
+/// Whether they can also read one with several collections, or with excused rounds.
+pub fn supports_whole_losses(view: &ClusterView) -> bool {
+    let mut peers = view.peers.values();
+    peers.all(|peer| peer.details.restores_whole_losses || peer.liveness.is_dead())
+}
+
+/// How many collections the next job may have. It has none while a dead peer is in Raft, whose shards are part of the
+/// same loss, and before whose removal nothing is loaded anyway.
+pub fn collections_per_job(view: &ClusterView) -> usize {
+    match is_supported(view.peers.values()) && dead_peers_are_removed(view).is_ok() {
+        true if supports_whole_losses(view) => MAX_COLLECTIONS,
+        true => 1,
+        false => 0,
+    }
+}
+
+/// Returns `None` without a loss. The job's collections never count as begun, so no rollback deletes them and no backup
+/// leaves them out.
+pub fn new_job(token: Token, request: (String, Utc), losses: Losses) -> Option<RestoreJob> {
+    let collection = |name: &CollectionName| JobCollection {
         name_in_backup: name.clone(),
         state: JobCollectionState::NotStarted,
         name_takeover: NameTakeover::NoTakeover,
         existing_collection: None,
         aliases: BTreeSet::new(),
     };
-    RestoreJob {
-        lost_shards: Some(lost),
-        ..RestoreJob::new(token, request, backup, [(name, collection)].into())
-    }
+    let collections = losses.keys().map(|name| (name.clone(), collection(name)));
+    let backup = losses.values().next()?.backup;
+    let job = RestoreJob::new(token, request, backup, collections.collect());
+    Some(with_losses(&job, losses))
 }
 
-pub fn with_shards_restored(
+/// What a job has to restore. Any other kind of job has no loss.
+pub fn losses(job: &RestoreJob) -> Losses {
+    let first = job
+        .collections
+        .keys()
+        .next()
+        .cloned()
+        .zip(job.lost_shards.clone());
+    let first = first.map(|(name, lost)| {
+        (
+            name,
+            Loss {
+                backup: job.backup,
+                lost,
+            },
+        )
+    });
+    first
+        .into_iter()
+        .chain(job.further_losses.clone())
+        .collect()
+}
+
+/// Returns the job with these of its losses changed.
+pub fn with_losses(
     job: &RestoreJob,
-    name: &CollectionName,
-    lost: &LostShards,
+    changed: impl IntoIterator<Item = (CollectionName, Loss)>,
 ) -> RestoreJob {
-    let done = JobCollectionState::Done {
-        uuid: lost.uuid.clone(),
-    };
-    with_job_state(
-        &with_collection_state(job, name, done),
-        RestoreJobState::Finished,
-    )
-}
-
-/// Returns the job with its next round, unless its source has had all.
-pub fn with_next_round(job: &RestoreJob) -> Option<RestoreJob> {
     let mut job = job.clone();
-    job.lost_shards
-        .as_mut()
-        .filter(|it| it.round < ROUNDS)?
-        .round += 1;
-    Some(job)
+    for (name, loss) in changed {
+        match job.collections.keys().next() == Some(&name) {
+            true => (job.backup, job.lost_shards) = (loss.backup, Some(loss.lost)),
+            false => drop(job.further_losses.insert(name, loss)),
+        }
+    }
+    job
 }
 
-/// Returns the job that folds its next source into `backup`, if there is one.
-pub fn with_next_source(job: &RestoreJob, backup: BackupId) -> Option<RestoreJob> {
-    let mut job = RestoreJob {
-        backup,
-        ..job.clone()
-    };
-    let lost = job.lost_shards.as_mut()?;
-    lost.source = match lost.source {
-        ShardSource::BackupAndLog => ShardSource::EarlierBackupAndLog,
-        ShardSource::EarlierBackupAndLog => ShardSource::BackupAlone,
-        ShardSource::BackupAlone => return None,
-    };
-    lost.round = 0;
-    Some(job)
+/// Returns the job after the last of its shards serves again.
+pub fn with_shards_restored(job: &RestoreJob) -> RestoreJob {
+    let mut restored = job.clone();
+    for (name, Loss { lost, .. }) in losses(job) {
+        restored = with_collection_state(
+            &restored,
+            &name,
+            JobCollectionState::Done { uuid: lost.uuid },
+        );
+    }
+    with_job_state(&restored, RestoreJobState::Finished)
 }
 
 /// Checks that no peer can still activate a replica of `shards`. `reports` must be newer than the round's record.
@@ -140,12 +167,12 @@ pub fn may_order_loads(
 /// # Errors
 /// What has changed since the order.
 pub fn may_load(
-    ordered: &RestoreJob,
+    (ordered, name): (&RestoreJob, &CollectionName),
     recorded: Option<&RestoreJob>,
     uuid: Option<&str>,
     replicas: &[ReplicaState],
 ) -> Result<(), Obstacle> {
-    let lost = ordered.lost_shards.as_ref();
+    let lost = losses(ordered).remove(name).map(|it| it.lost);
     if recorded != Some(ordered) {
         Err("the restore has gone on without this load".into())
     } else if lost.is_none_or(|it| Some(it.uuid.as_str()) != uuid) {
@@ -157,16 +184,25 @@ pub fn may_load(
     }
 }
 
-/// Chooses the peer for each shard, given the size of its file. A peer's Dead replica is overwritten only for lack of
-/// another peer, and the leader comes last among equals, because a replay can crash it.
+/// A lost shard that needs a peer.
+#[derive(Clone, Debug)]
+pub struct ShardToLoad {
+    pub shard: ShardRef,
+    pub bytes: u64,
+    /// The last load of this file on each peer on which one has failed.
+    pub failures: BTreeMap<PeerId, LoadFailure>,
+}
+
+/// Chooses the peer for each shard. Those on which its load has failed take turns, and one that has rejected the file
+/// comes last. A peer's Dead replica is overwritten only for lack of another peer, and the leader comes last among
+/// equals, because a replay can crash it.
 ///
 /// # Errors
 /// A shard fits on no peer.
 pub fn choose_targets(
     view: &ClusterView,
-    name: &CollectionName,
-    sizes: impl Iterator<Item = (ShardId, u64)>,
-) -> Result<BTreeMap<ShardId, PeerId>, Obstacle> {
+    shards: impl Iterator<Item = ShardToLoad>,
+) -> Result<BTreeMap<ShardRef, PeerId>, Obstacle> {
     let eligible = view
         .peers
         .iter()
@@ -181,11 +217,12 @@ pub fn choose_targets(
         })
         .collect();
     let mut targets = BTreeMap::new();
-    for (shard, bytes) in sizes {
-        let lost = ShardRef {
-            collection: name.clone(),
-            shard,
-        };
+    for ShardToLoad {
+        shard: lost,
+        bytes,
+        failures,
+    } in shards
+    {
         let holds = |peer| {
             view.shard(&lost)
                 .is_some_and(|it| it.replicas.contains_key(&peer))
@@ -193,6 +230,9 @@ pub fn choose_targets(
         let fitting = peers.iter_mut().filter(|(_, _, room)| *room >= bytes);
         let best = fitting.min_by_key(|(peer, replicas, room)| {
             (
+                failures
+                    .get(peer)
+                    .map(|it| (it.is_due_to_content, it.round)),
                 holds(*peer),
                 *replicas,
                 *peer == view.local_peer,
@@ -206,7 +246,7 @@ pub fn choose_targets(
             )
         })?;
         (*replicas, *room) = (*replicas + 1, *room - bytes);
-        targets.insert(shard, *peer);
+        targets.insert(lost, *peer);
     }
     Ok(targets)
 }

@@ -31,6 +31,7 @@ pub mod disaster_recovery;
 pub mod fallback;
 pub mod fold;
 pub mod job;
+pub mod lost_shard_rounds;
 pub mod lost_shards;
 mod names;
 pub mod other_store;

@@ -15,6 +15,7 @@ use crate::cluster::view::{ClusterView, Collection, Peer};
 use crate::ids::PeerId;
 use crate::names::ShardId;
 use crate::obstacle::Obstacle;
+use crate::records::backup::ids::BackupId;
 use crate::repair::moves_await_shard_sizes;
 
 /// How many collections are restored at a time.
@@ -46,6 +47,18 @@ pub struct ReplicaSnapshotLoad {
     pub snapshot_url_path: String,
     /// The progress of loading the file.
     pub state: SnapshotLoadState,
+    /// Set once the load of a lost shard has failed. Older images do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<LoadFailure>,
+}
+
+/// Which load of a lost shard has failed, and what was at fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadFailure {
+    pub backup: BackupId,
+    pub round: u32,
+    /// Qdrant has rejected the file or died of it. Otherwise the task lacked the store, the cluster or room.
+    pub is_due_to_content: bool,
 }
 
 /// The backup files that one task is loading or has loaded for one collection, by shard.

@@ -7,11 +7,10 @@
 use derive_more::Display;
 
 use super::job::with_job_state;
+use super::lost_shards::losses;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
-use crate::records::{
-    Interruption, JobCollectionState, RestoreJob, RestoreJobState, RestoreKind, RestorePhase,
-};
+use crate::records::{Interruption, JobCollectionState, RestoreJob, RestoreJobState, RestorePhase};
 
 /// Why a restore is not cancelled.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
@@ -41,7 +40,7 @@ pub fn with_job_cancelled(
     let why = Interruption::cancellation_by(by);
     let may_have_deleted =
         (job.unfinished_collections()).any(|name| job.gives_up_its_name_for(name).is_some());
-    let loads_lost_shards = matches!(job.kind(), RestoreKind::LostShards(it) if it.round > 0);
+    let loads_lost_shards = losses(job).values().any(|it| it.lost.round > 0);
     match job.phase() {
         RestorePhase::Finished | RestorePhase::Failed(_) => Err(CancelRefusal::HasEnded),
         RestorePhase::AssigningAliases if is_stuck => {

@@ -128,8 +128,9 @@ pub(super) async fn serve_adjusted(
     let restore_sources = RestoreSources::new(&config(env), backup_store.clone());
     let restoring = RestoreRequests::new(&config(env), qdrant.clone(), restore_sources.clone());
     let inventory = Inventory::new(&config(env), backup_store.clone());
-    let file_server = FileServer::new(backup_store);
-    let replica_loader = ReplicaLoader::new(qdrant.clone(), 0, None, Default::default());
+    let file_server = FileServer::new(backup_store.clone());
+    let replica_loader =
+        ReplicaLoader::new(qdrant.clone(), 0, None, Default::default(), backup_store);
     let mut handles = SubsystemHandles {
         file_server,
         replica_loader,

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, bail};
-use planner::backup::catalog::{CatalogedBackup, newest_full_backup};
-use planner::backup::write_log::upkeep::{HINDSIGHT, backups_with};
+use anyhow::{Result, bail};
 use planner::names::CollectionName;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
@@ -13,33 +11,10 @@ use planner::records::{LostShards, ShardSource};
 
 use super::fold::{FoldBuilder, MAX_PLANS, TOO_CORRUPT, empty_entry};
 use super::fold_shard::FoldError;
-use crate::backup::BackupStore;
-use crate::clock::now_utc;
 
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 
 impl FoldBuilder {
-    /// Reads the log since the last backup that has all of this collection. Returns `None` if there is no repository.
-    pub(crate) async fn read_since_backup_of(
-        store: &BackupStore,
-        backups: &[CatalogedBackup],
-        name: &CollectionName,
-    ) -> Result<Option<Self>> {
-        let newest = newest_full_backup(backups).map(|(id, _)| id);
-        let reference = backups_with(backups, name).next().or(newest);
-        // Without a backup, only a time says where to begin.
-        let soon = now_utc()
-            .context("system time is out of range")?
-            .plus(HINDSIGHT);
-        Self::read(
-            store,
-            backups,
-            reference,
-            reference.is_none().then_some(soon),
-        )
-        .await
-    }
-
     /// The collection with the files of those lost shards that the store has. Unless it `writes` them, they are estimates.
     pub(crate) async fn lost_shards(
         &mut self,

@@ -10,6 +10,7 @@
 //! | [`shipper`] | the thread that polls, and writes objects |
 //! | `object` | the names and the layout of the objects |
 //! | `read` | reads the objects' headers and blocks |
+//! | [`end`] | finds how far the log goes in Raft's log, for the survivors of a quorum loss |
 //! | [`fold`] | writes a folded backup |
 //! | `fold_lost` | writes one that has only the lost shards of a collection |
 //! | `fold_shard` | writes one shard of it |
@@ -19,6 +20,7 @@
 //! | [`watch`] | on the leader: how far a fold would get, and deletes old objects |
 
 pub(crate) mod deletions;
+pub(crate) mod end;
 mod entry;
 pub(crate) mod fold;
 mod fold_lost;

@@ -6,7 +6,7 @@
 use anyhow::{Context, Result};
 use planner::backup::write_log::upkeep::quarter;
 use planner::records::backup::ids::BackupId;
-use planner::records::write_log::{Block, FORMAT, Millis, ObjectHeader, Poll, second};
+use planner::records::write_log::{Block, FOLDER, FORMAT, Millis, ObjectHeader, Poll, second};
 use planner::time::Utc;
 use repository::Repository;
 
@@ -14,7 +14,6 @@ use crate::events;
 use crate::store::restic::FOLDER as REPOSITORY;
 use crate::store::{Key, Prefix, Store, StoreError};
 
-pub(super) const FOLDER: &str = "log";
 /// The fastest level, because vectors barely compress at any.
 const LEVEL: i32 = 1;
 /// The first read of an object. It holds the header, unless that is a checkpoint of many collections.

@@ -11,10 +11,11 @@ use futures::{StreamExt as _, stream};
 use planner::backup::write_log::history::{BlockLocation, History};
 use planner::backup::write_log::upkeep::QUARTER;
 use planner::records::backup::ids::BackupId;
+use planner::records::write_log::{FOLDER, ObjectHeader};
 use planner::time::Utc;
 use repository::Repository;
 
-use super::object::{self, FOLDER, quarter_folder};
+use super::object::{self, quarter_folder};
 use crate::backup::BackupStore;
 use crate::clock::now_utc;
 use crate::events;
@@ -119,24 +120,35 @@ impl Log {
                 };
             }
             let mut headers = stream::iter(new)
-                .map(|(name, ListedBlob { key, size })| async move {
-                    let (repository, path) = (Arc::clone(&self.repository), key.to_string());
-                    let header = self.store.run_on_log(Op::Read, move |store| {
-                        object::read_header(store.blocking(), &repository, &key, size)
-                    });
-                    (name, path, header.await)
-                })
+                .map(|(name, listed)| async move { (name, self.header(listed).await) })
                 .buffered(ahead);
-            while let Some(((quarter, (session, number)), path, header)) = headers.next().await {
-                match header.with_context(|| format!("cannot read {path}"))? {
-                    Some((body, header)) => history.add(&session, number, body, header),
-                    None => warn_corrupt(&path),
+            while let Some(((quarter, (session, number)), header)) = headers.next().await {
+                if let Some((body, header)) = header? {
+                    history.add(&session, number, body, header);
                 }
                 let (_, last) = progress.quarters.entry(quarter).or_default();
                 last.insert(session, number);
             }
         }
         Ok(())
+    }
+
+    /// An object's header and the offset of its blocks, or `None` if it is gone or corrupt.
+    pub(super) async fn header(
+        &self,
+        ListedBlob { key, size }: ListedBlob,
+    ) -> Result<Option<(u64, ObjectHeader)>> {
+        let (repository, path) = (Arc::clone(&self.repository), key.to_string());
+        let header = self.store.run_on_log(Op::Read, move |store| {
+            object::read_header(store.blocking(), &repository, &key, size)
+        });
+        let header = header
+            .await
+            .with_context(|| format!("cannot read {path}"))?;
+        if header.is_none() {
+            warn_corrupt(&path);
+        }
+        Ok(header)
     }
 
     /// The content of a block, or `None` if it is gone or corrupt.

@@ -1,18 +1,20 @@
-//! Begins the restore of lost shards, one collection at a time.
+//! Begins the restore of lost shards: one job for all collections of a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
+use planner::cluster::view::ClusterView;
 use planner::ids::Token;
 use planner::names::{CollectionName, ShardId};
 use planner::operations::Work;
-use planner::records::{LostShards, RestoreJob, RestoreJobState};
-use planner::restore::lost_shards::{OWNER, is_supported, new_job, vacant_shards};
+use planner::records::{Loss, LostShards, RestoreJob, RestoreJobState};
+use planner::restore::lost_shards::{OWNER, collections_per_job, losses, new_job, vacant_shards};
 
 use crate::clock::now_utc;
 use crate::config::{Config, RepairMode, RestoreMode};
 use crate::events;
 use crate::restore::context::{RecordAtStepStart, RestoreContext};
+use crate::restore::rollback::list;
 use crate::runtime::operations::{self, NotAdmitted};
 
 pub(in crate::restore) struct AutomaticRestores {
@@ -30,17 +32,17 @@ impl AutomaticRestores {
     }
 
     pub(in crate::restore) fn observe(&mut self, job: &RestoreJob) {
-        for name in job.collections.keys() {
-            if let Some(lost) = &job.lost_shards {
-                self.tried.insert(name.clone(), lost.shards.clone());
-            } else if job.state == RestoreJobState::Finished {
-                self.tried.remove(name);
-            }
+        if job.state == RestoreJobState::Finished {
+            self.tried
+                .retain(|name, _| !job.collections.contains_key(name));
         }
+        let losses = losses(job).into_iter();
+        self.tried
+            .extend(losses.map(|(name, loss)| (name, loss.lost.shards)));
     }
 
-    /// The next collection that needs a restore, by the controller's latest view.
-    pub(in crate::restore) fn due(&mut self, context: &RestoreContext) -> Option<CollectionName> {
+    /// Whether a collection needs a restore, by the controller's latest view.
+    pub(in crate::restore) fn is_due(&mut self, context: &RestoreContext) -> bool {
         let seen = context
             .shared_state
             .borrow()
@@ -48,16 +50,20 @@ impl AutomaticRestores {
             .controller
             .cluster
             .clone();
-        let view = &seen
-            .as_ref()
-            .filter(|it| self.is_enabled && is_supported(it.view.peers.values()))?
-            .view;
+        let Some(view) = seen.as_ref().filter(|_| self.is_enabled).map(|it| &it.view) else {
+            return false;
+        };
         self.tried
             .retain(|name, _| view.lost_shards.iter().any(|it| it.collection == *name));
-        let mut vacant = vacant_shards(view).into_iter();
+        !self.untried(view).is_empty()
+    }
+
+    /// The vacant shards of the next job.
+    fn untried(&self, view: &ClusterView) -> Vec<(CollectionName, BTreeSet<ShardId>)> {
+        let vacant = vacant_shards(view).into_iter();
         let untried = vacant
-            .find(|(name, shards)| !self.tried.get(name).is_some_and(|it| shards.is_subset(it)));
-        untried.map(|(name, _)| name)
+            .filter(|(name, shards)| !self.tried.get(name).is_some_and(|it| shards.is_subset(it)));
+        untried.take(collections_per_job(view)).collect()
     }
 
     /// Records the job that is due in place of the one that has `ended`. Returns whether it did.
@@ -67,37 +73,43 @@ impl AutomaticRestores {
         ended: &RecordAtStepStart,
         mode: RepairMode,
     ) -> Result<bool> {
-        let Some(name) = self.due(context) else {
+        if !self.is_due(context) {
             return Ok(false);
-        };
+        }
         match operations::admit(&context.client, Work::BeginRestore, Some(mode)).await {
             // `shard_lost` stays raised, and the verdict names a pause.
             Err(NotAdmitted::Refused(_)) => return Ok(false),
             admitted => admitted?,
         }
-        let uuid = context.collection_uuids().await?.remove(&name);
+        let mut uuids = context.collection_uuids().await?;
         let view = context
             .read_cluster(&context.store_and_generation()?)
             .await?;
-        let Some((uuid, shards)) = uuid.zip(vacant_shards(&view).remove(&name)) else {
-            return Ok(false);
-        };
+        let untried = self.untried(&view).into_iter();
+        let lost: Vec<_> = untried
+            .filter_map(|(name, shards)| {
+                let lost = LostShards::new(uuids.remove(&name)?, shards);
+                Some((name, lost))
+            })
+            .collect();
+        let ids = context.free_fold_ids(lost.len(), &[].into()).await?;
+        let losses = lost
+            .into_iter()
+            .zip(ids)
+            .map(|((name, lost), backup)| (name, Loss { backup, lost }));
         let token = Token(uuid::Uuid::new_v4().simple().to_string());
         let request = (
             OWNER.to_owned(),
             now_utc().context("system time is out of range")?,
         );
-        let job = new_job(
-            token,
-            request,
-            context.free_fold_id().await?,
-            name.clone(),
-            LostShards::new(uuid, shards),
-        );
+        let Some(job) = new_job(token, request, losses.collect()) else {
+            return Ok(false);
+        };
         context.write_record(ended, &job).await?;
         tracing::info!(
             event = events::RESTORE_ASKED,
-            "Restoring the lost shards of {name}"
+            "Restoring the lost shards of {}",
+            list(job.collections.keys())
         );
         Ok(true)
     }

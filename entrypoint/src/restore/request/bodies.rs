@@ -21,6 +21,10 @@ pub struct CancelRestore {
 /// The record that an accepted request wrote, or would write in a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there is one value for each request"
+)]
 pub enum AcceptedRequest {
     /// A manual restore into a serving cluster.
     #[serde(rename = "job")]

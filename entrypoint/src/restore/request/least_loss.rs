@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use planner::backup::catalog::newest_full_backup;
-use planner::backup::write_log::upkeep::{HINDSIGHT, backups_with};
+use planner::backup::write_log::upkeep::{HINDSIGHT, reference_for};
 use planner::ids::{PeerId, Token};
 use planner::names::CollectionName;
-use planner::records::LostShards;
 use planner::records::write_log::UNSHIPPED;
+use planner::records::{Loss, LostShards};
 use planner::restore::fold::point_in_time_id;
 use planner::restore::lost_shards::{is_vacant, new_job};
 use planner::restore::protection::RestoreSupport;
@@ -74,8 +74,8 @@ impl RestoreRequests {
             return Err(RequestError::StateUnreadable(why));
         }
         let id = point_in_time_id(catalog.backups(), self.backup_interval, owner.1);
-        let builder =
-            FoldBuilder::read_since_backup_of(&self.backup_store, catalog.backups(), name);
+        let reference = reference_for(catalog.backups(), name);
+        let builder = FoldBuilder::read(&self.backup_store, catalog.backups(), reference, None);
         let Some((id, mut builder)) = id.zip(builder.await.map_err(unreadable)?) else {
             return Ok(None);
         };
@@ -84,13 +84,14 @@ impl RestoreRequests {
             .lost_shards(name, &lost, false)
             .await
             .map_err(unreadable)?;
-        Ok(
-            (entry.files.len() == lost.shards.len()).then(|| PlannedRestore {
-                job: new_job(token.clone(), owner.clone(), id, name.clone(), lost),
-                collections: vec![entry],
-                deleted: None,
-            }),
-        )
+        let has_all = entry.files.len() == lost.shards.len();
+        let losses = [(name.clone(), Loss { backup: id, lost })].into();
+        let job = new_job(token.clone(), owner.clone(), losses).filter(|_| has_all);
+        Ok(job.map(|job| PlannedRestore {
+            job,
+            collections: vec![entry],
+            deleted: None,
+        }))
     }
 
     /// The fold with the last state of a collection that is deleted or not whole, if the log leads there.
@@ -163,9 +164,7 @@ impl RestoreRequests {
         );
         let then = then.as_ref().unwrap_or(name);
         let newest = newest_full_backup(backups);
-        let reference = backups_with(backups, then)
-            .next()
-            .or(newest.map(|(id, _)| id));
+        let reference = reference_for(backups, then);
         // Each backup names the first one after a deletion.
         let gone = newest
             .and_then(|(_, it)| it.deleted_collections.get(then).copied())

@@ -26,6 +26,7 @@ async fn an_end_that_stays_unrecorded_becomes_a_reason_to_wait() {
         undo_backup: None,
         until: None,
         lost_shards: None,
+        further_losses: Default::default(),
     };
     let key = format!("{OPERATION_KEY_PREFIX}ended");
     recovery.put(&key, &json!({"format": 2})).await;

@@ -62,11 +62,17 @@ impl Port {
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let inventory = Inventory::new(&config(&[]), backup_store.clone());
-        let restore_sources = RestoreSources::new(&config(&[]), backup_store);
+        let restore_sources = RestoreSources::new(&config(&[]), backup_store.clone());
         let restoring = RestoreRequests::new(&config(&[]), qdrant.clone(), restore_sources.clone());
         let backups = control_port::SubsystemHandles {
             file_server,
-            replica_loader: ReplicaLoader::new(qdrant.clone(), 0, None, Default::default()),
+            replica_loader: ReplicaLoader::new(
+                qdrant.clone(),
+                0,
+                None,
+                Default::default(),
+                backup_store,
+            ),
             backup_requests: asking,
             inventory,
             restore_requests: restoring,

@@ -2,6 +2,8 @@
 //! six cases measure how long that takes.
 
 mod loss;
+mod single_replicas;
+mod unusual;
 
 use std::time::Instant;
 
@@ -9,6 +11,8 @@ use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
+use self::single_replicas::{loader_without_store, many_collections};
+use self::unusual::{before_first_backup, left_behind, lose_after_partition};
 use super::prelude::*;
 use super::rescue::command;
 use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
@@ -39,9 +43,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
         case!("shard-on-request", waiting, shard_on_request),
-        case!("holders-return", partitions, holders_return),
+        case!("holders-return", six_with_partitions, holders_return),
         case!("deleted", three, deleted),
-        case!("any", setup, any),
+        case!("left-behind", six_with_partitions, left_behind),
+        case!("before-first-backup", with_ecs, before_first_backup),
+        case!("loader-without-store", store_faults, loader_without_store),
+        case!("many-collections", one_replica, many_collections),
+        case!("any", partitions, any),
     ],
 };
 
@@ -108,8 +116,27 @@ fn waiting(waiting: &mut Setup) {
 
 fn partitions(network: &mut Setup) {
     setup(network);
-    network.at_least = 6;
     super::quorum_loss::allow_return(network);
+}
+
+fn six_with_partitions(six: &mut Setup) {
+    partitions(six);
+    six.at_least = 6;
+}
+
+fn one_replica(single: &mut Setup) {
+    with_ecs(single);
+    single.size = 3;
+    single
+        .env
+        .push(("ENTRYPOINT_REPLICATION_FACTOR", "1".into()));
+}
+
+fn store_faults(store: &mut Setup) {
+    one_replica(store);
+    store.breakable_store = true;
+    store.allowed.events.push("set.not_lent");
+    store.allowed.alarms.push(AlarmName::StoreFails);
 }
 
 fn three(three: &mut Setup) {
@@ -323,8 +350,9 @@ async fn deleted(world: &World) -> Result<(), Failure> {
 async fn any(world: &World) -> Result<(), Failure> {
     let ledger = begin(world).await?;
     for _ in 0..world.times.unwrap_or(4) {
-        match world.draw(4) {
+        match world.draw(5) {
             0 => lose_in_transfers(world, &ledger).await?,
+            1 if world.size() >= 3 => lose_after_partition(world, &ledger).await?,
             _ => lose_any(world, &ledger).await?,
         }
     }

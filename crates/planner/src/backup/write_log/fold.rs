@@ -106,8 +106,18 @@ impl Sources {
         // Tasks that keep their disks can go on after an ordered stop.
         fold.is_final &= !history.has_unusable_polls_after(listed_at);
         let entries = || reference.into_iter().flat_map(|it| &it.collections);
-        for newest in listing.collections.values() {
-            let found = self.at_one_moment(history, newest, listed_at, &mut fold.needs_base);
+        let present = listing.collections.values().map(|it| (None, it));
+        let deleted = history.deleted_by_unfinished_restore(listing);
+        for (last_listed, newest) in present.chain(deleted.map(|(time, it)| (Some(time), it))) {
+            let listed_at = last_listed.unwrap_or(listed_at);
+            let found = self.at_one_moment(
+                history,
+                newest,
+                (listed_at, last_listed),
+                &mut fold.needs_base,
+            );
+            // A client may have deleted it, so the recovery must raise its alarm.
+            fold.is_final &= last_listed.is_none();
             let backed_up = entries().find(|it| it.name == newest.name && it.has_all_shards);
             let backed_up = backed_up.and_then(reach).map(millis);
             let reached = |it: &BTreeMap<_, Chain<'_>>| {

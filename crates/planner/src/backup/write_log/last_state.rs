@@ -1,6 +1,7 @@
 //! Finds the last state of a deleted collection in the log.
 
-use super::history::History;
+use super::history::{Deletion, History};
+use super::listing::{Listing, LoggedCollection};
 use crate::names::CollectionName;
 use crate::records::write_log::{Millis, second};
 use crate::time::Utc;
@@ -14,6 +15,11 @@ impl History {
 
     /// The last second at which every task listed the deleted collection that had this name or alias last, and its uuid.
     pub fn last_listed(&self, name: &CollectionName) -> Option<(Utc, String)> {
+        let (time, listed) = self.last_state(name)?;
+        Some((second(time), listed.uuid.clone()))
+    }
+
+    fn last_state(&self, name: &CollectionName) -> Option<(Millis, &LoggedCollection)> {
         let removals = self.listings().filter_map(|listing| {
             listing
                 .last_change_of(name)
@@ -21,12 +27,30 @@ impl History {
         });
         let removals: Vec<_> = removals.collect();
         let uuid = &removals.iter().max_by_key(|(at, _)| *at)?.1.uuid;
-        let first = removals
+        let of_it = removals.iter().filter(|(_, it)| it.uuid == *uuid);
+        let (first, listed) = of_it.min_by_key(|(at, _)| *at)?;
+        Some((first.checked_sub(1)?, listed))
+    }
+
+    /// The collections whose names are free because a restore that has not ended may have deleted them, each with the
+    /// last time at which it was listed. Nothing has taken their place, so a recovery brings them back.
+    pub(super) fn deleted_by_unfinished_restore<'a>(
+        &'a self,
+        newest: &'a Listing,
+    ) -> impl Iterator<Item = (Millis, &'a LoggedCollection)> {
+        let is_undone = move |(name, deletion): &(&CollectionName, &Deletion)| {
+            self.until == Millis::MAX
+                && newest.is_restoring
+                && deletion.may_be_by_restore
+                && deletion.at > newest.last_without_restore
+                && !newest.collections.values().any(|it| it.is_named(name))
+        };
+        let names = self
+            .deletions
             .iter()
-            .filter(|(_, it)| it.uuid == *uuid)
-            .map(|(at, _)| *at)
-            .min()?;
-        Some((second(first.checked_sub(1)?), uuid.clone()))
+            .filter(is_undone)
+            .map(|(name, _)| name);
+        names.filter_map(|name| self.last_state(name).filter(|(_, it)| it.name == *name))
     }
 
     /// Dates all writes to a collection to before the time of this history. The last ones before its deletion are in

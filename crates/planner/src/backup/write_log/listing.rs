@@ -34,6 +34,8 @@ pub struct Listing {
     /// By uuid.
     pub collections: BTreeMap<String, LoggedCollection>,
     pub(super) is_restoring: bool,
+    /// When the last poll ended during which no manual restore was running.
+    pub(super) last_without_restore: Millis,
     /// The task's Qdrant has stopped for good.
     pub(super) has_stopped: bool,
     pub(super) reported_until: Millis,
@@ -47,7 +49,18 @@ struct ListingChange {
     began: Millis,
     ended: Millis,
     position: RaftPosition,
+    /// A manual restore was running at this poll or the one before.
+    is_beside_restore: bool,
     collections: BTreeMap<String, Option<LoggedCollection>>,
+}
+
+/// The poll that first had a shard.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Creation {
+    pub at: Millis,
+    /// The task's position before that poll, and after it.
+    pub between: (RaftPosition, RaftPosition),
+    pub may_be_by_restore: bool,
 }
 
 impl Listing {
@@ -57,6 +70,7 @@ impl Listing {
             qdrant_version: header.qdrant.clone(),
             collections: BTreeMap::new(),
             is_restoring: false,
+            last_without_restore: 0,
             has_stopped: false,
             reported_until: 0,
             position: RaftPosition::default(),
@@ -105,11 +119,15 @@ impl Listing {
                 began: poll.began,
                 ended: poll.ended,
                 position,
+                is_beside_restore: self.is_restoring || poll.is_restoring,
                 collections: before,
             });
         }
         (self.is_restoring, self.has_stopped) = (poll.is_restoring, poll.is_last);
         self.reported_until = poll.ended;
+        if !poll.is_restoring {
+            self.last_without_restore = poll.ended;
+        }
         deleted
     }
 
@@ -137,12 +155,37 @@ impl Listing {
         time: Millis,
         property: impl Fn(&LoggedCollection) -> bool,
     ) -> Option<Millis> {
+        self.change_that_gave(uuid, time, property)
+            .map(|it| it.began)
+    }
+
+    fn change_that_gave(
+        &self,
+        uuid: &str,
+        time: Millis,
+        property: impl Fn(&LoggedCollection) -> bool,
+    ) -> Option<&ListingChange> {
         let lacks_it = |change: &&ListingChange| {
             let former = change.collections.get(uuid);
             former.is_some_and(|former| !former.as_ref().is_some_and(&property))
         };
-        let change = self.split_at(time).0.iter().rfind(lacks_it)?;
-        Some(change.began)
+        self.split_at(time).0.iter().rfind(lacks_it)
+    }
+
+    /// How this task saw a shard begin that `listed` has. `None` if it lacks the shard, or had it from its first poll.
+    pub(super) fn creation_of(
+        &self,
+        listed: &LoggedCollection,
+        shard: ShardId,
+    ) -> Option<Creation> {
+        let has_it = |it: &LoggedCollection| it.shards.get(&shard) == listed.shards.get(&shard);
+        self.collections.get(&listed.uuid).filter(|it| has_it(it))?;
+        let change = self.change_that_gave(&listed.uuid, Millis::MAX, has_it)?;
+        (change.position != RaftPosition::default()).then(|| Creation {
+            at: change.began,
+            between: (change.position, self.position_at(change.ended)),
+            may_be_by_restore: change.is_beside_restore,
+        })
     }
 
     /// When the poll ended that last changed or removed a collection with this name or alias, and what that was before.

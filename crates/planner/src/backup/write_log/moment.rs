@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::chain::{Base, Chain, POLL_SLACK};
 use super::fold::Sources;
 use super::history::{History, ShardHistory};
-use super::listing::{Listing, LoggedCollection};
+use super::listing::{Creation, Listing, LoggedCollection};
 use crate::names::ShardId;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
@@ -22,12 +22,12 @@ type Chains<'a> = BTreeMap<ShardId, Chain<'a>>;
 
 impl Sources {
     /// A collection as it was at that moment, with the chain of each shard. Returns `None` if there is no such moment.
-    /// Tasks have reported up to `end`.
+    /// Tasks have reported up to `end`. A deleted collection has the time when it was `last_listed`, and all its writes.
     pub(super) fn at_one_moment<'a>(
         &'a self,
         history: &'a History,
         newest: &LoggedCollection,
-        mut end: Millis,
+        (mut end, last_listed): (Millis, Option<Millis>),
         needs_base: &mut bool,
     ) -> Option<(&'a LoggedCollection, Chains<'a>)> {
         let (mut until, mut keys) = (history.until, &newest.shards);
@@ -39,8 +39,9 @@ impl Sources {
         let mut setback = (last_entries.max().filter(|_| has_failed_twice))
             .map(|last| last.saturating_sub(SETBACK));
         loop {
-            let listing = history.listing_at(until)?;
-            let listed = listing.collection_at(&newest.uuid, until)?;
+            let time = last_listed.map_or(until, |it| it.min(until));
+            let listing = history.listing_at(time)?;
+            let listed = listing.collection_at(&newest.uuid, time)?;
             if until < history.until {
                 let mut earlier = self.chains(history, listed, until, &mut false);
                 // An earlier time must only shorten chains. All that it could add is what a slow clock has dated back.
@@ -62,13 +63,31 @@ impl Sources {
         }
     }
 
-    /// Each shard of a collection as far as its own log goes. That of a lost shard ends before the others'.
+    /// Each shard of a collection as far as its own log goes. That of a lost shard ends before the others'. One that was
+    /// lost before anything of it was shipped is empty.
     pub fn shard_by_shard<'a>(
         &'a self,
         history: &'a History,
         listed: &LoggedCollection,
     ) -> BTreeMap<ShardId, Chain<'a>> {
-        self.chains(history, listed, history.until, &mut false)
+        let mut chains = self.chains(history, listed, history.until, &mut false);
+        for shard in listed.shards.keys() {
+            let Some(creation) = history.creation_of(listed, *shard) else {
+                continue;
+            };
+            // What ends earlier is of a deleted key with the same id.
+            let is_of_it = |reached: Millis| reached.saturating_add(BETWEEN_POLLS) >= creation.at;
+            if chains.get(shard).is_some_and(|it| is_of_it(it.reached)) {
+                continue;
+            }
+            chains.remove(shard);
+            let log = history.shards.get(&(listed.uuid.clone(), *shard));
+            let mut streams = log.into_iter().flat_map(|it| it.streams.values());
+            if !creation.may_be_by_restore && !streams.any(|it| is_of_it(it.known_since)) {
+                chains.insert(*shard, Chain::empty(creation.at));
+            }
+        }
+        chains
     }
 
     /// The furthest chain of each shard that has one.
@@ -165,6 +184,16 @@ impl Sources {
 }
 
 impl Chain<'_> {
+    fn empty(created: Millis) -> Self {
+        Self {
+            base: Base::Origin(Origin::Empty, None),
+            sections: Vec::new(),
+            reached: created,
+            is_live: false,
+            is_final: false,
+        }
+    }
+
     /// Its backup alone, if it has one.
     pub fn without_log(self) -> Option<Self> {
         let base = self.base.file()?;
@@ -192,6 +221,25 @@ impl Chain<'_> {
 }
 
 impl History {
+    /// The first sight of a shard's creation. A task that has died may have seen an earlier one with the same key, and
+    /// one that catches up sees it late.
+    fn creation_of(&self, listed: &LoggedCollection, shard: ShardId) -> Option<Creation> {
+        let seen = || {
+            self.listings()
+                .filter_map(|it| it.creation_of(listed, shard))
+        };
+        let last_without_it = seen().map(|it| it.between.0).max()?;
+        let latest = seen().filter(|it| it.between.1 >= last_without_it);
+        let first = latest.min_by_key(|it| it.at)?;
+        let earlier = first.at.saturating_sub(BETWEEN_POLLS);
+        let had_it_then = |listing: &Listing| {
+            let then = listing.collection_at(&listed.uuid, earlier);
+            listing.position_at(earlier) > first.between.0
+                && then.is_some_and(|it| it.shards.get(&shard) == listed.shards.get(&shard))
+        };
+        (!self.listings().any(had_it_then)).then_some(first)
+    }
+
     /// Returns `end` if the chains cover the collection up to there, and otherwise the next time worth trying.
     fn covered_until(
         &self,

@@ -5,11 +5,12 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use crate::backup::catalog::{BackupContents, CatalogedBackup};
+use crate::backup::catalog::{BackupContents, CatalogedBackup, newest_full_backup};
 use crate::backup::schedule::Interval;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, ManifestSnapshotEntry};
+use crate::records::write_log::second;
 use crate::time::Utc;
 
 pub const QUARTER: Duration = Duration::from_secs(900);
@@ -58,6 +59,12 @@ pub fn backups_with<'a>(
         .map(|it| it.id)
 }
 
+/// The backup since which a fold of one collection reads the log: the last that has all of it, or else the newest.
+pub fn reference_for(backups: &[CatalogedBackup], name: &CollectionName) -> Option<BackupId> {
+    let newest = || newest_full_backup(backups).map(|(id, _)| id);
+    backups_with(backups, name).next().or_else(newest)
+}
+
 /// The first quarter that a fold reads, and the backups that may be its bases.
 ///
 /// The backup before the reference counts too, unless it is much older: the reference may hold a write that the log
@@ -98,6 +105,8 @@ pub fn window(
     let oldest = last_whole.iter().map(|id| id.time()).chain(before).min();
     let start = match reference {
         Some(_) => quarter(oldest.unwrap_or(newest)).minus(QUARTER),
+        // Nothing is deleted before the first backup, so the log goes back to the first collection.
+        None if until == Utc::MAX => second(0),
         None => quarter(until.minus(HOUR)),
     };
     let bases = real.map(|it| it.id).filter(|id| id.time() >= start);

@@ -11,6 +11,7 @@ use crate::ids::{GenerationId, PeerId, TaskId, Token};
 use crate::membership::evidence::{our_store, reports_by_address};
 use crate::membership::may_bootstrap;
 use crate::membership::memory::MembershipState;
+use crate::membership::quorum_recovery::source;
 use crate::membership::quorum_recovery::survivors::{SurvivorView, generation_to_rejoin};
 use crate::observation::{Dns, Observation, QdrantProcess, Store};
 use crate::observed::Observed;
@@ -125,6 +126,7 @@ pub(crate) fn may_claim(
     missing_peers_timed_out(settings, memory)?;
     // A single DNS response may be partial or empty (rule R3).
     memory.dns.settled_addresses(settings, &observation.dns)?;
+    source::ensure_current(&view, observation)?;
     let missing = view.missing_peers(&survivors);
     let behind = view.outdated_survivors(&survivors);
     let others = survivors

@@ -5,4 +5,5 @@ pub(crate) mod commits;
 pub(crate) mod may_claim;
 pub(crate) mod missing_peers;
 pub(crate) mod rejoin;
+pub(crate) mod source;
 pub(crate) mod survivors;

@@ -139,18 +139,18 @@ pub(crate) fn remaining_rejoin_wait(
         .get(&peer)
         .copied();
     let is_survivor = view.service.quorum_recovery_survivors.contains(&peer);
-    let timeout = match is_survivor && !has_stopped(view, peer) {
+    let timeout = match is_survivor && !cannot_return(view, peer) {
         true => settings.lost_replica_timeout,
         false => settings.outside_raft_grace_period,
     };
     timeout.saturating_sub(lasted.unwrap_or_default())
 }
 
-fn has_stopped(view: &ClusterView, peer: PeerId) -> bool {
+fn cannot_return(view: &ClusterView, peer: PeerId) -> bool {
     view.service
         .silent_peers
         .get(&peer)
-        .is_some_and(|it| it.has_stopped)
+        .is_some_and(|it| it.cannot_return)
 }
 
 /// Whether the write log has a shard's writes up to the last seconds of each of its `holders`.
@@ -169,7 +169,7 @@ fn is_logged(
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
 /// disk may still hold the data, so the same timeout applies.
 ///
-/// That wait can gain nothing from a task that has stopped, and only seconds if the write log has the shard. The loss
+/// That wait can gain nothing from a task that has stopped or quarantined its data, and only seconds if the write log has the shard. The loss
 /// timeout is then enough, which a quorum recovery has already waited for.
 pub(crate) fn ensure_shard_permanently_lost(
     settings: &ControllerSettings,
@@ -190,13 +190,13 @@ pub(crate) fn ensure_shard_permanently_lost(
     let longest = settings.lost_replica_timeout;
     for holder in holders.chain([peer]) {
         let left = match view.liveness(holder) {
-            Some(Liveness::Dead { .. }) if has_stopped(view, holder) => Duration::ZERO,
+            Some(Liveness::Dead { .. }) if cannot_return(view, holder) => Duration::ZERO,
             Some(Liveness::Dead { lasted, .. }) if is_logged => {
                 let timeout = settings.loss_timeout.saturating_sub(settings.dead_timeout);
                 timeout.min(longest).saturating_sub(*lasted)
             }
             Some(Liveness::Dead { lasted, .. }) => longest.saturating_sub(*lasted),
-            None if is_logged || has_stopped(view, holder) => {
+            None if is_logged || cannot_return(view, holder) => {
                 remaining_rejoin_wait(settings, view, holder)
             }
             None => {

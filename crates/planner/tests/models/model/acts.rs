@@ -510,7 +510,7 @@ impl World {
             false => self.left_out(formed, late),
         };
         let empty = formed.quorum_loss_survivors.is_empty() && !formed.has_unfinished_restore;
-        if claimed && empty && self.store.backups {
+        if claimed && empty && (self.store.backups || (!late && !self.store.log.is_empty())) {
             self.broken = Some("an empty cluster was bootstrapped although backups exist");
         }
         if claimed && overlooked_member {
@@ -543,7 +543,8 @@ impl World {
                 None => task.steady >= STEADY && task.store,
             };
             let commits = task.runs() && self.commits(i) && !regroups;
-            of_it && noticed && (commits || (!late && task.disk.has_collections && !counted))
+            let is_needed = task.disk.has_collections && !self.is_behind_store(task);
+            of_it && noticed && (commits || (!late && is_needed && !counted))
         })
     }
 
@@ -596,7 +597,7 @@ impl World {
                 Some(ticks) => ticks < LOSS_TIMEOUT - 1 && task.steady >= STEADY,
                 None => task.steady >= STEADY && (task.store || reaches(task)),
             };
-            let holds = task.disk.has_collections
+            let holds = (task.disk.has_collections && !self.is_behind_store(task))
                 || task.disk.has_quarantined_data
                 || (task.runs() && self.commits(i) && !task.cut);
             member && noticed && holds

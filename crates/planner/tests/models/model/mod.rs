@@ -141,6 +141,14 @@ fn schedules_that_begin_with_a_lost_majority() {
 }
 
 #[test]
+fn schedules_that_begin_with_survivors_that_were_left_behind() {
+    let count = depth::schedules(30_000);
+    if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::left_behind_schedule) {
+        panic!("{found}");
+    }
+}
+
+#[test]
 fn schedules_that_begin_with_a_total_loss() {
     use std::sync::atomic::Ordering::Relaxed;
     let count = if deep() { 200_000 } else { 2_000 };
@@ -185,6 +193,7 @@ fn deliberately_broken_rules_are_detected() {
         (Sabotage::NoRank, schedules::lost_schedule),
         (Sabotage::StartsAgain, schedules::lost_schedule),
         (Sabotage::Unmarked, schedules::lost_schedule),
+        (Sabotage::LogUnread, schedules::left_behind_schedule),
         (Sabotage::Blind, schedules::gone_schedule),
         (Sabotage::Hasty, schedules::gone_schedule),
     ] {

@@ -75,6 +75,27 @@ pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     run_random_steps(world, rng, calm)
 }
 
+/// Runs a schedule that starts when a minority returns, which the others have outlived in the store only.
+pub fn left_behind_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let tasks: u8 = rng.random_range(3..=5);
+    let away = rng.random_range(1..=(tasks - 1) / 2);
+    let asleep = if rng.random() {
+        rng.random_range(0..1 << tasks)
+    } else {
+        0
+    };
+    let mut world = World::left_behind(tasks, away, asleep, rng.random(), sabotage);
+    if asleep == 0 {
+        // Without a further fault, that needs no operator.
+        world.clone().converged()?;
+        world = world.run_without_faults(rng.random_range(0..16))?;
+    }
+    world.budget = rng.random_range(0..=4);
+    let calm = rng.random_range(8..80);
+    run_random_steps(world, rng, calm)
+}
+
 /// Counts the schedules that started a restore. `RESTORED` counts those that finished one.
 pub static RESTORES: AtomicU64 = AtomicU64::new(0);
 pub static RESTORED: AtomicU64 = AtomicU64::new(0);

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use planner::ids::TaskId;
 use planner::observation::{
-    Disk, Dns, Generation, Observation, ObservedCleanShutdown, Probe, Qdrant, QdrantProcess, Store,
+    Disk, Dns, Generation, LogPosition, Observation, ObservedCleanShutdown, Probe, Qdrant,
+    QdrantProcess, Store,
 };
 use planner::observed::Observed;
 use planner::records::{
@@ -131,8 +132,35 @@ impl World {
             has_backups: Some(files.backups && self.sabotage != Sabotage::Blind),
             clean_shutdown: files.ended(),
             has_restore_choice: false,
+            has_only_write_log: !files.backups && !files.log.is_empty(),
+            log_end: self.log_end(task).map(Observed::Known),
             has_bare_repository: false,
         })
+    }
+
+    fn log_end(&self, task: &Task) -> Option<LogPosition> {
+        if !self.has_log {
+            let mut formed = self
+                .store
+                .outcomes
+                .values()
+                .filter_map(|outcome| match outcome {
+                    ClaimOutcome::GenerationFormed(formed) => Some(formed.generation.clone()),
+                    ClaimOutcome::Abandoned { .. } => None,
+                });
+            return formed.next_back().map(|generation| LogPosition {
+                generation,
+                index: 0,
+            });
+        }
+        let own = task.read_log_after.clone()?;
+        let logged = self
+            .store
+            .log
+            .get(&own.generation)
+            .filter(|_| self.sabotage != Sabotage::LogUnread);
+        let index = logged.map_or(own.index, |it| own.index.max(*it));
+        Some(LogPosition { index, ..own })
     }
 
     fn probe(&self, from: &Task, address: u8) -> Probe {

@@ -63,6 +63,8 @@ pub enum Step {
     Tick,
     /// A client creates a collection. Happens at most once and does not use the fault budget.
     Use,
+    /// A client writes, which uses the fault budget.
+    Write,
     /// The leader advances the restore: the first step starts it, and the second finishes it.
     Restore(usize),
     Hit(usize, Fault),
@@ -137,6 +139,9 @@ impl World {
         if faults && self.store.identity.is_some() {
             steps.push(Step::EmptyStore);
         }
+        if faults && self.has_log && self.is_used() {
+            steps.push(Step::Write);
+        }
         if !self.used && self.is_used() {
             steps.push(Step::Use);
         }
@@ -204,10 +209,11 @@ impl World {
             Step::Tick => self.tick(),
             Step::Use => {
                 self.used = true;
-                if let Some(group) = self.served() {
-                    self.groups[group].data = true;
-                    self.groups[group].commit += 1;
-                }
+                self.write_points();
+            }
+            Step::Write => {
+                self.budget -= 1;
+                self.write_points();
             }
             Step::Restore(i) => self.restore(i),
             Step::Hit(i, fault) => {
@@ -227,9 +233,35 @@ impl World {
         self.elect();
     }
 
+    pub fn write_points(&mut self) {
+        if let Some(group) = self.served() {
+            self.groups[group].data = true;
+            self.groups[group].commit += 1;
+        }
+    }
+
+    pub fn ship(&mut self, i: usize) {
+        let task = &self.tasks[i];
+        let is_member = task.state == NodeState::Member && task.runs() && task.disk.has_collections;
+        let is_restored = task.group.is_some_and(|it| self.is_complete(it));
+        if let Some(label) = &task.disk.label
+            && self.has_log
+            && is_member
+            && is_restored
+            && task.store
+            && label.recovery_claim.is_none()
+            && label.pending_rejoin.is_none()
+        {
+            let logged = self.store.log.entry(label.generation.clone()).or_default();
+            *logged = task.commit.max(*logged);
+        }
+    }
+
     /// Observes and decides, using the real planner.
     fn round(&mut self, i: usize) {
         self.heartbeat(i);
+        self.ship(i);
+        let is_behind_store = self.is_behind_store(&self.tasks[i]);
         let seen = self.observe(i);
         let settings = self.settings(&self.tasks[i]);
         let sabotage = self.sabotage;
@@ -259,6 +291,11 @@ impl World {
         {
             decision.action = Action::StartBootstrap;
         }
+        if is_behind_store && matches!(decision.action, Action::ClaimQuorumRecovery { .. }) {
+            self.broken = Some("a survivor claimed although the store has newer data");
+        }
+        // Without a log the answer is always the same, and the question would only multiply the states.
+        task.read_log_after = decision.read_log_after.clone().filter(|_| self.has_log);
         task.has_decided = true;
         task.steady = (task.steady + 1).min(STEADY);
         task.state = match decision.reported_state {
@@ -354,7 +391,7 @@ impl World {
         }
     }
 
-    fn hit(&mut self, i: usize, fault: Fault) {
+    pub fn hit(&mut self, i: usize, fault: Fault) {
         let registry = self.registry();
         // A paused task was observed before the pause, so it stays detectable.
         if fault != Fault::Pause {

@@ -9,14 +9,14 @@ use std::time::Duration;
 use planner::decision::{Action, Alarm};
 use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::membership::memory::MembershipState;
-use planner::observation::Disk;
+use planner::observation::{Disk, LogPosition};
 use planner::records::{
     Claim, ClaimOutcome, CleanShutdown, ClusterIdentity, FORMAT, HeartbeatRecord, NodeState,
     RecoveryStatus, StoreIdentity,
 };
 use planner::settings::Settings;
 
-use crate::model::steps::Step;
+use crate::model::steps::{Fault, Step};
 
 pub const SERVICE: &str = "vectors";
 /// One unit of model time. Every running task has one iteration per tick.
@@ -58,6 +58,8 @@ pub enum Sabotage {
     Undead,
     /// ECS reports a paused task as stopped.
     WrongWitness,
+    /// A survivor finds nothing in the write log beyond its own position.
+    LogUnread,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -85,6 +87,8 @@ pub struct World {
     pub ends: bool,
     /// Whether ECS answers a new task.
     pub has_ecs: bool,
+    /// Whether clients keep writing, and members ship the write log. The version of their data is their commit index.
+    pub has_log: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -112,6 +116,7 @@ pub struct Task {
     pub state: NodeState,
     pub generation: Option<GenerationId>,
     pub probe_commit: bool,
+    pub read_log_after: Option<LogPosition>,
     pub quorum_lost: bool,
     pub recovery: RecoveryStatus,
     /// Qdrant's commit index. `reported_commit` is its value in the task's node report.
@@ -199,6 +204,8 @@ pub struct Shared {
     pub members: BTreeMap<TaskId, HeartbeatRecord>,
     /// Whether any backups exist.
     pub backups: bool,
+    /// The newest version of the data in the write log of each generation.
+    pub log: BTreeMap<GenerationId, u64>,
     /// The clean-shutdown records, by generation number.
     pub ends: BTreeMap<u64, CleanShutdown>,
     /// Unacknowledged writes that will be applied later, each with the name of its writer.
@@ -230,6 +237,7 @@ impl World {
             ordered: false,
             ends: false,
             has_ecs: false,
+            has_log: false,
         };
         for _ in 0..tasks {
             let task = world.launch(None);
@@ -259,6 +267,7 @@ impl World {
             state: NodeState::Empty,
             generation: None,
             probe_commit: false,
+            read_log_after: None,
             quorum_lost: false,
             recovery: RecoveryStatus::default(),
             commit: 0,
@@ -362,6 +371,61 @@ impl World {
         world.budget = budget;
         world.ends = true;
         world
+    }
+
+    /// A cluster whose last `away` tasks were cut off while the others went on. Those are gone, except that one whose bit
+    /// in `asleep` is set is only paused, and the cut has healed.
+    pub fn left_behind(
+        tasks: u8,
+        away: u8,
+        asleep: u64,
+        is_removed: bool,
+        sabotage: Sabotage,
+    ) -> Self {
+        let mut world = Self::new(tasks, 0, Sabotage::None)
+            .converged()
+            .expect("empty tasks become a cluster");
+        world.take(Step::Use);
+        (world.has_log, world.sabotage) = (true, sabotage);
+        let stay = usize::from(tasks - away);
+        for i in stay..world.tasks.len() {
+            if is_removed {
+                world.hit(i, Fault::Removed);
+            }
+            world.hit(i, Fault::Cut);
+        }
+        world.elect();
+        world.write_points();
+        world.elect();
+        for i in 0..stay {
+            world.ship(i);
+            match asleep >> i & 1 == 1 {
+                true => [Fault::Unlisted, Fault::Pause]
+                    .into_iter()
+                    .for_each(|it| world.hit(i, it)),
+                false => world.hit(i, Fault::Crash { reuse: false }),
+            }
+        }
+        world.tasks.iter_mut().for_each(|task| task.cut = false);
+        world
+    }
+
+    /// Whether the write log has a newer version of the data than this task.
+    pub fn is_behind_store(&self, task: &Task) -> bool {
+        let Some(label) = &task.disk.label else {
+            return false;
+        };
+        let claim = label.recovery_claim.as_ref();
+        let version = claim.map_or(task.commit, |it| it.commit_index_before_reset);
+        self.store.log.iter().any(
+            |(generation, logged)| match *generation == label.generation {
+                true => *logged > version,
+                false => {
+                    generation.number > label.generation.number
+                        && self.store.claims.contains_key(&generation.number)
+                }
+            },
+        )
     }
 
     /// Lets ECS answer from now on.

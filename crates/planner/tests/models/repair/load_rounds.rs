@@ -7,12 +7,12 @@ use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::RestoreJob;
-use planner::restore::lost_shards::{may_load, may_order_loads, with_next_round, with_next_source};
+use planner::restore::lost_shards::{may_load, may_order_loads};
 use planner::restore::replicas::{ReplicaSnapshotLoad, SnapshotLoadState};
 use stateright::{Checker, Model, Property};
 
 use crate::repair::guards::{FOUR, ONE, TWO};
-use crate::repair::lost_shards::{job, vacant};
+use crate::repair::lost_shards::{failing_rounds, vacant};
 
 const PEERS: [PeerId; 3] = [ONE, TWO, FOUR];
 const SHARD: ShardId = ShardId(1);
@@ -51,10 +51,7 @@ struct Rounds {
 
 impl Rounds {
     fn new(without: Option<Rule>) -> Self {
-        let next = |job: &RestoreJob| {
-            with_next_round(job).or_else(|| with_next_round(&with_next_source(job, job.backup)?))
-        };
-        let records = std::iter::successors(next(&job()), next).take(3).collect();
+        let records = failing_rounds(true).take(3).map(|(job, _)| job).collect();
         Self {
             view: vacant(),
             records,
@@ -79,6 +76,7 @@ impl Rounds {
 
     fn may_order(&self, answers: &[bool]) -> bool {
         let load = || ReplicaSnapshotLoad {
+            failure: None,
             snapshot_url_path: String::new(),
             state: SnapshotLoadState::Running,
         };
@@ -103,7 +101,7 @@ impl Rounds {
         let is_active = rounds.contains(&Round::Active) && self.obeys(Rule::PeerChecksReplicas);
         let replica = ReplicaState::parse(if is_active { "Active" } else { "Dead" });
         may_load(
-            &self.records[ordered],
+            (&self.records[ordered], &"c".into()),
             Some(&self.records[read]),
             Some("uuid"),
             &[replica],

@@ -6,16 +6,21 @@ use std::time::Duration;
 
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, ReplicaState, SilentPeer};
+use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
-use planner::records::{LostShards, RestoreJob, ShardSource};
+use planner::records::{Loss, LostShards, RestoreJob, ShardSource};
 use planner::repair::action::RepairAction;
 use planner::repair::refusal::Refusal;
+use planner::restore::lost_shard_rounds::{OpenLoss, next_collections, with_next_source};
 use planner::restore::lost_shards::{
-    choose_targets, is_supported, may_load, may_order_loads, new_job, vacant_shards,
-    with_next_round, with_next_source,
+    ShardToLoad, choose_targets, collections_per_job, is_supported, losses, may_load,
+    may_order_loads, new_job, supports_whole_losses, vacant_shards, with_losses,
 };
-use planner::restore::replicas::{ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard};
+use planner::restore::replicas::{
+    LoadFailure, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
+};
+use serde_json::json;
 
 use crate::repair::guards::{
     FOUR, ONE, THREE, TWO, check, dead, hold, live, lost, may, shard, unhold,
@@ -38,7 +43,7 @@ fn a_holder_that_has_stopped_is_not_waited_for() {
     view.service.silent_peers.insert(
         THREE,
         SilentPeer {
-            has_stopped: true,
+            cannot_return: true,
             log_due: None,
         },
     );
@@ -69,7 +74,7 @@ fn the_loss_timeout_is_enough_if_the_log_has_all_but_the_last_seconds() {
     view.service.silent_peers.insert(
         THREE,
         SilentPeer {
-            has_stopped: false,
+            cannot_return: false,
             log_due: Some(100_000),
         },
     );
@@ -106,16 +111,63 @@ pub fn vacant() -> ClusterView {
     view
 }
 
-pub fn job() -> RestoreJob {
-    let backup: BackupId = "20270101T000000Z".parse().unwrap();
-    let lost = LostShards::new("uuid".into(), [ShardId(1)].into());
-    new_job(
-        "token".into(),
-        ("ann".into(), backup.time()),
-        backup,
-        "c".into(),
-        lost,
-    )
+fn loss() -> Loss {
+    Loss {
+        backup: "20270101T000000Z".parse().unwrap(),
+        lost: LostShards::new("uuid".into(), [ShardId(1)].into()),
+    }
+}
+
+fn job_of(names: &[&str]) -> RestoreJob {
+    let losses = names.iter().map(|name| ((*name).into(), loss())).collect();
+    new_job("token".into(), ("ann".into(), loss().backup.time()), losses).unwrap()
+}
+
+fn job() -> RestoreJob {
+    job_of(&["c"])
+}
+
+fn open(loss: Loss) -> OpenLoss {
+    OpenLoss {
+        loss,
+        reports: BTreeMap::new(),
+        may_excuse: true,
+    }
+}
+
+/// Begins the next round, and lets its load fail on the chosen peer, which it returns.
+fn fail(open: &mut OpenLoss, is_due_to_content: bool) -> PeerId {
+    let to_load = ShardToLoad {
+        shard: shard(1),
+        bytes: 1,
+        failures: open.failures(ShardId(1)),
+    };
+    let peer = choose_targets(&vacant(), [to_load].into_iter()).unwrap()[&shard(1)];
+    open.loss = open.with_next_round();
+    let load = ReplicaSnapshotLoad {
+        snapshot_url_path: String::new(),
+        state: SnapshotLoadState::Failed(String::new()),
+        failure: Some(LoadFailure {
+            backup: open.loss.backup,
+            round: open.loss.lost.round,
+            is_due_to_content,
+        }),
+    };
+    open.reports.insert(peer, [(ShardId(1), load)].into());
+    peer
+}
+
+/// The record and the peer of each round, if all fail.
+pub fn failing_rounds(is_due_to_content: bool) -> impl Iterator<Item = (RestoreJob, PeerId)> {
+    let mut open = open(loss());
+    std::iter::from_fn(move || {
+        if open.has_used_up_its_source() {
+            let next = BackupId::from_time(open.loss.backup.time().plus(Duration::from_secs(1)));
+            open.loss = with_next_source(&open.loss, next);
+        }
+        let peer = (!open.is_given_up()).then(|| fail(&mut open, is_due_to_content))?;
+        Some((with_losses(&job(), [("c".into(), open.loss.clone())]), peer))
+    })
 }
 
 #[test]
@@ -152,6 +204,7 @@ fn no_load_is_ordered_while_another_may_still_end() {
             [(
                 ShardId(1),
                 ReplicaSnapshotLoad {
+                    failure: None,
                     snapshot_url_path: String::new(),
                     state,
                 },
@@ -164,47 +217,108 @@ fn no_load_is_ordered_while_another_may_still_end() {
 
 #[test]
 fn a_peer_refuses_a_load_that_is_outdated() {
-    let (job, uuid) = (job(), Some("uuid"));
-    assert!(may_load(&job, Some(&job), uuid, &[ReplicaState::parse("Dead")]).is_ok());
-    for recorded in [None, with_next_round(&job)] {
-        assert!(may_load(&job, recorded.as_ref(), uuid, &[]).is_err());
+    let (job, name, uuid) = (job(), "c".into(), Some("uuid"));
+    assert!(
+        may_load(
+            (&job, &name),
+            Some(&job),
+            uuid,
+            &[ReplicaState::parse("Dead")]
+        )
+        .is_ok()
+    );
+    for recorded in [None, failing_rounds(true).next().map(|it| it.0)] {
+        assert!(may_load((&job, &name), recorded.as_ref(), uuid, &[]).is_err());
     }
     for uuid in [None, Some("other")] {
-        assert!(may_load(&job, Some(&job), uuid, &[]).is_err());
+        assert!(may_load((&job, &name), Some(&job), uuid, &[]).is_err());
     }
     for state in ["Active", "Initializing", "Partial", "Listener"] {
         assert!(
-            may_load(&job, Some(&job), uuid, &[ReplicaState::parse(state)]).is_err(),
+            may_load(
+                (&job, &name),
+                Some(&job),
+                uuid,
+                &[ReplicaState::parse(state)]
+            )
+            .is_err(),
             "{state}"
         );
     }
 }
 
 #[test]
-fn each_source_gets_two_rounds() {
-    let next =
-        |job: &RestoreJob| with_next_round(job).or_else(|| with_next_source(job, job.backup));
-    let rounds = std::iter::successors(Some(job()), next)
-        .filter_map(|it| it.lost_shards)
-        .filter(|it| it.round > 0);
+fn a_source_is_given_up_once_two_peers_have_rejected_it() {
+    let rounds = failing_rounds(true).map(|(job, peer)| (job.lost_shards.unwrap().source, peer));
     let sources = [
         ShardSource::BackupAndLog,
         ShardSource::EarlierBackupAndLog,
         ShardSource::BackupAlone,
     ];
     assert_eq!(
-        Vec::from_iter(rounds.map(|it| it.source)),
-        sources.map(|it| [it, it]).concat()
+        Vec::from_iter(rounds),
+        sources.map(|it| [(it, FOUR), (it, ONE)]).concat()
     );
+}
+
+#[test]
+fn loaders_without_the_store_take_turns_and_cost_no_source() {
+    let rounds = failing_rounds(false).map(|(job, peer)| (job.lost_shards.unwrap().source, peer));
+    let turns = [FOUR, ONE, TWO].map(|peer| (ShardSource::BackupAndLog, peer));
+    assert_eq!(Vec::from_iter(rounds.take(30)), turns.repeat(10));
+}
+
+#[test]
+fn a_job_stays_readable_while_an_earlier_release_runs() {
+    let mut view = vacant();
+    assert_eq!([&lost(), &view].map(collections_per_job), [0, 1]);
+    let mut open = OpenLoss {
+        may_excuse: supports_whole_losses(&view),
+        ..open(loss())
+    };
+    fail(&mut open, false);
+    let record =
+        serde_json::to_value(with_losses(&job(), [("c".into(), open.with_next_round())])).unwrap();
+    let released = json!({"uuid": "uuid", "shards": [1], "source": "backup_and_log", "round": 2});
+    assert_eq!(
+        (&record["lost_shards"], record.get("further_losses")),
+        (&released, None)
+    );
+    view.peers
+        .values_mut()
+        .for_each(|it| it.details.restores_whole_losses = true);
+    assert!(collections_per_job(&view) > 1);
+}
+
+#[test]
+fn collections_are_loaded_together_until_one_may_be_at_fault() {
+    let job = job_of(&["a", "b", "c"]);
+    assert_eq!(job.unfinished_collections().count(), 0);
+    let mut all: BTreeMap<_, _> = losses(&job)
+        .into_iter()
+        .map(|(name, it)| (name, open(it)))
+        .collect();
+    let mut round = |excused: &str| {
+        let names = Vec::from_iter(next_collections(&all).into_iter().cloned());
+        for name in &names {
+            fail(all.get_mut(name).unwrap(), name.0 != excused);
+        }
+        names.into_iter().map(|it| it.0).collect::<String>()
+    };
+    assert_eq!(["c", "", "", ""].map(&mut round), ["abc", "c", "a", "b"]);
 }
 
 #[test]
 fn a_dead_replica_is_loaded_over_last() {
     let mut view = vacant();
-    let choose =
-        |view: &ClusterView| choose_targets(view, &"c".into(), [(ShardId(1), 1)].into_iter()).ok();
+    let to_load = ShardToLoad {
+        shard: shard(1),
+        bytes: 1,
+        failures: BTreeMap::new(),
+    };
+    let choose = |view: &ClusterView| choose_targets(view, [to_load.clone()].into_iter()).ok();
     for peer in [FOUR, ONE, TWO] {
-        assert_eq!(choose(&view), Some([(ShardId(1), peer)].into()));
+        assert_eq!(choose(&view), Some([(shard(1), peer)].into()));
         view.peers.remove(&peer);
     }
     assert_eq!(choose(&view), None);

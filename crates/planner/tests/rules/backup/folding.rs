@@ -201,7 +201,7 @@ fn recovery_folds_again_after_a_failure_and_gives_up_after_three() {
     let lost = Some(generation(1));
     for failures in 0..3 {
         let order = fold_order(&backups, &record, lost.as_ref()).unwrap();
-        assert_eq!(order.reference, backups[0].id);
+        assert_eq!(order.reference, Some(backups[0].id));
         assert_eq!(order.failures.get(&name("notes")).unwrap_or(&0), &failures);
         assert_eq!(order.failures.get(&name("tenants")), None);
         let id = recovery_id(&backups, None, at("2026-02-28T09:20:00Z"));

@@ -77,6 +77,7 @@ fn job() -> RestoreJob {
         undo_backup: None,
         until: None,
         lost_shards: None,
+        further_losses: Default::default(),
     }
 }
 

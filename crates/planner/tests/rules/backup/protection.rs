@@ -82,6 +82,7 @@ pub(crate) fn plan(
         undo_backup: None,
         until: None,
         lost_shards: None,
+        further_losses: Default::default(),
     };
     with_protections(job, request, existing.support, are_backups_enabled)
 }

@@ -41,6 +41,7 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
         undo_backup: None,
         until: None,
         lost_shards: None,
+        further_losses: Default::default(),
     };
     let disk = |free| Usage {
         used_bytes: (1000 - free) * MIB,

@@ -32,6 +32,7 @@ fn reports(
         [(
             ShardId(0),
             ReplicaSnapshotLoad {
+                failure: None,
                 snapshot_url_path,
                 state,
             },

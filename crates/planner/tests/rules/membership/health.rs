@@ -73,6 +73,7 @@ impl Node {
             total: ROUND,
             longest_freeze: Duration::ZERO,
         };
+        self.scene.read_log();
         let Scene {
             settings,
             memory,

@@ -378,3 +378,26 @@ fn no_empty_cluster_starts_on_a_bare_restic_repository() {
         .to_string()
         .contains("only a restic repository")));
 }
+
+#[test]
+fn a_write_log_without_a_backup_is_restored_and_needs_no_choice() {
+    for auto_restore in [true, false] {
+        let mut scene = Scene::empty();
+        scene.identity("store", crate::membership::scene::SERVICE, None);
+        (
+            scene.settings.auto_restore,
+            scene.store().has_only_write_log,
+        ) = (auto_restore, true);
+        let action = scene.wait(LOSS_TIMEOUT * 2).action;
+        assert!(
+            matches!(
+                action,
+                Action::ClaimBootstrap {
+                    mode: ClaimMode::Restore,
+                    ..
+                }
+            ),
+            "{action:?}"
+        );
+    }
+}

@@ -707,3 +707,37 @@ fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     let patience = scene.wait(LOSS_TIMEOUT);
     assert!(matches!(patience.action, Action::StartRejoin { .. }));
 }
+
+#[test]
+fn a_survivor_claims_only_if_the_write_log_is_known_to_have_nothing_newer() {
+    for (logged, claims, state) in [
+        (Observed::Known(20), true, NodeState::HoldsData),
+        (Observed::Known(21), false, NodeState::Stuck),
+        (
+            Observed::Unknown("it hangs".to_owned()),
+            false,
+            NodeState::Member,
+        ),
+    ] {
+        let mut scene = half_lost();
+        (scene.logged_index, scene.store().has_backups) = (logged, Some(true));
+        let decision = scene.rounds(COMPLETE);
+        assert_eq!(
+            (claims_recovery(&decision), decision.reported_state),
+            (claims, state)
+        );
+        assert_eq!(decision.read_log_after.map(|it| it.index), Some(20));
+    }
+}
+
+#[test]
+fn a_survivor_that_is_behind_keeps_its_data_for_one_that_may_be_current() {
+    for commit in [Some(21), None] {
+        let mut scene = half_lost();
+        (scene.logged_index, scene.store().has_backups) = (Observed::Known(21), Some(true));
+        survivor(&mut scene, 2, |report| report.details.commit_index = commit);
+        let decision = scene.rounds(COMPLETE);
+        acts(&decision, &Action::Wait);
+        assert_eq!(decision.reported_state, NodeState::Member);
+    }
+}

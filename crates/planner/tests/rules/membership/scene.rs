@@ -8,7 +8,7 @@ use planner::decision::{Action, Alarm, Decision};
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::observation::{
-    Disk, Dns, Generation, Observation, Probe, Qdrant, QdrantProcess, Store,
+    Disk, Dns, Generation, LogPosition, Observation, Probe, Qdrant, QdrantProcess, Store,
 };
 use planner::observed::Observed;
 use planner::records::{
@@ -173,6 +173,8 @@ pub struct Scene {
     pub settings: Settings,
     pub memory: MembershipState,
     pub seen: Observation,
+    /// How far the write log of the newest generation goes.
+    pub logged_index: Observed<u64>,
     begun: bool,
 }
 
@@ -198,6 +200,7 @@ impl Scene {
                 auto_restore: true,
             },
             memory: MembershipState::default(),
+            logged_index: Observed::Known(0),
             seen: Observation {
                 disk: Disk::EMPTY,
                 store: Observed::Known(Store {
@@ -322,13 +325,30 @@ impl Scene {
         }
     }
 
+    pub fn read_log(&mut self) {
+        if let Observed::Known(store) = &mut self.seen.store {
+            let generation = store
+                .current_cluster_identity()
+                .map(|it| it.generation.clone());
+            store.log_end = generation.map(|generation| match self.logged_index.clone() {
+                Observed::Known(index) => Observed::Known(LogPosition { generation, index }),
+                Observed::Unknown(why) => Observed::Unknown(why),
+            });
+        }
+    }
+
+    fn decide(&mut self, passed: ElapsedTime) -> Decision {
+        self.read_log();
+        planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
+    }
+
     /// Runs one iteration after the process was paused for `longest_freeze`.
     pub fn after(&mut self, longest_freeze: Duration) -> Decision {
         let passed = ElapsedTime {
             total: longest_freeze,
             longest_freeze,
         };
-        planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
+        self.decide(passed)
     }
 
     /// Runs one iteration that was delayed for `total` by slow I/O, without a pause.
@@ -337,7 +357,7 @@ impl Scene {
             total,
             longest_freeze: Duration::ZERO,
         };
-        planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
+        self.decide(passed)
     }
 
     /// Runs one iteration at the normal interval.

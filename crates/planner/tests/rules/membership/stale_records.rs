@@ -93,6 +93,8 @@ fn store(heartbeat: u64) -> Store {
         has_backups: Some(false),
         clean_shutdown: None,
         has_restore_choice: false,
+        has_only_write_log: false,
+        log_end: None,
         has_bare_repository: false,
     }
 }

@@ -1,6 +1,7 @@
 //! Ships from files like Qdrant's into a directory, with a clock that the test sets, and reads the result back.
 
 mod deletions;
+mod end;
 mod reading;
 
 use std::fs;

@@ -75,7 +75,7 @@ pub(super) async fn eventually(
     last.map_err(|why| Failure::late(what, format!("{why:#} [{}]", tasks())))
 }
 
-fn ready_task(world: &World) -> anyhow::Result<Arc<Task>> {
+pub(super) fn ready_task(world: &World) -> anyhow::Result<Arc<Task>> {
     let sample = world.observer.latest();
     let mut ready = sample.running().filter(|it| it.ready());
     ready
@@ -163,6 +163,17 @@ impl Loss {
             })
         };
         ledger.during(world, kill).await
+    }
+
+    /// The same loss, happening only now.
+    pub(super) fn now(self) -> Self {
+        let began = Instant::now();
+        Self {
+            since: began - WINDOW,
+            began,
+            ended: began,
+            ..self
+        }
     }
 
     pub(super) fn since(self, since: Instant) -> Self {

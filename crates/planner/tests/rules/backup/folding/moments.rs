@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use planner::backup::write_log::chain::Chain;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
 use planner::ids::PeerId;
@@ -43,6 +44,10 @@ impl Log {
     }
 
     fn list(&mut self, second: u64, collection: &str, shards: u32, aliases: &[&str]) {
+        self.list_on(1, second, collection, shards, aliases);
+    }
+
+    fn list_on(&mut self, task: u64, second: u64, collection: &str, shards: u32, aliases: &[&str]) {
         let listed = Event::Listed {
             uuid: collection.to_owned(),
             name: name(collection),
@@ -56,7 +61,7 @@ impl Log {
                 ..Block::default()
             },
         };
-        self.add(1, second, listed);
+        self.add(task, second, listed);
     }
 
     /// A replica that logs a write in each of these seconds. Returns the event that ends its stream.
@@ -402,18 +407,94 @@ fn a_collection_does_not_go_back_to_before_its_first_shard_key_unannounced() {
 #[test]
 fn a_running_restore_brings_back_only_what_it_may_have_deleted() {
     for (begins, expected) in [
-        (4, &["articles {live} backup", "other {} [10]"][..]),
+        (4, &["articles {live} [5]", "other {} [10]"][..]),
         (6, &["other {} [10]"]),
     ] {
         let mut log = Log {
             restore_begins: Some(begins),
             ..Log::default()
         };
-        log.list(0, "articles", 1, &[]);
+        log.list(0, "articles", 1, &["live"]);
         log.list(0, "other", 1, &[]);
+        let end = log.write(1, ("articles", 0), EMPTY, [0, 5]);
+        log.add(1, 5, end);
         log.write(1, ("other", 0), EMPTY, [0, 10]);
         let uuid = "articles".to_owned();
         log.add(1, 5, Event::Deleted { uuid });
         assert_eq!(folded(&log.history()), expected);
     }
+}
+
+/// Each shard that a restore of lost shards would load, with the seconds of its writes.
+fn shard_by_shard(log: &Log) -> Vec<(u32, Vec<u64>)> {
+    let (history, sources) = (log.history(), Sources::default());
+    let listed = &history.listing().unwrap().0.collections["articles"];
+    let chains = sources.shard_by_shard(&history, listed).into_iter();
+    let seconds = |chain: Chain<'_>| {
+        Vec::from_iter(chain.sections.iter().map(|it| (it.ended - start()) / 1000))
+    };
+    chains
+        .map(|(shard, chain)| (shard.0, seconds(chain)))
+        .collect()
+}
+
+#[test]
+fn a_lost_shard_never_gets_the_points_of_a_deleted_key_with_its_id() {
+    let first = (0, vec![0]);
+    for (shipped, restore_begins, expected) in [
+        (None, None, vec![first.clone(), (1, vec![])]),
+        (Some(EMPTY), None, vec![first.clone(), (1, vec![10, 11])]),
+        // It was filled before it served, by a promotion or a restore.
+        (Some(None), None, vec![first.clone()]),
+        (None, Some(9), vec![first.clone()]),
+    ] {
+        let mut log = Log {
+            restore_begins,
+            ..Log::default()
+        };
+        log.list(0, "articles", 2, &[]);
+        log.write(1, ("articles", 0), EMPTY, [0, 0]);
+        let end = log.write(2, ("articles", 1), EMPTY, [0, 3]);
+        log.add(2, 5, end);
+        log.list(5, "articles", 1, &[]);
+        let (shard, after) = (("articles".to_owned(), ShardId(1)), start() + 4000);
+        log.add(
+            1,
+            5,
+            Event::Replaced {
+                shard,
+                after,
+                may_be_transfer: false,
+            },
+        );
+        log.list(10, "articles", 2, &[]);
+        if let Some(origin) = shipped {
+            log.write(3, ("articles", 1), origin, [10, 11]);
+        }
+        assert_eq!(
+            shard_by_shard(&log),
+            expected,
+            "{shipped:?} {restore_begins:?}"
+        );
+    }
+}
+
+#[test]
+fn a_shard_is_empty_only_if_a_task_has_seen_it_begin() {
+    for (listed_at, expected) in [(0, vec![]), (5, vec![(0, vec![])])] {
+        let mut log = Log::default();
+        log.list(0, "other", 1, &[]);
+        log.list(listed_at, "articles", 1, &[]);
+        assert_eq!(shard_by_shard(&log), expected);
+    }
+}
+
+#[test]
+fn a_task_that_catches_up_does_not_make_an_old_shard_new() {
+    let mut log = Log::default();
+    log.list(0, "articles", 1, &[]);
+    log.write(2, ("articles", 0), EMPTY, [0, 1]);
+    log.list_on(3, 20, "other", 1, &[]);
+    log.list_on(3, 21, "articles", 1, &[]);
+    assert_eq!(shard_by_shard(&log), [(0, vec![0, 1])]);
 }
