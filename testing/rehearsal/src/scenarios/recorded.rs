@@ -82,7 +82,7 @@ async fn recover(world: &World, recording: &Path) -> Result<(), Failure> {
         world.network.fresh(zone).context("skip an address")?;
     }
     world.ecs.scale(world.size());
-    write_log::recover(world).await?;
+    write_log::recover_after(world, None).await?;
     expect_same(
         "every recorded point is back",
         &points,

@@ -32,7 +32,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         case!("torn", bad_backup, torn),
         case!("many-folders", setup, many_folders),
-        case!("daily-keys", setup, daily_keys),
+        case!("daily-keys", keys_are_deleted, daily_keys),
         case!("twice", setup, twice),
         case!("other-store", two_clusters, other_store),
         case!("long-name", real, long_name),
@@ -55,6 +55,13 @@ fn setup(setup: &mut Setup) {
         .allowed
         .events
         .extend(["restore.done", "restore.replaced"]);
+}
+
+/// A scheduled backup starts again if one of its shard keys is deleted meanwhile.
+fn keys_are_deleted(deleted: &mut Setup) {
+    setup(deleted);
+    let events = ["set.part_failed", "set.given_up"];
+    deleted.allowed.events.extend(events);
 }
 
 fn bad_backup(bad: &mut Setup) {

@@ -326,7 +326,7 @@ pub(super) async fn recover(world: &World) -> Result<(), Failure> {
 }
 
 /// Waits until the tasks with a number above `lost` serve.
-async fn recover_after(world: &World, lost: Option<usize>) -> Result<(), Failure> {
+pub(super) async fn recover_after(world: &World, lost: Option<usize>) -> Result<(), Failure> {
     let is_ready = || {
         let sample = world.observer.latest();
         let mut new = sample.running_after(lost);
