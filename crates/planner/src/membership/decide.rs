@@ -33,7 +33,7 @@ pub fn decide(
         .as_ref()
         .and_then(|s| s.recovery_claim.as_ref());
     decision.recovery_status.raft_was_reset = mark.is_some_and(|mark| mark.raft_was_reset);
-    decision.recovery_status.cannot_vote = observation.disk.cannot_vote(settings.address);
+    decision.recovery_status.cannot_vote |= observation.disk.cannot_vote(settings.address);
     readiness::keep_ready(settings, memory, observation, &mut decision);
     decision
 }

@@ -269,8 +269,8 @@ pub struct RecoveryStatus {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "begun")]
     pub raft_was_reset: bool,
-    /// The task cannot help to form a quorum, because its Raft state is damaged or its address has changed. Qdrant
-    /// starts at a new address only after a quorum has recorded the change.
+    /// The task cannot help to form a quorum, because its Raft state is damaged, its Qdrant must not run, or its address
+    /// has changed. Qdrant starts at a new address only after a quorum has recorded the change.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub cannot_vote: bool,
     /// The task's own open quorum recovery claim, as read back from the store.
