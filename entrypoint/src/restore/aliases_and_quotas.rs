@@ -7,12 +7,13 @@ use planner::names::CollectionName;
 use planner::records::RestoreProgress;
 use planner::records::backup::BackupManifest;
 use planner::restore::disaster_recovery;
+use planner::restore::wait_reason::DecisionReason;
 use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;
 use super::context::RestoreContext;
 use super::driver::Restore;
-use super::outcome::{StepError, StepResult, transient};
+use super::outcome::{StepResult, transient};
 use crate::backup::cluster_settings::has_custom_quotas;
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -103,9 +104,7 @@ impl Restore<'_, RestoreProgress> {
                 );
                 Ok(false)
             }
-            Err(why) => Err(StepError::NeedsOperatorDecision(format!(
-                "collection {name} has the name of an alias in the backup, and {why}: delete it, or keep it with `entrypoint restore --accept-loss`"
-            ))),
+            Err(why) => Err(DecisionReason::AliasNameTaken(name, why).into()),
         }
     }
 }

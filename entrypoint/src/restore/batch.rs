@@ -11,6 +11,7 @@ use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use planner::restore::replicas;
+use planner::restore::wait_reason::WaitReason;
 use qdrant_api::CollectionIdentity;
 use tokio::sync::Semaphore;
 
@@ -161,9 +162,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
         let name = source.target_name;
         let collection = view.collections.known().and_then(|all| all.get(name));
         let Some(Observed::Known(collection)) = collection else {
-            return Err(StepError::Transient(format!(
-                "cannot read the replicas of {name}"
-            )));
+            return Err(WaitReason::ReplicasUnreadable(name.clone()).into());
         };
         let reports = self.context.replica_load_states(view, uuid).await?;
         let files = source.manifest_entry.files.iter();
@@ -188,9 +187,8 @@ impl<R: RestoreRecord> Restore<'_, R> {
             .read_cluster(&self.store_and_generation)
             .await?;
         let reports = self.context.replica_load_states(&view, &uuid).await?;
-        replicas::may_delete_partly_restored(&view, &reports).map_err(|why| {
-            StepError::Transient(format!("waiting to delete collection {name}: {why}"))
-        })
+        replicas::may_delete_partly_restored(&view, &reports)
+            .map_err(|why| WaitReason::MayStillLoad(name.clone(), why).into())
     }
 
     /// Writes the outcome of a batch to the restore record. `after_corruption` updates the record for a corrupt

@@ -12,6 +12,7 @@ use planner::records::backup::{CollectionDescription, Sharding};
 use planner::restore::disaster_recovery::{self, ReplicaHolders};
 use planner::restore::replicas;
 use planner::restore::shard_keys::{self, ShardKeyStep};
+use planner::restore::wait_reason::WaitReason;
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
 use tokio::time::Instant;
@@ -69,15 +70,14 @@ impl CollectionRestore<'_> {
                 .progress
                 .enter_phase(target_name, manifest, phase)
         };
-        let description = manifest_entry.description.as_ref().ok_or_else(|| {
-            StepError::Transient(format!(
-                "backup {backup} has no configuration for {}",
-                manifest_entry.name
-            ))
-        })?;
+        let description = manifest_entry
+            .description
+            .as_ref()
+            .ok_or_else(|| WaitReason::NoConfiguration(backup, manifest_entry.name.clone()))?;
         let config = Recreation::of(&description.config);
-        let mut config = config
-            .map_err(|why| StepError::Transient(format!("{target_name}: {}", error_chain(&why))))?;
+        let mut config = config.map_err(|why| {
+            WaitReason::InvalidConfiguration(target_name.clone(), error_chain(&why))
+        })?;
         // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
         config.mark(JOB_TOKEN_FIELD, self.job_token.map(|mark| mark.0.as_str()));
         let uuid = match self.uuid_to_resume {
@@ -125,10 +125,7 @@ impl CollectionRestore<'_> {
     /// Makes the next step delete the collection instead of resuming it.
     pub(super) fn mark_not_resumable(&self, uuid: &str, why: &str) -> StepError {
         self.context.mark_not_resumable(uuid);
-        StepError::Transient(format!(
-            "restarting the restore of {} from the beginning: {why}",
-            self.source.target_name
-        ))
+        WaitReason::StartsOver(self.source.target_name.clone(), why.to_owned()).into()
     }
 
     pub(super) async fn read_cluster(&self) -> StepResult<Arc<ClusterView>> {
@@ -180,11 +177,9 @@ impl CollectionRestore<'_> {
             .ensure_same_term_and_record(self.record_at_step_start)
             .await?;
         let owned = identity.filter(|identity| has_job_token(identity, self.job_token));
-        owned.and_then(|identity| identity.uuid).ok_or_else(|| {
-            StepError::Transient(format!(
-                "{name} was deleted or replaced right after the restore created it"
-            ))
-        })
+        owned
+            .and_then(|identity| identity.uuid)
+            .ok_or_else(|| WaitReason::ReplacedAfterCreation(name.clone()).into())
     }
 
     /// Warns about settings of a newer release that Qdrant ignored. They do not fail the restore, because the data
@@ -241,8 +236,12 @@ impl CollectionRestore<'_> {
             self.create_shard_keys(description, uuid).await?;
         }
         for (field, index) in &description.payload_indexes {
-            let index: PayloadIndex = serde_json::from_value(index.clone())
-                .map_err(|why| StepError::Transient(format!("index {field} of {name}: {why}")))?;
+            let index: PayloadIndex =
+                serde_json::from_value(index.clone()).map_err(|why| WaitReason::InvalidIndex {
+                    name: name.clone(),
+                    field: field.clone(),
+                    why: why.to_string(),
+                })?;
             self.ensure_still_owns_collection(uuid).await?;
             let created = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)
@@ -317,10 +316,7 @@ impl CollectionRestore<'_> {
             .collect();
         match got == desired {
             true => Ok(()),
-            false => Err(StepError::Transient(format!(
-                "the shards of {name} got different ids than in the backup, so the backup files cannot be matched to \
-                 them"
-            ))),
+            false => Err(WaitReason::OtherShardIds(name.clone()).into()),
         }
     }
 
@@ -368,9 +364,7 @@ impl CollectionRestore<'_> {
                 Err(failed) => failed.into_message(),
             };
             if last_move.elapsed() > PLACEMENT_TIMEOUT {
-                return Err(StepError::Transient(format!(
-                    "replica placement for {target_name} has not finished: {why}"
-                )));
+                return Err(WaitReason::NotPlaced(target_name.clone(), why).into());
             }
             if is_queued || self.context.repair_is_active() {
                 before = None;

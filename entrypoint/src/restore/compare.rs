@@ -7,6 +7,7 @@ use futures::future::try_join_all;
 use planner::cluster::view::ClusterView;
 use planner::restore::disaster_recovery::{self, PointCountCheck, ReplicaHolders};
 use planner::restore::replicas;
+use planner::restore::wait_reason::WaitReason;
 use tokio::time::Instant;
 
 use super::collection::{CollectionRestore, PLACEMENT_TIMEOUT};
@@ -35,9 +36,7 @@ impl CollectionRestore<'_> {
             let compared = match self.read_cluster().await {
                 // The next step resumes the collection once repair has replaced or moved the replicas.
                 Ok(view) if self.has_other_holders(&view, holders) => {
-                    return Err(StepError::Transient(format!(
-                        "the replicas of {name} have moved, or a node that holds one is dead"
-                    )));
+                    return Err(WaitReason::HoldersChanged(name.clone()).into());
                 }
                 Ok(view) => {
                     // Do not wait here for a dead peer's removal, because this collection blocks it.

@@ -15,6 +15,7 @@ use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnaps
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::disaster_recovery::CollectionUuids;
 use planner::restore::replicas;
+use planner::restore::wait_reason::WaitReason;
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionIdentity};
 use serde::Serialize;
 use serde_json::Value;
@@ -92,9 +93,7 @@ pub(super) enum BackupLookup {
 async fn info(client: &Client) -> StepResult<ClusterInfo> {
     match client.cluster().await.map_err(|error| transient(&error))? {
         Cluster::Enabled(info) => Ok(info),
-        _ => Err(StepError::Transient(
-            "Qdrant is not in cluster mode".to_owned(),
-        )),
+        _ => Err(WaitReason::NotInClusterMode.into()),
     }
 }
 
@@ -165,9 +164,7 @@ impl RestoreContext {
             return Err(StepError::StateChangedConcurrently(why.to_owned()));
         }
         if !now.leads_itself() {
-            return Err(StepError::Transient(
-                "another node is the Raft leader".to_owned(),
-            ));
+            return Err(WaitReason::NotLeader.into());
         }
         match RecordAtStepStart::read(&self.client, before.key)
             .await?
@@ -257,9 +254,7 @@ impl RestoreContext {
         leadership.borrow_and_update();
         match leadership.changed().await {
             Ok(()) => Ok(()),
-            Err(_) => Err(StepError::Transient(
-                "the reconcile loop has stopped".to_owned(),
-            )),
+            Err(_) => Err(WaitReason::TaskStops.into()),
         }
     }
 
@@ -305,7 +300,7 @@ impl RestoreContext {
             return Err(StepError::BackupCorrupt(manifest.backup, why));
         }
         match checked.unreadable.into_iter().next() {
-            Some(why) => Err(StepError::Transient(why)),
+            Some(why) => Err(WaitReason::BackupUnreadable(why).into()),
             None => Ok(()),
         }
     }

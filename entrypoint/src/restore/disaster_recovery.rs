@@ -24,6 +24,7 @@ use planner::restore::decision::{self, DecisionEffect, OperatorRestoreDecision};
 use planner::restore::disaster_recovery::{self, RestoreStep};
 use planner::restore::fallback;
 use planner::restore::replicas::{COLLECTIONS_PER_BATCH, should_rebalance_first};
+use planner::restore::wait_reason::{DecisionReason, NewerBackup, WaitReason};
 use tokio::time::Instant;
 
 use super::aliases_and_quotas::restore_quotas;
@@ -122,12 +123,12 @@ impl Restore<'_, RestoreProgress> {
     /// Asks for an operator's decision once an error has stalled the restore for [`STALL_TIMEOUT`].
     fn escalated(&self, error: StepError) -> StepError {
         match error {
-            StepError::Transient(why)
-            | StepError::CollectionConfigRejected(why)
-            | StepError::NoCapacity(why)
+            StepError::Transient(_)
+            | StepError::CollectionConfigRejected(_)
+            | StepError::NoCapacity(_)
                 if self.since_last_successful_step > STALL_TIMEOUT =>
             {
-                StepError::NeedsOperatorDecision(why)
+                DecisionReason::Stalled(error.into_message()).into()
             }
             other => other,
         }
@@ -145,10 +146,8 @@ impl Restore<'_, RestoreProgress> {
         match decision::effect_of_decision(&self.record, &decision) {
             DecisionEffect::NoChange => Ok(false),
             DecisionEffect::CannotApply(why) => {
-                let by = &decision.decided_by;
-                Err(StepError::NeedsOperatorDecision(format!(
-                    "cannot apply the restore request from {by}: {why}"
-                )))
+                let (by, why) = (decision.decided_by, why.to_string());
+                Err(DecisionReason::RequestNotApplicable { by, why }.into())
             }
             DecisionEffect::AcceptLoss => {
                 // Applying the decision can take a minute.
@@ -173,7 +172,9 @@ impl Restore<'_, RestoreProgress> {
             .await?
         {
             BackupLookup::Usable(manifest) => manifest,
-            BackupLookup::Unusable(why) => return Err(StepError::NeedsOperatorDecision(why)),
+            BackupLookup::Unusable(why) => {
+                return Err(DecisionReason::ChosenBackupUnusable(why).into());
+            }
         };
         self.ensure_no_foreign_data().await?;
         let begun = disaster_recovery::with_chosen_backup(
@@ -218,17 +219,17 @@ impl Restore<'_, RestoreProgress> {
         } = chosen;
         // An unreadable backup may be the newest one, or may list collections that the others do not have.
         if let Some(why) = catalog.first_read_error() {
-            return Err(self.escalated(StepError::Transient(why)));
+            return Err(self.escalated(WaitReason::BackupUnreadable(why).into()));
         }
         if let Some((backup, why)) = skipped_newer_backups
             .iter()
             .find(|(_, why)| !why.allows_automatic_fallback())
         {
-            let what = format!("backup {backup} is newer than any restorable backup: {why}");
+            let what = NewerBackup(*backup, why.clone());
             if let (SkipReason::NewerQdrant(..), Observed::Unknown(why)) = (why, &oldest) {
-                return Err(self.escalated(StepError::Transient(format!("{what} ({why})"))));
+                return Err(self.escalated(WaitReason::VersionsUnknown(what, why.clone()).into()));
             }
-            return Err(StepError::NeedsOperatorDecision(what));
+            return Err(DecisionReason::NewerBackupSkipped(what).into());
         }
         let Some(backup) = backup else {
             self.ensure_no_foreign_data().await?;
@@ -240,12 +241,10 @@ impl Restore<'_, RestoreProgress> {
                 LogOutcome::AddsNothing | LogOutcome::Unused => {}
             }
             let why = match skipped_newer_backups.first() {
-                Some((backup, why)) => format!("the newest is {backup}: {why}"),
-                None => "the store has no backups".to_owned(),
+                Some((backup, why)) => DecisionReason::NoRestorableBackup(*backup, why.clone()),
+                None => DecisionReason::NoBackups,
             };
-            return Err(StepError::NeedsOperatorDecision(format!(
-                "no backup can be restored: {why}"
-            )));
+            return Err(why.into());
         };
         let manifest = context.manifest(backup).await?;
         self.ensure_no_foreign_data().await?;
@@ -354,8 +353,7 @@ impl Restore<'_, RestoreProgress> {
         // record.
         let own_cluster =
             formed.filter(|formed| formed.generation == self.store_and_generation.generation);
-        let formed = own_cluster
-            .ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
+        let formed = own_cluster.ok_or(WaitReason::NotFormed)?;
         let complete = ClusterIdentity {
             reached_initial_size: true,
             ..formed
@@ -368,9 +366,7 @@ impl Restore<'_, RestoreProgress> {
         );
         // Return an error to force a delay. Otherwise the next step would run before the reconcile loop sees this
         // write, and would repeat the write.
-        Err(StepError::Transient(
-            "cluster formation is complete; the restore continues shortly".to_owned(),
-        ))
+        Err(WaitReason::FormationJustCompleted.into())
     }
 
     /// Fails if the cluster already holds data of unknown origin. Empty collections are allowed, because applications
@@ -382,9 +378,7 @@ impl Restore<'_, RestoreProgress> {
         let data =
             foreign_data::find_data_outside_restore(&self.context.client, &self.record).await;
         match data.map_err(|error| transient(&error))? {
-            Some(name) => Err(StepError::NeedsOperatorDecision(format!(
-                "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
-            ))),
+            Some(name) => Err(DecisionReason::ForeignData(name).into()),
             None => Ok(()),
         }
     }
@@ -431,9 +425,7 @@ impl Restore<'_, RestoreProgress> {
             &self.store_and_generation.generation,
             name,
         )
-        .map_err(|why| {
-            StepError::Transient(format!("refusing to delete collection {name}: {why}"))
-        })?;
+        .map_err(|why| WaitReason::DeletionRefused(name.clone(), why))?;
         self.ensure_not_loading(name).await?;
         probe_commit(client)
             .await
@@ -468,9 +460,8 @@ impl Restore<'_, RestoreProgress> {
                     .find(|manifest_entry| manifest_entry.name == *target_name);
                 Some((manifest, manifest_entry?))
             });
-            let (manifest, manifest_entry) = found.ok_or_else(|| {
-                StepError::Transient(format!("backup {backup} does not contain {target_name}"))
-            })?;
+            let (manifest, manifest_entry) =
+                found.ok_or_else(|| WaitReason::NotInBackup(*backup, target_name.clone()))?;
             if !manifest_entry.has_all_shards {
                 // A record written by the first release does not name the older backup to use for an incomplete
                 // collection, so choose the backups again.
@@ -511,9 +502,7 @@ impl Restore<'_, RestoreProgress> {
         // restore can mark formation as complete.
         self.complete_formation(&view).await?;
         if !view.service.reached_initial_size {
-            return Err(StepError::Transient(
-                "initial cluster formation is not complete".to_owned(),
-            ));
+            return Err(WaitReason::FormationIncomplete.into());
         }
         let uuids = context.collection_uuids().await?;
         let lost = disaster_recovery::collections_lost_since_restore(&view, &uuids, record)?;

@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
+use planner::restore::wait_reason::WaitReason;
 use serde::Serialize;
 
 use super::context::{RecordAtStepStart, RestoreContext, StoreAndGeneration};
@@ -70,7 +71,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
         };
         let result = R::next(&restore).await;
         context.publish_needs_decision(match &result {
-            Err(StepError::NeedsOperatorDecision(why)) => Some(why.clone()),
+            Err(StepError::NeedsOperatorDecision(why)) => Some(why.to_string()),
             _ => None,
         });
         match result {
@@ -111,7 +112,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
             given_up,
             "Restore from backup {backup} failed: {why}"
         );
-        Err(StepError::Transient(why))
+        Err(WaitReason::AttemptFailed(why).into())
     }
 
     /// Deletes a collection and returns whether it existed. The caller must first check that deleting it is safe.

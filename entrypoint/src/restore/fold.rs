@@ -16,6 +16,7 @@ use planner::records::write_log::second;
 use planner::records::{RestoreJob, RestoreProgress};
 use planner::release::is_older_version;
 use planner::restore::fold::{FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id};
+use planner::restore::wait_reason::WaitReason;
 use planner::time::Utc;
 
 use super::aliases_and_quotas::restore_quotas;
@@ -70,7 +71,7 @@ impl Restore<'_, RestoreProgress> {
             Err(why) => format!("cannot fold the write log: {why:#}"),
         };
         if context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS {
-            return Err(StepError::Transient(why));
+            return Err(WaitReason::AttemptFailed(why).into());
         }
         tracing::error!(
             event = events::RESTORE_SKIPPED,

@@ -8,6 +8,7 @@ use planner::names::CollectionName;
 use planner::records::{
     JOB_TOKEN_FIELD, JobCollection, NameTakeover, RestoreJob, RestoreJobState, RestorePhase,
 };
+use planner::restore::wait_reason::WaitReason;
 use planner::restore::{job, protection};
 use qdrant_api::{Alias, AliasChange};
 
@@ -167,9 +168,7 @@ impl Restore<'_, RestoreJob> {
                 let why = format!("a client has deleted the restored collection {name}");
                 return Err(NamingError::Permanent(why));
             }
-            let why = format!(
-                "restored collection {name} is no longer complete, so no alias was switched to it"
-            );
+            let why = WaitReason::IncompleteBeforeSwitch(name.clone());
             return Err(StepError::Transient(why).into());
         }
         for name in self.record.collections.keys() {
@@ -224,8 +223,10 @@ impl Restore<'_, RestoreJob> {
             return Ok(());
         }
         if self.lost().await?.contains(name) {
-            let why =
-                format!("keeping collection {old}: its replacement {name} is no longer complete");
+            let why = WaitReason::IncompleteBeforeDeletion {
+                old: old.clone(),
+                new: name.clone(),
+            };
             return Err(StepError::Transient(why).into());
         }
         // Move the aliases first, because Qdrant deletes them with the collection.

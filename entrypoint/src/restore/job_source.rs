@@ -4,10 +4,11 @@ use anyhow::{Result, anyhow};
 use planner::records::RestoreJob;
 use planner::restore::other_store::{prefix_error_with_store_url, source_store_in_use};
 use planner::restore::request::Refusal;
+use planner::restore::wait_reason::WaitReason;
 
 use super::context::{BackupLookup, RestoreContext};
 use super::driver::Restore;
-use super::outcome::{StepError, StepResult};
+use super::outcome::StepResult;
 use crate::restore::serve_other_store;
 
 impl RestoreContext {
@@ -52,7 +53,7 @@ impl Restore<'_, RestoreJob> {
         };
         match manifest {
             Ok(manifest) => Ok(BackupLookup::Usable(Box::new(manifest))),
-            Err(Refusal::StateUnreadable(why)) => Err(StepError::Transient(why)),
+            Err(Refusal::StateUnreadable(why)) => Err(WaitReason::BackupUnreadable(why).into()),
             Err(refusal) => Ok(BackupLookup::Unusable(prefix_error_with_store_url(
                 &source.url,
                 refusal.message(),

@@ -10,6 +10,7 @@ use planner::ids::PeerId;
 use planner::records::backup::ManifestSnapshotEntry;
 use planner::restore::disaster_recovery::ReplicaHolders;
 use planner::restore::replicas::{self, SnapshotLoadState, SnapshotLoadsByShard};
+use planner::restore::wait_reason::WaitReason;
 use qdrant_api::ClusterInfo;
 
 use super::collection::CollectionRestore;
@@ -162,13 +163,17 @@ impl CollectionRestore<'_> {
         };
         for ((file, peer), state) in pending.iter().zip(states) {
             let (shard, name) = (file.shard, self.source.target_name);
-            let explain =
-                |why| format!("cannot load shard {shard} of {name} on peer {peer}: {why}");
+            let explain = |why| WaitReason::LoadFailed {
+                name: name.clone(),
+                shard,
+                peer: *peer,
+                why,
+            };
             let (manifest, entry) = self.source.origin(file);
             let why = match state {
                 Ok(SnapshotLoadState::Loaded) => continue,
                 Ok(SnapshotLoadState::Failed(why)) if is_out_of_capacity(&why) => {
-                    return Err(StepError::NoCapacity(explain(why)));
+                    return Err(StepError::NoCapacity(explain(why).to_string()));
                 }
                 // The write log may hold what has crashed the cluster.
                 Ok(SnapshotLoadState::Failed(why) | SnapshotLoadState::Unknown(why))
@@ -178,7 +183,10 @@ impl CollectionRestore<'_> {
                     context.mark_not_resumable(uuid);
                     // An outage of the store looks the same.
                     context.verify_file(manifest, entry, file).await?;
-                    return Err(StepError::BackupCorrupt(manifest.backup, explain(why)));
+                    return Err(StepError::BackupCorrupt(
+                        manifest.backup,
+                        explain(why).to_string(),
+                    ));
                 }
                 Ok(SnapshotLoadState::Failed(why)) => {
                     // Qdrant returns the same error for a corrupt file and for a failed download.
@@ -189,7 +197,7 @@ impl CollectionRestore<'_> {
                 Ok(SnapshotLoadState::Running) => "the shard is still being loaded".to_owned(),
                 Err(failed) => failed.into_message(),
             };
-            return Err(StepError::Transient(explain(why)));
+            return Err(explain(why).into());
         }
         Ok(())
     }

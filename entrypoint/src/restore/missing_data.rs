@@ -8,6 +8,7 @@ use planner::records::RestoreProgress;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
 use planner::restore::decision::RestoreChoice;
+use planner::restore::wait_reason::WaitReason;
 use planner::restore::{disaster_recovery, fallback};
 
 use super::driver::Restore;
@@ -156,7 +157,7 @@ impl Restore<'_, RestoreProgress> {
             .await;
         // An unreadable backup may be the newest one. That does not matter if an operator chose the backup.
         if let Some(why) = catalog.first_read_error().filter(|_| !decided) {
-            return Err(StepError::Transient(why));
+            return Err(WaitReason::BackupUnreadable(why).into());
         }
         if fallback::fallback_warnings(catalog.backups(), record, decided).is_empty() {
             return Ok(BTreeMap::new());

@@ -3,6 +3,7 @@
 use planner::names::CollectionName;
 use planner::obstacle::Obstacle;
 use planner::records::backup::ids::BackupId;
+use planner::restore::wait_reason::{DecisionReason, WaitReason};
 
 use crate::log::error_chain;
 
@@ -10,9 +11,9 @@ use crate::log::error_chain;
 #[derive(Clone, Debug)]
 pub(super) enum StepError {
     /// A transient error that does not count against the backup. The step is retried.
-    Transient(String),
+    Transient(WaitReason),
     /// Disaster recovery cannot continue until the cause is fixed or an operator decides. The step is retried.
-    NeedsOperatorDecision(String),
+    NeedsOperatorDecision(DecisionReason),
     /// Another controller or a client changed the state during the step, so the step's observations are stale.
     StateChangedConcurrently(String),
     /// Qdrant rejects the collection's configuration from the backup.
@@ -30,9 +31,9 @@ pub(super) type StepResult<T> = Result<T, StepError>;
 impl StepError {
     pub(super) fn into_message(self) -> String {
         match self {
-            Self::Transient(why)
-            | Self::NeedsOperatorDecision(why)
-            | Self::StateChangedConcurrently(why)
+            Self::Transient(why) => why.to_string(),
+            Self::NeedsOperatorDecision(why) => why.to_string(),
+            Self::StateChangedConcurrently(why)
             | Self::CollectionConfigRejected(why)
             | Self::NoCapacity(why)
             | Self::ReplayGivenUp { why, .. }
@@ -44,13 +45,25 @@ impl StepError {
 /// An unclassified error does not count against the backup.
 impl From<anyhow::Error> for StepError {
     fn from(error: anyhow::Error) -> Self {
-        Self::Transient(format!("{error:#}"))
+        WaitReason::CallFailed(format!("{error:#}")).into()
     }
 }
 
 impl From<Obstacle> for StepError {
     fn from(obstacle: Obstacle) -> Self {
-        Self::Transient(obstacle.into())
+        WaitReason::PreconditionFailed(obstacle).into()
+    }
+}
+
+impl From<WaitReason> for StepError {
+    fn from(why: WaitReason) -> Self {
+        Self::Transient(why)
+    }
+}
+
+impl From<DecisionReason> for StepError {
+    fn from(why: DecisionReason) -> Self {
+        Self::NeedsOperatorDecision(why)
     }
 }
 
@@ -61,7 +74,7 @@ impl From<StepError> for anyhow::Error {
 }
 
 pub(super) fn transient(error: &(dyn std::error::Error + 'static)) -> StepError {
-    StepError::Transient(error_chain(error))
+    WaitReason::CallFailed(error_chain(error)).into()
 }
 
 /// An error from Qdrant does not mean that the backup is corrupt: an older backup would fail in the same way.
@@ -69,7 +82,7 @@ pub(super) fn qdrant_error(name: &CollectionName, error: &qdrant_api::Error) -> 
     let why = format!("{name}: {}", error_chain(error));
     match is_out_of_capacity(&why) {
         true => StepError::NoCapacity(why),
-        false => StepError::Transient(why),
+        false => WaitReason::CallFailed(why).into(),
     }
 }
 
@@ -90,7 +103,9 @@ pub(super) fn collection_creation_error(
     error: &qdrant_api::Error,
 ) -> StepError {
     match (qdrant_error(name, error), error.code()) {
-        (StepError::Transient(why), Some(400 | 422)) => StepError::CollectionConfigRejected(why),
+        (StepError::Transient(WaitReason::CallFailed(why)), Some(400 | 422)) => {
+            StepError::CollectionConfigRejected(why)
+        }
         (other, _) => other,
     }
 }

@@ -11,6 +11,7 @@ use planner::restore::disaster_recovery::{
     ReplicaHolders, source_backup, with_collections_abandoned,
 };
 use planner::restore::fold::MAX_REPLAYS;
+use planner::restore::wait_reason::WaitReason;
 use tokio::sync::RwLock;
 
 use super::batch::BatchOutcome;
@@ -56,9 +57,7 @@ impl CollectionRestore<'_> {
             false => (None, Some(replays.turn.read().await)),
         };
         if replays.has_failed.load(Ordering::Relaxed) {
-            return Err(StepError::Transient(format!(
-                "the replay of {name} waits, because another one has failed"
-            )));
+            return Err(WaitReason::OtherReplayFailed(name.clone()).into());
         }
         store.set_unfinished_replays(collection, attempt).await?;
         let began = Instant::now();
@@ -74,7 +73,7 @@ impl CollectionRestore<'_> {
         let is_long = began.elapsed() >= LONG_REPLAY;
         match attempt == MAX_REPLAYS || is_long {
             true => given_up(why, lacks_room || is_long),
-            false => Err(StepError::Transient(why)),
+            false => Err(WaitReason::AttemptFailed(why).into()),
         }
     }
 }

@@ -38,6 +38,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use planner::restore::wait_reason::WaitReason;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -46,13 +48,12 @@ mod tests {
         let late = TRANSIENT_RETRY_PERIOD - Duration::from_secs(1);
         let done = retry_briefly(|| async {
             match began.elapsed() < late {
-                true => Err(StepError::Transient("not yet".to_owned())),
+                true => Err(WaitReason::NotFormed.into()),
                 false => Ok(()),
             }
         });
         assert!(done.await.is_ok());
-        let never =
-            retry_briefly::<(), _>(|| async { Err(StepError::Transient("never".to_owned())) });
+        let never = retry_briefly::<(), _>(|| async { Err(WaitReason::NotLeader.into()) });
         assert!(never.await.is_err());
         assert!(began.elapsed() < 3 * TRANSIENT_RETRY_PERIOD);
         let again = Instant::now();

@@ -6,11 +6,12 @@ use planner::backup::folder::RecordRead;
 use planner::names::CollectionName;
 use planner::records::backup::BackupManifest;
 use planner::records::{RestoreJob, RestoreJobState, UndoBackup};
+use planner::restore::wait_reason::WaitReason;
 use planner::restore::{job, protection, rollback, undo};
 
 use super::driver::Restore;
 use super::job::Deletion;
-use super::outcome::{StepError, StepResult};
+use super::outcome::StepResult;
 use crate::events;
 
 impl Restore<'_, RestoreJob> {
@@ -90,7 +91,7 @@ impl Restore<'_, RestoreJob> {
         {
             RecordRead::Valid(manifest) => Ok(Some(manifest)),
             RecordRead::Absent | RecordRead::Invalid(_) => Ok(None),
-            RecordRead::Unreadable(why) => Err(StepError::Transient(why)),
+            RecordRead::Unreadable(why) => Err(WaitReason::BackupUnreadable(why).into()),
         }
     }
 

@@ -7,11 +7,12 @@ use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{Operation, RestoreJob, UndoBackup};
 use planner::restore::undo;
+use planner::restore::wait_reason::WaitReason;
 use tokio::time::Instant;
 
 use super::STALL_TIMEOUT;
 use super::driver::Restore;
-use super::outcome::{StepError, StepResult, transient};
+use super::outcome::{StepResult, transient};
 use crate::backup::request;
 use crate::clock::now_utc;
 use crate::events;
@@ -127,7 +128,7 @@ impl Restore<'_, RestoreJob> {
                 Ok(checked.map(|()| backup).map_err(String::from))
             }
             RecordRead::Invalid(why) => Ok(Err(why.to_string())),
-            RecordRead::Unreadable(why) => Err(StepError::Transient(why)),
+            RecordRead::Unreadable(why) => Err(WaitReason::BackupUnreadable(why).into()),
             RecordRead::Absent => Ok(Err(format!("backup {backup} has no manifest"))),
         }
     }

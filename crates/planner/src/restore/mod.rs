@@ -42,3 +42,4 @@ pub mod rollback;
 pub mod shard_keys;
 pub mod undo;
 pub mod upload;
+pub mod wait_reason;

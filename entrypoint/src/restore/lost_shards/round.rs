@@ -12,13 +12,14 @@ use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnaps
 use planner::restore::lost_shard_rounds::OpenLoss;
 use planner::restore::lost_shards::{ShardToLoad, choose_targets, may_order_loads, with_losses};
 use planner::restore::replicas::SnapshotLoadState;
+use planner::restore::wait_reason::WaitReason;
 use qdrant_api::ClusterInfo;
 use tokio::sync::Semaphore;
 
 use super::step::CALLS_AT_ONCE;
 use crate::restore::driver::Restore;
 use crate::restore::loader::LoadReplicaCommand;
-use crate::restore::outcome::{StepError, StepResult};
+use crate::restore::outcome::StepResult;
 use crate::restore::retry::retry_briefly;
 use crate::restore::serve_file;
 
@@ -144,9 +145,12 @@ impl Restore<'_, RestoreJob> {
             Ok(SnapshotLoadState::Failed(why) | SnapshotLoadState::Unknown(why)) => why,
             Err(error) => error.into_message(),
         };
-        Err(StepError::Transient(format!(
-            "cannot load shard {} of {} on peer {peer}: {why}",
-            file.shard, entry.name
-        )))
+        Err(WaitReason::LoadFailed {
+            name: entry.name.clone(),
+            shard: file.shard,
+            peer,
+            why,
+        }
+        .into())
     }
 }
