@@ -266,6 +266,24 @@ fn leader<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u6
     Ok(Option::<u64>::deserialize(deserializer)?.filter(|leader| *leader != 0))
 }
 
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Follower => "Follower",
+            Self::Candidate => "Candidate",
+            Self::Leader => "Leader",
+            Self::PreCandidate => "PreCandidate",
+            Self::Unknown(role) => role,
+        })
+    }
+}
+
+impl serde::Serialize for Role {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 impl From<Value> for Role {
     fn from(value: Value) -> Self {
         match value.as_str() {

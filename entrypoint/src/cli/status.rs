@@ -229,7 +229,13 @@ fn own_details(status: &Status, width: u16) -> String {
         ),
         ("generation", generation),
         ("peer", peer),
-        ("role", status.raft_role.clone().unwrap_or_else(dash)),
+        (
+            "role",
+            status
+                .raft_role
+                .as_ref()
+                .map_or_else(dash, ToString::to_string),
+        ),
         (
             "voter",
             status.is_voter.map_or_else(dash, |voter| voter.to_string()),

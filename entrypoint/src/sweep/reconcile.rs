@@ -96,8 +96,13 @@ impl Cluster {
             status.generation = Some(self.generation.clone());
             status.restore_support = RestoreSupport::ClosedNames;
             status.peers = self.members(task).map(listed).collect();
-            status.raft_role =
-                consensus.map(|it| if it.is_leader { "Leader" } else { "Follower" }.to_owned());
+            status.raft_role = consensus.map(|it| {
+                if it.is_leader {
+                    qdrant_api::Role::Leader
+                } else {
+                    qdrant_api::Role::Follower
+                }
+            });
             status.observations.peers = consensus.map(|_| Arc::new(self.other_peers(task)));
             let before = status.observations.raft.take();
             status.observations.raft = consensus.map(|now| Raft {

@@ -211,7 +211,7 @@ impl Task {
             if let (QdrantProcess::Running(Observed::Known(_)), Some(info)) =
                 (&observation.qdrant_process, info)
             {
-                status.raft_role = info.raft.role.as_ref().map(|role| format!("{role:?}"));
+                status.raft_role.clone_from(&info.raft.role);
                 status.is_voter = Some(info.raft.is_voter);
             }
             // Keep reporting the last known peers while Qdrant is suspended. Other tasks that were frozen at the same

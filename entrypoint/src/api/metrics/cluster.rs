@@ -20,7 +20,7 @@ pub(super) fn add_member_metrics(samples: &mut MetricSamples, status: &Status) {
     if let Some(raft) = &status.observations.raft {
         samples.put(
             &m::LEADS,
-            Some(status.raft_role.as_deref() == Some("Leader")),
+            Some(status.raft_role == Some(qdrant_api::Role::Leader)),
         );
         samples.put(&m::LEADER_KNOWN, Some(raft.leader.is_some()));
         samples.put(&m::COMMIT_AGE, Some(raft.commit_index_changed_at.elapsed()));

@@ -29,7 +29,11 @@ const GOLDEN: &str = "src/api/page/tests/verdicts.json";
 fn member(mut status: Status, task: &str, peer: u64) -> Status {
     (status.task, status.peer_id) = (task.into(), Some(PeerId(peer)));
     (status.state, status.ready) = (NodeState::Member, true);
-    status.raft_role = Some(if peer == 1 { "Leader" } else { "Follower" }.to_owned());
+    status.raft_role = Some(if peer == 1 {
+        qdrant_api::Role::Leader
+    } else {
+        qdrant_api::Role::Follower
+    });
     status.observations.raft = Some(Raft {
         term: 1,
         commit_index: 1,

@@ -20,6 +20,7 @@ use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, NodeDetails, NodeReport, NodeState};
 use planner::restore::protection::RestoreSupport;
+use qdrant_api::Role;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backups::{Backup, BackupBytes, summary};
@@ -77,7 +78,8 @@ pub struct Status {
     pub peer_id: Option<PeerId>,
     /// The Raft role that the local Qdrant reports. It can be outdated, for example during a partition.
     #[serde(rename = "role")]
-    pub raft_role: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub raft_role: Option<Role>,
     /// Whether the local Qdrant is a Raft voter; `None` while it does not respond.
     pub is_voter: Option<bool>,
     /// The local data is verified to belong to the current cluster.
@@ -304,8 +306,7 @@ impl Status {
             NodeState::Member => self.peers.iter().map(|peer| peer.id).collect(),
             _ => Default::default(),
         };
-        let is_leader =
-            self.state == NodeState::Member && self.raft_role.as_deref() == Some("Leader");
+        let is_leader = self.state == NodeState::Member && self.raft_role == Some(Role::Leader);
         NodeReport {
             format: FORMAT,
             service: self.service.clone(),

@@ -25,7 +25,7 @@ async fn begin_recovery(qdrant: &Standins) {
 fn join(task: &Task, peer: u64) {
     task.status.send_modify(|shared| {
         let (status, leader) = (&mut shared.status, PeerId(1));
-        (status.peer_id, status.raft_role) = (Some(PeerId(peer)), Some("any".to_owned()));
+        (status.peer_id, status.raft_role) = (Some(PeerId(peer)), Some(qdrant_api::Role::Follower));
         status.peers = vec![Peer {
             id: leader,
             uri: "http://127.0.0.1:6335".to_owned(),
