@@ -139,7 +139,7 @@ impl<'w> Application<'w> {
 
     /// Waits until the collections are healthy, and compares them with the history.
     pub(crate) async fn compare(&self) -> Result<Findings, Failure> {
-        let (history, prefix) = (lock(&self.history).clone(), &self.prefix);
+        let (history, prefix) = (Arc::new(lock(&self.history).clone()), &self.prefix);
         check::compare(
             self.world,
             &self.client,

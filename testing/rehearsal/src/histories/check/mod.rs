@@ -19,7 +19,7 @@ use super::history::History;
 use super::model::filter::Filter;
 use super::model::point::FIRST_UUID;
 use super::model::request::{Edit, Keys, Request, Selector, Write};
-use super::model::schema::Schema;
+use super::model::schema::{Collection, Schema};
 use super::model::{Model, Points};
 use super::step::Via;
 use super::wire::client::{Client, Error, HANG};
@@ -57,7 +57,7 @@ pub(crate) async fn compare(
     world: &World,
     client: &Client,
     include: Include<'_>,
-    history: &History,
+    history: &Arc<History>,
 ) -> Result<Findings, Failure> {
     until_settled(world, async || {
         let state = read(world, client, include).await?;
@@ -151,7 +151,7 @@ impl State {
             .collect()
     }
 
-    async fn compare(&self, client: &Client, history: &History) -> Result<Findings, Error> {
+    async fn compare(&self, client: &Client, history: &Arc<History>) -> Result<Findings, Error> {
         let mut findings = Findings::default();
         let schema = self.schema(history).unwrap_or_else(|(schema, difference)| {
             findings.failures.push(Failure::new(SCHEMA, difference));
@@ -161,20 +161,16 @@ impl State {
             let Some(collection) = schema.collections.get(&target.collection) else {
                 continue;
             };
-            let comparison = Comparison {
-                replicas: self.replicas_of(&target),
-                history,
-                target: &target,
-                vectors: &collection.vectors,
-                since: None,
-            };
-            let bad = comparison.bad_points();
-            let points = found(&comparison.replicas, &bad);
+            let replicas = self.replicas_of(&target);
+            let bad = bad_points(&replicas, history, &target, collection).await;
+            let points = found(&replicas, &bad);
             // Points that differ can be repaired at any moment, which changes the results.
             if bad.is_empty() {
                 for task in &self.tasks {
-                    let replicas = comparison.replicas.iter();
-                    for replica in replicas.filter(|replica| replica.node == task.name()) {
+                    for replica in replicas
+                        .iter()
+                        .filter(|replica| replica.node == task.name())
+                    {
                         let counted = queries::count(client, task, replica, collection).await?;
                         findings.failures.extend(counted);
                     }
@@ -201,6 +197,29 @@ impl State {
         }
         Err(mismatch)
     }
+}
+
+/// Compares on a thread of its own. With a long history that takes seconds, in which other requests would time out.
+async fn bad_points(
+    replicas: &[&Replica],
+    history: &Arc<History>,
+    target: &Target,
+    collection: &Collection,
+) -> Vec<BadPoint> {
+    let replicas = Vec::from_iter(replicas.iter().copied().cloned());
+    let (history, target, vectors) = (history.clone(), target.clone(), collection.vectors.clone());
+    let compare = move || {
+        let comparison = Comparison {
+            replicas: replicas.iter().collect(),
+            history: &history,
+            target: &target,
+            vectors: &vectors,
+            since: None,
+        };
+        comparison.bad_points()
+    };
+    let compared = tokio::task::spawn_blocking(compare).await;
+    compared.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 fn found(replicas: &[&Replica], bad: &[BadPoint]) -> Points {

@@ -220,8 +220,6 @@ impl Run<'_> {
         causes.add(Cause::Damage, DAMAGED, repair.damaged.clone());
         let upload = self.snapshots.newest();
         let histories = (applications.as_slice(), upload.as_deref());
-        // The checks take turns. A comparison with a long history does not yield for many seconds, so a request of
-        // another check in this task would time out.
         let mut findings = checks.run(clients, &self.writers, histories, causes).await;
         findings
             .failures
