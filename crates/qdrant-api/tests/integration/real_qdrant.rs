@@ -56,7 +56,7 @@ impl Qdrant {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         if cluster {
-            command.args(["--uri", &uri]);
+            command.args(["--uri", &uri]).env("QDRANT_FOUNDER", "true");
         }
         let child = command.spawn().unwrap();
         Self {

@@ -245,18 +245,17 @@ impl Efs {
         numbers
     }
 
-    /// How many files the store holds.
-    pub(crate) fn files(&self) -> usize {
-        fn count(folder: &Path) -> usize {
-            let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-            entries
-                .map(|entry| match entry.file_type() {
-                    Ok(kind) if kind.is_dir() => count(&entry.path()),
-                    _ => 1,
-                })
-                .sum()
+    /// The paths of the store's files, relative to its folder.
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
+        fn below(root: &Path, folder: &Path) -> Vec<PathBuf> {
+            let entries = std::fs::read_dir(root.join(folder)).into_iter().flatten();
+            let of_entry = |entry: std::fs::DirEntry| match entry.file_type() {
+                Ok(kind) if kind.is_dir() => below(root, &folder.join(entry.file_name())),
+                _ => vec![folder.join(entry.file_name())],
+            };
+            entries.flatten().flat_map(of_entry).collect()
         }
-        count(&self.records())
+        below(&self.records(), Path::new(""))
     }
 
     /// The ids of the tasks that have a heartbeat record in the store's `members` directory.

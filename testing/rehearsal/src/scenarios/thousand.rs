@@ -1,9 +1,16 @@
 //! Checks that tasks can be replaced indefinitely. `--times` tasks are stopped or killed in turn, and all replicas are
 //! rebuilt each time. The store, the peer list and the memory of a long-lived task must not grow.
 
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use planner::records::backup::layout;
+use planner::records::write_log;
+
 use super::prelude::*;
 use super::repairing::{Points, begin, end, setup};
 use crate::ecs::process;
+use crate::observe::sample::Sample;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "thousand",
@@ -54,7 +61,7 @@ async fn run(world: &World) -> Result<(), Failure> {
             .then_some(())
     };
     world.aim("peers.json", timing::REPAIRED, listed).await?;
-    let files = world.efs.files();
+    let files = membership_files(world).len();
     // Take the memory baseline after a warm-up of a quarter of the replacements.
     let mut first = None;
     for time in 1..=times {
@@ -67,13 +74,13 @@ async fn run(world: &World) -> Result<(), Failure> {
         }
     }
     // Records of dead tasks remain for a while, but must eventually be removed.
-    let few = || (world.efs.files() <= files).then_some(());
+    let few = |_: &Sample| {
+        let now = membership_files(world);
+        ensure!(now.len() <= files, "it had {files} files, and has {now:?}");
+        Ok(())
+    };
     world
-        .aim(
-            "the store to shrink to its initial file count",
-            CLEANUP_TIMEOUT * 2,
-            few,
-        )
+        .until("the store to shrink again", CLEANUP_TIMEOUT * 2, few)
         .await?;
     if let Some((before, after)) = first.zip(memory()) {
         world.step(format!(
@@ -86,6 +93,14 @@ async fn run(world: &World) -> Result<(), Failure> {
         }
     }
     end(world, points).await
+}
+
+/// Backups and the write log grow with the writes, until their retention deletes them.
+fn membership_files(world: &World) -> Vec<PathBuf> {
+    let mut files = world.efs.files();
+    let of_data = [layout::BACKUPS_FOLDER, write_log::FOLDER, "restic"];
+    files.retain(|file| !of_data.iter().any(|folder| file.starts_with(folder)));
+    files
 }
 
 async fn replace(

@@ -97,7 +97,7 @@ fn everything() -> Value {
 }
 
 /// Creates collection `d` from the description of `c`, and returns that description and how `d` differs from it.
-async fn again(node: &Node) -> (Description, Vec<String>) {
+async fn again(node: &Node, nodes: &[Node]) -> (Description, Vec<String>) {
     let client = node.api();
     let described = client.describe_collection("c").await.unwrap();
     let recreation = described.recreation().unwrap();
@@ -109,6 +109,10 @@ async fn again(node: &Node) -> (Description, Vec<String>) {
         node.index("d", field, &index.schema()).await;
     }
     client.limit_collection("d", &recreation, 10).await.unwrap();
+    // The settings come from whichever replica answers first, also one on a node that is behind.
+    for node in nodes {
+        node.catch_up().await;
+    }
     let new = client.describe_collection("d").await.unwrap();
     let differences = described.differences(&new);
     (described, differences)
@@ -141,7 +145,7 @@ async fn a_collection_is_recreated_from_its_description(lab: Lab) {
         nodes[1].index("c", field, &schema).await;
     }
     nodes[0].catch_up().await;
-    let (described, differences) = again(&nodes[0]).await;
+    let (described, differences) = again(&nodes[0], &nodes).await;
     assert_eq!(differences, [""; 0]);
     assert_eq!(described.indexes.len(), 4, "{described:?}");
     let config = &described.config;
@@ -161,7 +165,6 @@ async fn a_collection_is_recreated_from_its_description(lab: Lab) {
     ] {
         assert_eq!(config.pointer(path), Some(&wanted), "{path} in {config}");
     }
-    nodes[1].catch_up().await;
     let there = nodes[1].api().describe_collection("d").await.unwrap();
     assert_eq!(described.differences(&there), [""; 0]);
 }
@@ -171,7 +174,7 @@ async fn a_default_collection_is_recreated_from_its_description(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
     for node in &nodes {
-        let (described, differences) = again(node).await;
+        let (described, differences) = again(node, &nodes).await;
         assert_eq!(differences, [""; 0]);
         let other = nodes[0].api().describe_collection("c").await.unwrap();
         assert_eq!(described.differences(&other), [""; 0]);
