@@ -24,9 +24,13 @@
 //! does the same for the REST routes, if `QDRANT_OPENAPI` names Qdrant's API description.
 //!
 //! `histories/recoveries-one`, `-three` and `-four` add the write log. They restore with `--until` to random moments,
-//! let the store hang or fill up, kill any of the tasks, also twice in a row, and end all of them: by a kill, also
-//! during the recovery and with the newest objects missing or corrupt, by a stop, and by one or two restarts on the
-//! same disks. Each result must be a past state of the model, no older than the command or the alarm says. If a result
+//! let the store hang or fill up, kill any of the tasks, also twice in a row, and kill the holders of a shard that was
+//! just created while another task lacks the store. They end all tasks: by a kill, also during the recovery, during the
+//! upload of an older snapshot and with the newest objects missing or corrupt, by a stop, and by one or two restarts on
+//! the same disks. With an even seed they begin without a backup.
+//!
+//! Each result must be a past state of the model, no older than the command or the alarm says. After a loss it must
+//! also have all that the surviving replicas and the store hold, which the run derives from its own faults. If a result
 //! comes from a backup alone, its shards may be from different moments of that backup, and its settings from the start
 //! of it. These cases need FUSE, and their saved files do not run as regression tests.
 //!

@@ -19,6 +19,8 @@ pub(crate) enum Step {
         replica: Replica,
         is_whole: bool,
     },
+    /// Takes a snapshot of the collection, and keeps it for [`Ending::KilledInUpload`].
+    Snapshot(String),
     /// Opens a shard's snapshot stream, and stops reading it during the next steps.
     Stream {
         replica: Replica,
@@ -50,7 +52,7 @@ pub(crate) enum Step {
     End(Ending),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ending {
     Killed,
@@ -58,6 +60,13 @@ pub(crate) enum Ending {
     KilledTwice,
     /// Only the tasks whose bit is set in the first number are killed, and those of the second during the recovery.
     SomeKilled(u8, u8),
+    /// The holders of the collection's newest shard are killed, and another task then lacks the store for a while.
+    HoldersKilled {
+        collection: String,
+        storeless_millis: u64,
+    },
+    /// All tasks are killed this many milliseconds after the upload of the last [`Step::Snapshot`] has begun.
+    KilledInUpload(u64),
     /// The store lacks about this many of the log's newest objects, as a replica in another region does.
     KilledWithLag(usize),
     /// This object of the log, counted from the newest, is corrupt.

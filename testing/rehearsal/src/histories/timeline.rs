@@ -46,6 +46,15 @@ impl Timeline {
         });
     }
 
+    /// Records a state that the cluster may take on from now until the next [`Self::found`].
+    pub(crate) fn may_become(&mut self, model: Model) {
+        self.0.push(Transition {
+            began: Timestamp::now(),
+            ended: Timestamp::MAX,
+            cause: Cause::Found(model),
+        });
+    }
+
     /// Records the state that the cluster has now, and may have had since `began`.
     pub(crate) fn found(&mut self, model: Model, began: Timestamp) {
         let (ended, cause) = (Timestamp::now(), Cause::Found(model));

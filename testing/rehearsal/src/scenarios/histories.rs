@@ -2,7 +2,9 @@
 //! they meet optimizations and faults.
 
 mod disturbances;
-mod partial_loss;
+mod endings;
+mod held;
+mod older_file;
 mod player;
 mod recoveries;
 
@@ -138,9 +140,10 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
         "log.waits",
         "set.kept",
     ]);
+    // One task lacks the store for longer.
+    recovering.allowed.alarms.push(AlarmName::StoreFails);
 }
 
-/// A cluster that has never had a backup starts empty after a total loss.
 async fn make_first_backup(player: &mut Player<'_>) -> Result<(), Failure> {
     let world = player.application.world;
     let creation = Vec::from_iter(Generator::new(0, "", Scope::Requests).take(1));
@@ -161,7 +164,8 @@ async fn generated(world: &World, scope: Scope) -> Result<(), Failure> {
     let mut player = begin(world).await?;
     let leader = world.leader()?;
     routes::check_grpc(player.application.client.grpc_types(&leader).await?)?;
-    if scope == Scope::Recoveries {
+    // With an even seed, the first recoveries may have only the write log.
+    if scope == Scope::Recoveries && !world.seed.is_multiple_of(2) {
         make_first_backup(&mut player).await?;
     }
     for number in 0..world.times.unwrap_or(1) as u64 {

@@ -75,6 +75,10 @@ enum Kind {
     Restore,
     StoreOutage,
     End,
+    /// Followed by writes to its collection, and by `EndInUpload`.
+    Snapshot,
+    EndInUpload,
+    EndOfHolders,
 }
 
 /// Each kind with its usual weight.
@@ -113,8 +117,14 @@ const OTHER_STEPS: [(Kind, usize); 9] = [
     (Kind::DropReplica, 1),
     (Kind::Crash, 3),
 ];
-const RECOVERIES: [(Kind, usize); 3] =
-    [(Kind::Restore, 10), (Kind::StoreOutage, 1), (Kind::End, 4)];
+const RECOVERIES: [(Kind, usize); 4] = [
+    (Kind::Restore, 10),
+    (Kind::StoreOutage, 1),
+    (Kind::End, 4),
+    (Kind::Snapshot, 1),
+];
+/// How often the holders of a new shard are lost within its first writes, in percent.
+const LOSSES_OF_NEW_SHARDS: u32 = 20;
 /// The requests to a collection while one of its replicas is behind. Changes of the schema reach that replica through
 /// Raft and writes through a transfer, so it sees them in another order.
 const BESIDE_A_TRANSFER: [(Kind, usize); 9] = [
@@ -150,6 +160,7 @@ struct Burst {
 
 pub(crate) struct Generator {
     dice: Dice,
+    scope: Scope,
     model: Model,
     /// The start of every name of a collection or alias.
     prefix: String,
@@ -177,6 +188,7 @@ impl Generator {
         });
         Self {
             weights: weights.collect(),
+            scope,
             model: Model::default(),
             prefix: prefix.into(),
             habits: Habits {
@@ -237,6 +249,12 @@ impl Generator {
                 Ending::Restarted,
                 Ending::RestartedTwice(300 * node as u64 + millis),
             ])),
+            Kind::Snapshot => Step::Snapshot(replica()?.collection),
+            Kind::EndInUpload => Step::End(Ending::KilledInUpload(dice.below(6000) as u64)),
+            Kind::EndOfHolders => Step::End(Ending::HoldersKilled {
+                collection: self.burst.as_ref()?.collection.clone(),
+                storeless_millis: dice.one([0, 0, 15_000]),
+            }),
             Kind::Upload => Step::Upload {
                 replica: replica()?,
                 is_whole: node != 0,
@@ -408,6 +426,25 @@ impl Generator {
             before: self.model.clone(),
         })
     }
+
+    /// The writes and the loss that follow a snapshot, and sometimes the creation of a shard.
+    fn loss_after(&mut self, step: &Step) -> Option<Burst> {
+        let dice = &mut self.dice;
+        let (name, ending, writes) = match step {
+            Step::Snapshot(name) => (name, Kind::EndInUpload, 20),
+            Step::Send(
+                Request::CreateCollection(name, _) | Request::Change(name, Change::CreateKey(..)),
+                _,
+            ) if dice.percent(LOSSES_OF_NEW_SHARDS) => (name, Kind::EndOfHolders, dice.below(10)),
+            _ => return None,
+        };
+        let writes = (0..writes).filter_map(|_| dice.weighted(&WRITES));
+        Some(Burst {
+            collection: self.model.schema.collection_named(name)?.to_owned(),
+            kinds: [ending].into_iter().chain(writes).collect(),
+            before: self.model.clone(),
+        })
+    }
 }
 
 impl Iterator for Generator {
@@ -426,6 +463,8 @@ impl Iterator for Generator {
             let step = self.step(kind);
             if let Some(Step::Transfer { replica, .. } | Step::DropReplica(replica)) = &step {
                 self.burst = self.burst_after(kind, replica);
+            } else if self.scope == Scope::Recoveries && self.burst.is_none() {
+                self.burst = step.as_ref().and_then(|step| self.loss_after(step));
             }
             if step.is_some() {
                 return step;

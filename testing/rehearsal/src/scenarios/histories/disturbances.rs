@@ -1,7 +1,8 @@
 //! What goes on while the requests of a history are sent: backups, uploads, snapshot streams, transfers and crashes.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
+use jiff::Timestamp;
 use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
 use serde_json::json;
@@ -30,8 +31,10 @@ const BALLAST_BLOCKS: usize = 16;
 #[derive(Default)]
 pub(super) struct Disturbances {
     streams: JoinSet<()>,
-    /// The crashes since the cluster was last seen healthy.
-    crashes: JoinSet<()>,
+    /// The crashes since the cluster was last seen healthy. Each returns its time.
+    crashes: JoinSet<Timestamp>,
+    /// From each earlier crash until all nodes were back.
+    pub(super) past_crashes: Vec<RangeInclusive<Timestamp>>,
 }
 
 /// A replica that exists, and the layout that its node reports.
@@ -50,8 +53,10 @@ impl Disturbances {
     /// Waits until the pending crashes have happened and all nodes are back.
     pub(super) async fn recover(&mut self, application: &Application<'_>) -> Result<(), Failure> {
         if self.is_crashing() {
-            std::mem::take(&mut self.crashes).join_all().await;
+            let times = std::mem::take(&mut self.crashes).join_all().await;
             settled(application.world).await?;
+            let until_now = times.into_iter().map(|it| it..=Timestamp::now());
+            self.past_crashes.extend(until_now);
         }
         Ok(())
     }
@@ -71,6 +76,7 @@ impl Disturbances {
         let (count, begun) = match step {
             Step::Send(..)
             | Step::Check
+            | Step::Snapshot(_)
             | Step::Restore { .. }
             | Step::StoreOutage { .. }
             | Step::End(_) => return Ok(()),
@@ -125,7 +131,9 @@ impl Disturbances {
         (application.world).fault(&victims, format!("kill -9 of Qdrant in {delay:?}"));
         self.crashes.spawn(async move {
             tokio::time::sleep(delay).await;
+            let time = Timestamp::now();
             tasks.iter().for_each(|task| task.crash());
+            time
         });
         Ok(())
     }
@@ -180,7 +188,6 @@ pub(super) fn ballast(model: &Model, collection: &str) -> Option<Request> {
     Some(Request::Change(target.collection, Change::Points(writes)))
 }
 
-/// Requests a backup, unless an earlier request is still waiting.
 async fn upload(
     application: &Application<'_>,
     replica: &Replica,
@@ -207,6 +214,7 @@ async fn upload(
     round_trip.await.map(|()| true).map_err(failed)
 }
 
+/// Requests a backup, unless an earlier request is still waiting.
 async fn back_up(application: &Application<'_>) -> Result<bool, Error> {
     let Some(task) = client::serving(application.world).pop() else {
         return Ok(false);

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::disturbances::{Disturbances, ballast};
+use super::older_file::OlderFile;
 use super::recoveries::Recoveries;
 use crate::efs::Fault;
 use crate::histories::application::{Answer, Application};
@@ -124,8 +125,9 @@ impl<'w> Player<'w> {
                     .break_store(world, fault, Duration::from_millis(*millis));
             }
             Step::End(ending) => {
+                let crashes = self.disturbances.past_crashes.as_slice();
                 self.recoveries
-                    .end_all(&self.application, *ending, &mut self.tally)
+                    .end_all(&self.application, (ending, crashes), &mut self.tally)
                     .await?;
                 return self.check().await;
             }
@@ -135,9 +137,12 @@ impl<'w> Player<'w> {
             }
             Step::Check => return self.check().await,
             // The snapshot must have every write, whichever replica it comes from.
-            Step::Upload { .. } => {
+            Step::Upload { .. } | Step::Snapshot(_) => {
                 self.disturbances.end(&self.application).await?;
                 self.check().await?;
+                if let Step::Snapshot(name) = step {
+                    self.recoveries.older_file = OlderFile::take(&self.application, name).await?;
+                }
             }
             Step::Stream { replica, millis } if *millis >= STALLING_MILLIS => {
                 let request = ballast(lock(&self.application.history).model(), &replica.collection);

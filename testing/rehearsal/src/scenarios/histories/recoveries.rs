@@ -1,10 +1,8 @@
 //! Restores to a point in time, and recoveries from the end of all tasks. Each result must be a state of the model that
-//! is no older than the cluster says.
+//! is no older than the cluster says, and no older than the store and the survivors allow.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
@@ -12,7 +10,9 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
-use super::partial_loss::kill_some;
+use super::endings::end_and_start;
+use super::held::{Held, USUAL_LOSS};
+use super::older_file::OlderFile;
 use super::player::Tally;
 use crate::efs::Fault;
 use crate::histories::application::Application;
@@ -21,18 +21,14 @@ use crate::histories::model::Model;
 use crate::histories::model::request::Request;
 use crate::histories::step::{Ending, Via};
 use crate::histories::timeline::{PastState, Timeline};
-use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
-use crate::scenarios::write_log;
 use crate::world::backups;
 
-const EXISTED: &str = "a recovery gives a state that existed";
+const EXISTED: &str = "a recovery gives the newest state that was held";
 const AT_THAT_TIME: &str = "a restore gives what a client saw at that time";
 /// The name of every restored collection.
 const COPY: &str = "restored";
-/// What a recovery may lose without counting as short.
-const USUAL_LOSS: SignedDuration = SignedDuration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Recoveries {
@@ -40,6 +36,9 @@ pub(super) struct Recoveries {
     /// The times about which the log need not know anything, because the store or the cluster was away.
     blind: Vec<RangeInclusive<Timestamp>>,
     store_outage: Option<RangeInclusive<Timestamp>>,
+    /// The past times in which the store has failed, or a recovery has run.
+    outages: Vec<RangeInclusive<Timestamp>>,
+    pub(super) older_file: Option<OlderFile>,
 }
 
 /// From when the alarm says that writes are missing.
@@ -69,6 +68,7 @@ impl Recoveries {
     pub(super) fn mend_store(&mut self, world: &World) {
         if let Some(outage) = self.store_outage.take() {
             world.efs.set(Fault::None);
+            self.outages.push(*outage.start()..=Timestamp::now());
             self.blind
                 .push(*outage.start()..=Timestamp::now() + USUAL_LOSS);
         }
@@ -166,30 +166,57 @@ impl Recoveries {
             .any(|state| state.from > from)
     }
 
-    /// Ends all tasks, and continues the history from what comes back.
+    /// Starts to upload the older file, and lets that run for `time`.
+    async fn begin_upload(
+        &mut self,
+        application: &Application<'_>,
+        time: Duration,
+    ) -> Result<Option<impl Sized + use<>>, Failure> {
+        let present = crate::lock(&application.history).model().clone();
+        let older = self.older_file.take();
+        let Some((after, older)) = older.and_then(|it| Some((it.applied_to(&present)?, it))) else {
+            return Ok(None);
+        };
+        self.mend_store(application.world);
+        self.timeline.may_become(after);
+        let began = Timestamp::now();
+        self.blind.push(began..=began + time);
+        let upload = older.upload(application.world)?;
+        tokio::time::sleep(time).await;
+        Ok(Some(upload))
+    }
+
+    /// Ends tasks, and continues the history from what comes back. A Qdrant was down during the `crashes`.
     pub(super) async fn end_all(
         &mut self,
         application: &Application<'_>,
-        ending: Ending,
+        (ending, crashes): (&Ending, &[RangeInclusive<Timestamp>]),
         tally: &mut Tally,
     ) -> Result<(), Failure> {
+        let upload = match ending {
+            Ending::KilledInUpload(millis) => {
+                self.begin_upload(application, Duration::from_millis(*millis))
+                    .await?
+            }
+            _ => None,
+        };
         let (world, ended) = (application.world, Timestamp::now());
-        self.end_and_start(world, ending).await?;
+        let remains = end_and_start(application, ending).await?;
+        tally.uploads += usize::from(upload.is_some());
+        self.mend_store(world);
+        let held = Held::new(ended, remains, &[&self.outages, crashes].concat());
+        self.outages.push(ended..=Timestamp::now());
         let loss = ReportedLoss::acknowledge(world, ended).await?;
         world.step(format!("Ended at {ended:.1}; {}", loss.text));
         delete_copy(application).await?;
-        let failure = |why| {
-            Failure::new(
-                EXISTED,
-                format!("{why}\n  the tasks ended at {ended}; {}", loss.text),
-            )
-        };
+        let failure = |why| Failure::new(EXISTED, format!("{why}\n  {held:?}; {}", loss.text));
         let (layout, mut model) = (application.settled_layout().await?, Model::default());
         for name in layout.collections.keys() {
             let found = check::read_settled(world, &application.client, &|it| it == name).await?;
-            let states = match loss.unchanged.get(name) {
-                Some(backup) => self.timeline.states_during(backup, loss.since(name), name),
-                None => self.timeline.states(loss.since(name), ended, Some(name)),
+            let since = loss.since(name).max(held.of(name));
+            let states = match loss.unchanged.get(name).filter(|it| *it.end() >= since) {
+                Some(backup) => self.timeline.states_during(backup, since, name),
+                None => self.timeline.states(since, ended, Some(name)),
             };
             let collection = found
                 .find_among(name, name, &states)
@@ -205,6 +232,7 @@ impl Recoveries {
         }
         model.schema.aliases = layout.objects.aliases();
         let oldest = (loss.by_collection.values().copied()).fold(loss.in_general, Timestamp::min);
+        let oldest = oldest.max(held.in_store);
         let states = self.timeline.states(oldest, ended, None);
         let schemas = || states.iter().map(|state| &state.model.schema);
         let names = schemas()
@@ -212,9 +240,7 @@ impl Recoveries {
             .flat_map(|it| it.collections.keys().chain(it.aliases.keys()));
         for name in BTreeSet::from_iter(names) {
             let meaning = model.schema.collection_named(name);
-            let is_left_out = |it: &str| loss.text.contains(&format!("{it} is left out"));
-            let mut earlier = schemas().map(|schema| schema.collection_named(name));
-            if !earlier.any(|it| it == meaning || it.is_some_and(is_left_out)) {
+            if !schemas().any(|schema| schema.collection_named(name) == meaning) {
                 return Err(failure(format!("{name} means {meaning:?}")));
             }
         }
@@ -225,57 +251,6 @@ impl Recoveries {
         self.timeline.found(model.clone(), ended);
         application.settle(model);
         Ok(())
-    }
-
-    async fn end_and_start(&mut self, world: &World, ending: Ending) -> Result<(), Failure> {
-        if let Ending::SomeKilled(first, second) = ending {
-            self.mend_store(world);
-            return kill_some(world, [first, second]).await;
-        }
-        let tasks = world.ecs.running();
-        world.fault(
-            &Vec::from_iter(&tasks),
-            format!("all tasks end: {ending:?}"),
-        );
-        let keeps_disks = matches!(ending, Ending::Restarted | Ending::RestartedTwice(_));
-        if keeps_disks || ending == Ending::Stopped {
-            self.mend_store(world);
-        }
-        if keeps_disks {
-            write_log::stop_and_start(world).await?;
-            if let Ending::RestartedTwice(millis) = ending {
-                tokio::time::sleep(Duration::from_millis(millis)).await;
-                write_log::stop_and_start(world).await?;
-            }
-            return settled(world).await;
-        }
-        world.ecs.shut_all_zones();
-        match ending {
-            Ending::Stopped => world.ecs.scale(0),
-            _ => world.kill_all(&tasks, "total loss").await?,
-        }
-        self.mend_store(world);
-        let exited = || tasks.iter().all(|it| it.ended().is_some()).then_some(());
-        world.aim("the tasks' exit", RESTORED, exited).await?;
-        world.ecs.scale(world.size());
-        match ending {
-            Ending::KilledWithLag(objects) => remove_newest_objects(world, objects)?,
-            Ending::KilledWithDamage(age) => {
-                if let Some(object) = newest_objects(world)?.get(age) {
-                    write_log::corrupt(object)?;
-                }
-            }
-            Ending::KilledTwice => {
-                let formed = world.efs.all_formed().len();
-                world.ecs.open_all_zones();
-                let has_formed = || (world.efs.all_formed().len() > formed).then_some(());
-                world.aim("a new cluster", RESTORED, has_formed).await?;
-                tokio::time::sleep(Duration::from_millis(world.draw(3000) as u64)).await;
-                return Box::pin(self.end_and_start(world, Ending::Killed)).await;
-            }
-            _ => {}
-        }
-        write_log::recover(world).await
     }
 }
 
@@ -384,23 +359,4 @@ async fn delete_copy(application: &Application<'_>) -> Result<(), Failure> {
         .await?
         .1
         .map_err(unserved)
-}
-
-/// The objects of the log, newest first.
-fn newest_objects(world: &World) -> anyhow::Result<Vec<PathBuf>> {
-    let mut objects = Vec::new();
-    for path in write_log::sessions(world)?.concat() {
-        objects.push((fs::metadata(&path)?.modified()?, path));
-    }
-    objects.sort();
-    Ok(objects.into_iter().rev().map(|(_, path)| path).collect())
-}
-
-/// Objects arrive in a replica in any order, so these are a random half of the newest ones.
-fn remove_newest_objects(world: &World, count: usize) -> anyhow::Result<()> {
-    let newest = newest_objects(world)?.into_iter().take(2 * count);
-    for path in newest.filter(|_| world.draw(2) == 0) {
-        fs::remove_file(path)?;
-    }
-    Ok(())
 }
