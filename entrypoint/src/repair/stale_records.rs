@@ -45,7 +45,8 @@ pub(crate) struct StaleRecordRemover {
     loss_timeout: Duration,
     heartbeats: HeartbeatAgeTracker,
     last: Option<Instant>,
-    kept: BTreeMap<TaskId, String>,
+    /// The reasons that were last logged for keeping each task or its record.
+    kept: BTreeMap<TaskId, Vec<String>>,
 }
 
 impl StaleRecordRemover {
@@ -101,7 +102,8 @@ impl StaleRecordRemover {
         }
         let commits = unknown_on_error(probe_commit(&self.client).await.map(|()| true));
         for (task, record, stale_for) in stale {
-            self.consider(&task, &record, stale_for, &commits).await;
+            let reasons = self.consider(&task, &record, stale_for, &commits).await;
+            self.log_kept(task, reasons);
         }
     }
 
@@ -111,13 +113,14 @@ impl StaleRecordRemover {
     }
 
     /// Probes a stale task again, then stops it and removes its record if the respective preconditions hold.
+    /// Returns why either is kept.
     async fn consider(
         &mut self,
         task: &TaskId,
         record: &HeartbeatRecord,
         still: Duration,
         can_commit: &Observed<bool>,
-    ) {
+    ) -> Vec<String> {
         let trust = trust_in(&self.client, record.address).await;
         let there = planner_probe_without_identity(self.prober.probe(record.address, trust).await);
         let listed = listed(&self.client).await;
@@ -135,6 +138,7 @@ impl StaleRecordRemover {
             can_commit,
             probe: &there,
         };
+        let mut reasons = Vec::new();
         if let Some(ecs) = self.ecs_for(task) {
             let stopped = match may_stop_task(self.loss_timeout, task, evidence, &losses) {
                 Ok(()) => stop(ecs.clone(), task.clone(), still).await,
@@ -142,21 +146,15 @@ impl StaleRecordRemover {
             };
             match stopped {
                 Ok(()) => _ = self.stopped.insert(task.clone()),
-                Err(why) => self.keep(
-                    task,
-                    format!("Not stopping unreachable task {task}: {why:#}"),
-                ),
+                Err(why) => reasons.push(format!("Not stopping unreachable task {task}: {why:#}")),
             }
             if still < self.loss_timeout * RETENTION_IN_LOSS_TIMEOUTS {
-                return;
+                return reasons;
             }
         }
         if let Err(why) = may_remove_record(self.loss_timeout, task, evidence) {
-            self.keep(
-                task,
-                format!("Keeping the member record of node {task}: {why}"),
-            );
-            return;
+            reasons.push(format!("Keeping the member record of node {task}: {why}"));
+            return reasons;
         }
         match self.store_records.remove_member_record(task).await {
             Ok(()) => tracing::info!(
@@ -166,23 +164,22 @@ impl StaleRecordRemover {
                 "Removed the member record of node {task}: no heartbeat for {} s, and not a Raft peer",
                 still.as_secs()
             ),
-            Err(error) => self.keep(
-                task,
-                format!(
-                    "Failed to remove the member record of node {task}: {}",
-                    error_chain(&error)
-                ),
-            ),
+            Err(error) => reasons.push(format!(
+                "Failed to remove the member record of node {task}: {}",
+                error_chain(&error)
+            )),
         }
+        reasons
     }
 
     /// Logs why a task or its record is kept, once for each reason.
-    fn keep(&mut self, task: &TaskId, why: String) {
-        if self.kept.get(task) != Some(&why) {
-            let name = task.to_string();
+    fn log_kept(&mut self, task: TaskId, reasons: Vec<String>) {
+        let name = task.to_string();
+        let logged = self.kept.entry(task).or_default();
+        for why in reasons.iter().filter(|why| !logged.contains(why)) {
             tracing::info!(event = events::MEMBER_KEPT, task = name, "{why}");
-            self.kept.insert(task.clone(), why);
         }
+        *logged = reasons;
     }
 }
 
