@@ -25,6 +25,9 @@ const WEIGHT: Weight = Weight {
 };
 /// Number of tasks that are replaced.
 const REPLACED: usize = 4;
+/// How often a task takes each kind of snapshot during one replacement. Each snapshot is restored afterwards, so their
+/// number must not grow with the time that a replacement takes.
+const ROUNDS: usize = 2;
 /// Delay between two snapshots of one task. Snapshots that one task takes in the same second get the same name, even
 /// when patched, and a full snapshot creates and deletes a collection snapshot under such a name.
 const BETWEEN: Duration = Duration::from_millis(1100);
@@ -96,7 +99,7 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
     judge(world, &direct, &announced).await
 }
 
-/// Takes snapshots of each kind on one task, in a loop, until `end` is cancelled.
+/// Takes snapshots of each kind on one task, for [`ROUNDS`] rounds or until `end` is cancelled.
 async fn make(
     direct: &Direct,
     host: String,
@@ -106,7 +109,7 @@ async fn make(
 ) {
     let mut tick = tokio::time::interval(BETWEEN);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !end.is_cancelled() {
+    for _ in (0..ROUNDS).take_while(|_| !end.is_cancelled()) {
         let mut kinds = vec![Kind::Collection, Kind::Full];
         // If listing the task's shards fails, skip shard snapshots in this iteration.
         let shards = direct.local_shards(&host, COLLECTION).await;
