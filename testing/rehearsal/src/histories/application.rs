@@ -36,8 +36,9 @@ pub(crate) struct Application<'w> {
 #[must_use]
 pub(crate) enum Answer {
     AsExpected,
-    /// It was refused as if it had `wait=true`, because a transfer's source applies every write before it answers.
-    Waited,
+    /// It has no `wait`, but was refused for a missing point, because a transfer's source applies every write before it
+    /// answers. Other shards report none. This part of it took effect.
+    EndedEarly(Box<Request>),
     /// The request may or may not take effect. Only a check can make the state certain again.
     Unknown(Error),
 }
@@ -64,11 +65,12 @@ impl<'w> Application<'w> {
         }
         let (task, answer) = self.deliver(request, via).await?;
         let mut history = lock(&self.history);
-        let may_have_waited = |history: &History| {
-            self.world.size() > 1
-                && matches!(request, Request::Change(_, Change::Points(points)) if !points.wait)
-                && history.model().clone().apply(&request.waiting()) == Expected::MissingPoint
-        };
+        let missing = answer.as_ref().err().and_then(Error::missing_point);
+        let missing = missing.filter(|_| self.world.size() > 1);
+        if let Some(applied) = missing.and_then(|id| history.model().until_missing(request, id)) {
+            history.apply(&applied);
+            return Ok(Answer::EndedEarly(applied.into()));
+        }
         let (invariant, answer) = match answer {
             Ok(()) => match history.apply(request) {
                 Expected::Accepted => return Ok(Answer::AsExpected),
@@ -76,10 +78,6 @@ impl<'w> Application<'w> {
                     (REFUSES, "it was acknowledged".into())
                 }
             },
-            Err(error) if error.is_not_found() && may_have_waited(&history) => {
-                history.apply(&request.waiting());
-                return Ok(Answer::Waited);
-            }
             Err(error @ Error::Refused(..)) => match history.apply(request) {
                 Expected::Accepted => (ACCEPTS, error.to_string()),
                 Expected::Refused | Expected::MissingPoint => return Ok(Answer::AsExpected),

@@ -71,6 +71,30 @@ impl Model {
         Expected::Accepted
     }
 
+    /// A request without `wait`, up to its first write that requires the point `id` where it does not exist. Earlier
+    /// writes may lack other points.
+    pub(crate) fn until_missing(&self, request: &Request, id: Id) -> Option<Request> {
+        let Request::Change(name, Change::Points(points)) = request else {
+            return None;
+        };
+        if points.wait || self.schema.after(request).is_none() {
+            return None;
+        }
+        let targets = (self.schema).route(self.schema.resolve(name), points.keys.as_ref());
+        let mut model = self.clone();
+        let last = points.writes.iter().position(|write| {
+            let mut is_missing = false;
+            for target in &targets {
+                is_missing |= !(model.points.get(target)).is_some_and(|it| it.contains_key(&id));
+                model.write(target, write);
+            }
+            is_missing && write.required_ids().contains(&id)
+        })?;
+        let mut applied = points.clone();
+        applied.writes.truncate(last + 1);
+        Some(Request::Change(name.clone(), Change::Points(applied)))
+    }
+
     /// Applies a write, and returns whether the points that it requires exist.
     fn write(&mut self, target: &Target, write: &Write) -> bool {
         let points = self.points.entry(target.clone()).or_default();

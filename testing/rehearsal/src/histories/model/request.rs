@@ -179,15 +179,6 @@ impl Request {
         let change = Change::Points(Writes { keys, wait, writes });
         Self::Change(collection.into(), change)
     }
-
-    /// The same request with `wait=true`.
-    pub(crate) fn waiting(&self) -> Self {
-        let mut request = self.clone();
-        if let Self::Change(_, Change::Points(points)) = &mut request {
-            points.wait = true;
-        }
-        request
-    }
 }
 
 impl Write {

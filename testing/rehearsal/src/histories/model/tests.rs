@@ -80,6 +80,22 @@ fn a_missing_point_is_reported_and_the_others_change() {
 }
 
 #[test]
+fn a_batch_without_wait_ends_at_the_missing_point_that_is_reported() {
+    let clear = |id| Write::Edit(Selector::Ids(vec![1, id]), Edit::ClearPayload);
+    let create = Write::upsert(vec![(3, point(3))]);
+    let writes = [clear(7), create, clear(3), clear(8), clear(7)];
+    let batch = |wait, length| {
+        let (keys, writes) = (None, writes[..length].to_vec());
+        collection(Change::Points(request::Writes { keys, wait, writes }))
+    };
+    for (id, length) in [(7, Some(1)), (8, Some(4)), (1, None), (3, None), (9, None)] {
+        let applied = filled().until_missing(&batch(false, 5), id);
+        assert_eq!(applied, length.map(|it| batch(false, it)), "{id}");
+    }
+    assert_eq!(filled().until_missing(&batch(true, 5), 8), None);
+}
+
+#[test]
 fn a_condition_protects_only_points_that_exist() {
     let mut model = filled();
     model.apply(&write(Write::Upsert {

@@ -9,7 +9,9 @@ use reqwest::{Method, RequestBuilder, StatusCode};
 use serde_json::Value;
 
 use super::grpc::Grpc;
+use super::rest;
 use crate::ecs::task::Task;
+use crate::histories::model::point::Id;
 use crate::world::World;
 
 /// In a healthy cluster, a node that takes longer than this to respond counts as hung.
@@ -44,9 +46,15 @@ impl Error {
         Self::Failed(what.into(), cause)
     }
 
-    /// Whether the status is 404, or `NOT_FOUND` in gRPC.
-    pub(crate) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Refused(_, why) if why.starts_with("404 ") || why.starts_with("status 5 "))
+    /// The point that is named, if the status is 404, or `NOT_FOUND` in gRPC.
+    pub(crate) fn missing_point(&self) -> Option<Id> {
+        match self {
+            Self::Refused(_, why) if why.starts_with("404 ") || why.starts_with("status 5 ") => {
+                let (id, _) = why.split_once("No point with id ")?.1.split_once(' ')?;
+                id.parse().ok().or_else(|| rest::parse_uuid(id))
+            }
+            _ => None,
+        }
     }
 }
 

@@ -265,13 +265,11 @@ fn ids(ids: &[Id]) -> Value {
 /// The id of a point in a response.
 pub(crate) fn parse_id(point: &Value) -> Option<Id> {
     let id = point.get("id")?;
-    (id.as_u64()).or_else(|| {
-        Uuid::parse_str(id.as_str()?)
-            .ok()?
-            .as_u128()
-            .try_into()
-            .ok()
-    })
+    (id.as_u64()).or_else(|| parse_uuid(id.as_str()?))
+}
+
+pub(super) fn parse_uuid(text: &str) -> Option<Id> {
+    Uuid::parse_str(text).ok()?.as_u128().try_into().ok()
 }
 
 /// A point in a response.

@@ -163,15 +163,15 @@ impl<'w> Player<'w> {
         }
         let began = Timestamp::now();
         let answer = self.application.send(request, via).await?;
-        let applied = match answer {
-            Answer::Waited => &request.waiting(),
+        let applied = match &answer {
+            Answer::EndedEarly(applied) => applied,
             _ => request,
         };
         self.recoveries
             .timeline
             .sent(applied, began, lock(&self.application.history).is_certain());
         match answer {
-            Answer::AsExpected | Answer::Waited => Ok(()),
+            Answer::AsExpected | Answer::EndedEarly(_) => Ok(()),
             Answer::Unknown(_) if self.disturbances.is_crashing() => {
                 self.tally.unanswered += 1;
                 self.check().await
