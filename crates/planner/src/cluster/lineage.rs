@@ -160,7 +160,7 @@ impl LineageTracker {
             let stage = stages.get(peer).copied();
             let is_active = replica.is_active();
             // Qdrant recovers a Dead replica from any other one, often between two views.
-            let is_dead = matches!(&replica.state, ReplicaState::Other(state) if state == "Dead");
+            let is_dead = replica.state == ReplicaState::Dead;
             let is_unknown = match stage {
                 None => !is_first_view,
                 Some(Stage::Arriving) => false,

@@ -4,6 +4,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use derive_more::Display;
+
 use crate::cluster::lineage::CopyLineagesByShard;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::missing_writes::{MissingData, ReplicaComparisonResult};
@@ -190,10 +192,14 @@ pub struct Replica {
 }
 
 /// A replica state, reduced to what the planner distinguishes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum ReplicaState {
     /// Fully synchronized and serving reads and writes.
     Active,
+    /// Part of a new shard. It receives every write, and its peer activates it without a transfer.
+    Initializing,
+    /// It has missed writes, and only a transfer activates it.
+    Dead,
     /// Any other state, including those that this version does not know.
     Other(String),
 }
@@ -203,6 +209,8 @@ impl ReplicaState {
     pub fn parse(name: &str) -> Self {
         match name {
             "Active" => Self::Active,
+            "Initializing" => Self::Initializing,
+            "Dead" => Self::Dead,
             other => Self::Other(other.to_owned()),
         }
     }

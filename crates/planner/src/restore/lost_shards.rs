@@ -39,7 +39,7 @@ pub type Losses = BTreeMap<CollectionName, Loss>;
 /// Whether nothing but a restore can give a shard with these replicas an Active one. A new shard with the id of a lost
 /// one has replicas in other states.
 pub fn is_vacant<'a>(mut replicas: impl Iterator<Item = &'a ReplicaState>) -> bool {
-    replicas.all(|state| matches!(state, ReplicaState::Other(name) if name == "Dead"))
+    replicas.all(|state| *state == ReplicaState::Dead)
 }
 
 /// The shards that are recorded as lost and whose holders have been removed.

@@ -171,7 +171,7 @@ impl Scene {
         let copy = |active| Replica {
             state: match active {
                 true => ReplicaState::Active,
-                false => ReplicaState::Other("Dead".to_owned()),
+                false => ReplicaState::Dead,
             },
             disk_bytes: None,
             estimated_memory_bytes: None,

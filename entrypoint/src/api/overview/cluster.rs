@@ -205,7 +205,7 @@ fn replicas(shard: &Shard, nodes: &Index) -> Vec<Value> {
         match (&replica.state, &replica.missing_data) {
             (ReplicaState::Active, None) => json!([node]),
             (ReplicaState::Active, Some(_)) => json!([node, "lacks writes"]),
-            (ReplicaState::Other(state), _) => json!([node, state]),
+            (state, _) => json!([node, state.to_string()]),
         }
     };
     shard.replicas.iter().map(replica).collect()

@@ -325,6 +325,8 @@ async fn collections(
 pub(crate) fn replica_state(state: &qdrant_api::ReplicaState) -> ReplicaState {
     match state {
         qdrant_api::ReplicaState::Active => ReplicaState::Active,
+        qdrant_api::ReplicaState::Initializing => ReplicaState::Initializing,
+        qdrant_api::ReplicaState::Dead => ReplicaState::Dead,
         other => ReplicaState::Other(format!("{other:?}")),
     }
 }

@@ -351,9 +351,9 @@ fn active_throughout(
     let replica = view.shard(of).and_then(|shard| shard.replicas.get(&peer));
     match replica.map(|replica| &replica.state) {
         Some(ReplicaState::Active) => Ok(()),
-        Some(ReplicaState::Other(state)) => Err(not_active(
+        Some(state) => Err(not_active(
             ReplicaStateCheckTime::AtBackupEnd,
-            Some(state.clone()),
+            Some(state.to_string()),
         )),
         None => Err(not_active(ReplicaStateCheckTime::AtBackupEnd, None)),
     }

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use crate::cluster::liveness::Liveness;
-use crate::cluster::view::{ClusterView, Peer};
+use crate::cluster::view::{ClusterView, Peer, Replica, ReplicaState};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::records::write_log::UNSHIPPED;
@@ -167,7 +167,8 @@ fn is_logged(
 
 /// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
-/// disk may still hold the data, so the same timeout applies.
+/// disk may still hold the data, so the same timeout applies. A new shard is not lost while a peer can still activate
+/// its Initializing replica.
 ///
 /// That wait can gain nothing from a task that has stopped or quarantined its data, and only seconds if the write log has the shard. The loss
 /// timeout is then enough, which a quorum recovery has already waited for.
@@ -181,11 +182,13 @@ pub(crate) fn ensure_shard_permanently_lost(
     if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotFound);
     }
-    let active = replica_set
-        .replicas
-        .iter()
-        .filter(|(_, replica)| replica.is_active());
-    let holders = active.map(|(holder, _)| *holder);
+    let serves_or_will = |(holder, replica): &(&PeerId, &Replica)| match replica.state {
+        ReplicaState::Active => true,
+        ReplicaState::Initializing => view.liveness(**holder).is_some_and(|it| !it.is_dead()),
+        ReplicaState::Dead | ReplicaState::Other(_) => false,
+    };
+    let holders = replica_set.replicas.iter().filter(serves_or_will);
+    let holders = holders.map(|(holder, _)| *holder);
     let is_logged = is_logged(view, shard, holders.clone());
     let longest = settings.lost_replica_timeout;
     for holder in holders.chain([peer]) {

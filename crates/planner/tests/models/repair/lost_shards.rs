@@ -23,7 +23,8 @@ use planner::restore::replicas::{
 use serde_json::json;
 
 use crate::repair::guards::{
-    FOUR, ONE, THREE, TWO, check, dead, hold, live, lost, may, shard, unhold,
+    FOUR, ONE, THREE, TWO, check, collection, copy, dead, hold, live, lost, may, shard, unhold,
+    unsure,
 };
 
 fn may_give_up(view: &ClusterView) -> Result<(), Refusal> {
@@ -62,6 +63,32 @@ fn a_holder_that_has_stopped_is_not_waited_for() {
                     live(v, FOUR, dead(Duration::ZERO));
                 },
                 too_soon(900),
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_new_shard_is_not_lost_while_a_running_task_has_a_replica() {
+    fn initializes(view: &mut ClusterView, peer: PeerId) {
+        let mut new = copy(false);
+        new.state = ReplicaState::Initializing;
+        let shard = collection(view).shards.get_mut(&ShardId(1)).unwrap();
+        shard.replicas.insert(peer, new);
+    }
+    let mut view = lost();
+    initializes(&mut view, THREE);
+    check(
+        &view,
+        may_give_up,
+        vec![
+            (|v| initializes(v, FOUR), Refusal::PeerAlive(FOUR)),
+            (
+                |v| {
+                    initializes(v, FOUR);
+                    live(v, FOUR, unsure());
+                },
+                Refusal::ReplicaMayReturn(shard(1), FOUR),
             ),
         ],
     );
@@ -218,15 +245,7 @@ fn no_load_is_ordered_while_another_may_still_end() {
 #[test]
 fn a_peer_refuses_a_load_that_is_outdated() {
     let (job, name, uuid) = (job(), "c".into(), Some("uuid"));
-    assert!(
-        may_load(
-            (&job, &name),
-            Some(&job),
-            uuid,
-            &[ReplicaState::parse("Dead")]
-        )
-        .is_ok()
-    );
+    assert!(may_load((&job, &name), Some(&job), uuid, &[ReplicaState::Dead]).is_ok());
     for recorded in [None, failing_rounds(true).next().map(|it| it.0)] {
         assert!(may_load((&job, &name), recorded.as_ref(), uuid, &[]).is_err());
     }

@@ -7,7 +7,7 @@ use planner::cluster::liveness::Liveness;
 use planner::cluster::view::CollectionOperation;
 use planner::cluster::view::NonMemberTask;
 use planner::cluster::view::{
-    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard, SilentPeer, Transfer,
 };
 use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
@@ -146,9 +146,20 @@ impl Sim {
                     .iter()
                     .map(|(peer, since)| (*peer, self.now.saturating_sub(*since)))
                     .collect(),
+                silent_peers: self.stopped_peers(),
                 ..ServiceView::default()
             },
         }
+    }
+
+    fn stopped_peers(&self) -> BTreeMap<PeerId, SilentPeer> {
+        let stopped = || SilentPeer {
+            cannot_return: true,
+            log_due: None,
+        };
+        let all = self.peers.iter().filter(|_| self.reports_stops);
+        let dead = all.filter(|(_, it)| it.task == Task::Dead);
+        dead.map(|(peer, _)| (*peer, stopped())).collect()
     }
 
     fn resources(&self, peer: PeerId, entry: &SimPeer) -> NodeResources {

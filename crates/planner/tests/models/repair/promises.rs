@@ -134,6 +134,22 @@ pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     }
 }
 
+/// Checked when a loss is recorded: no running task has a replica that is Active, or that it will activate by itself.
+pub fn truly_lost(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
+    let RepairAction::RecordLostShards { shards, .. } = action else {
+        return Ok(());
+    };
+    for shard in shards {
+        for (peer, copy) in &sim.collections[&shard.collection].shards[&shard.shard] {
+            let runs = sim.peers.get(peer).is_some_and(|it| it.task != Task::Dead);
+            if runs && (copy.is_active() || copy.state == "Initializing") {
+                return Err(format!("{action}, but it is {} on peer {peer}", copy.state).into());
+            }
+        }
+    }
+    Ok(())
+}
+
 /// For every shard, the peers that have an Active replica and whose task is not dead.
 pub type Copies = BTreeMap<(String, u32), Vec<PeerId>>;
 

@@ -44,6 +44,7 @@ impl Sim {
         for name in names {
             self.advance_transfers(&name, commits);
             if commits {
+                self.activate_new_copies(&name);
                 self.writes_find_dead(&name);
                 self.dead_copies_recover(&name);
             }
@@ -153,6 +154,22 @@ impl Sim {
             Some(state) => copies.insert(peer, SimCopy::new(state, now)),
             None => copies.remove(&peer),
         };
+    }
+
+    /// A peer proposes the activation of its own Initializing replicas, also if the first proposal was lost.
+    fn activate_new_copies(&mut self, name: &CollectionName) {
+        let mut due = Vec::new();
+        for (shard, copies) in &self.collections[name].shards {
+            for (peer, copy) in copies {
+                let is_old = self.now > copy.since + self.round;
+                if copy.state == "Initializing" && is_old && self.raft_works(*peer) {
+                    due.push((*shard, *peer));
+                }
+            }
+        }
+        for (shard, peer) in due {
+            self.set_copy(name, shard, peer, Some("Active"));
+        }
     }
 
     /// A write that fails on a replica marks it Dead, unless it is the last one (conformance.rs).

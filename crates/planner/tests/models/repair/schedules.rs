@@ -118,6 +118,8 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     sim.transfer_time = Duration::from_secs(rng.random_range(1..30));
     sim.recovers = rng.random_ratio(3, 4);
     sim.writes = rng.random_ratio(3, 4);
+    // These draw nothing, so that a regression's seed keeps its schedule.
+    (sim.initializes, sim.reports_stops) = (seed % 2 == 1, seed % 4 < 2);
     let zones = rng.random_range(1..=4);
     if rng.random_ratio(1, 6) {
         (sim.disk, sim.noise) = (Some(disk_size(&mut rng)), 5);

@@ -156,6 +156,10 @@ pub struct Sim {
     pub writes: bool,
     /// Qdrant recovers Dead replicas by itself.
     pub recovers: bool,
+    /// New replicas are Initializing until their peers activate them.
+    pub initializes: bool,
+    /// ECS reports dead tasks as stopped, so their last replicas are not waited for.
+    pub reports_stops: bool,
     pub leader: Option<PeerId>,
     pub electing: Duration,
     pub next_peer: u64,
@@ -200,6 +204,8 @@ impl Sim {
             store: true,
             writes: true,
             recovers: true,
+            initializes: false,
+            reports_stops: false,
             leader: None,
             electing: Duration::ZERO,
             next_peer: 1,
@@ -331,12 +337,11 @@ impl Sim {
 
     /// Creates a collection from a list of peers for each shard.
     pub fn collection(&mut self, name: &str, factor: u32, shards: &[Vec<PeerId>]) {
-        let since = self.now;
-        let copies = |holders: &Vec<PeerId>| {
-            let holders = holders.iter();
-            let active = |peer: &PeerId| (*peer, SimCopy::new("Active", since));
-            holders.map(active).collect()
+        let new = match self.initializes {
+            true => SimCopy::new("Initializing", self.now),
+            false => SimCopy::new("Active", self.now),
         };
+        let copies = |holders: &Vec<PeerId>| holders.iter().map(|it| (*it, new.clone())).collect();
         let numbered = shards.iter().zip(0..).map(|(h, n)| (ShardId(n), copies(h)));
         self.collections.insert(
             name.into(),
@@ -461,7 +466,7 @@ impl Sim {
         {
             self.broken.get_or_insert(why.into());
         }
-        if let Err(why) = promises::carried(self, action) {
+        if let Err(why) = promises::carried(self, action).and(promises::truly_lost(self, action)) {
             self.broken.get_or_insert(why.into());
         }
         let before = promises::copies(self);

@@ -165,7 +165,7 @@ fn replica_must_be_active_throughout() {
     let mut scene = Scene::new();
     let shards = &mut collection(&mut scene.view, "articles").shards;
     let copies = &mut shards.get_mut(&ShardId(0)).unwrap().replicas;
-    copies.get_mut(&PEER).unwrap().state = ReplicaState::Other("Dead".to_owned());
+    copies.get_mut(&PEER).unwrap().state = ReplicaState::Dead;
     assert_eq!(
         scene.lack(),
         not_active(ReplicaStateCheckTime::AtBackupEnd, Some("Dead"))

@@ -78,7 +78,7 @@ fn final_backup_does_not_wait_for_a_shard_without_an_active_replica() {
     ));
     let shards = &mut collection(&mut view, "articles").shards;
     for copy in shards.get_mut(&ShardId(0)).unwrap().replicas.values_mut() {
-        copy.state = ReplicaState::parse("Dead");
+        copy.state = ReplicaState::Dead;
     }
     assert!(!could_retry_include_missing(
         &view,

@@ -170,7 +170,7 @@ fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
         .replicas
         .values_mut()
     {
-        copy.state = ReplicaState::Other("Dead".to_owned());
+        copy.state = ReplicaState::Dead;
     }
     assert_eq!(
         collections_lost_since_restore(&view, &all_there, &all),

@@ -361,8 +361,7 @@ fn busy_task_is_not_chosen() {
                 .shards
                 .get_mut(&ShardId(0))
                 .unwrap();
-            shard.replicas.get_mut(&PeerId(2)).unwrap().state =
-                ReplicaState::Other("Dead".to_owned());
+            shard.replicas.get_mut(&PeerId(2)).unwrap().state = ReplicaState::Dead;
         },
         |view| {
             collection(view, "articles").transfers.push(Transfer {
