@@ -121,6 +121,8 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
                 matches!(fault, Fault::HangLeader | Fault::HangLeaderAndCancel)
                     && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
             }
+            // The late proposal of a load would activate a second replica.
+            Operation::LostShard => fault == Fault::HangLeader && call.text.ends_with("/recover"),
             _ => false,
         }
 }

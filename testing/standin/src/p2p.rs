@@ -13,8 +13,10 @@ use axum::{Json, Router};
 use super::data::remote::{CommitReply, ReadReply, ReadRequest, UpsertRequest};
 use super::error::ApiError;
 use super::join::{self, JoinReply, JoinRequest};
+use super::model::{Op, ReplicaState};
 use super::node::{META_OP_WAIT, Node};
-use super::raft::message::Message;
+use super::raft::Role;
+use super::raft::message::{Body, Message, Payload};
 use super::{data, rest};
 
 type Answer<T> = Result<Json<T>, Refusal>;
@@ -76,11 +78,28 @@ async fn raft(State(node): State<Arc<Node>>, Json(batch): Json<Vec<Message>>) ->
             return Err(ApiError::service("Can't send Raft message over channel"));
         }
         for message in batch {
-            inner.raft.step(message);
+            let is_passed_on = inner.raft.role != Role::Leader;
+            if !(node.settings.fence && is_passed_on && activates_from_any_state(&message)) {
+                inner.raft.step(message);
+            }
         }
         Ok(())
     })?;
     Ok(Json(()))
+}
+
+/// With the `write-fence` patch, only a leader takes such a proposal from another peer.
+fn activates_from_any_state(message: &Message) -> bool {
+    matches!(
+        message.body,
+        Body::Propose {
+            payload: Payload::Op(Op::SetReplica {
+                state: ReplicaState::Active,
+                from: None,
+                ..
+            })
+        }
+    )
 }
 
 async fn admit(State(node): State<Arc<Node>>, Json(who): Json<JoinRequest>) -> Answer<JoinReply> {

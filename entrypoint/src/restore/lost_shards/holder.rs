@@ -85,7 +85,8 @@ pub(in crate::restore) async fn load_if_vacant(
         }
         _ => None,
     };
-    // Qdrant does not wait for the activation that it proposes. Once a later proposal is applied, that one is settled.
+    // Qdrant does not wait for the activation that it proposes. Once a later proposal is applied, that one is settled:
+    // a former leader does not pass it on (`patches/0005-write-fence`).
     match retry_for(ACTIVATION_TIMEOUT, catch_up).await {
         Ok(()) => (state, failure),
         Err(why) => (SnapshotLoadState::Unknown(why.into_message()), None),

@@ -156,11 +156,25 @@ impl Peer {
     }
 }
 
-/// The type of a Raft message: the first field of the message inside the request's only field.
-pub fn raft_type(call: &Call) -> Option<u8> {
+/// Where the Raft message begins, which is the request's only field.
+fn raft_message_start(call: &Call) -> Option<usize> {
     let field = call.body.get(6..).filter(|_| call.is("Send"))?;
-    let length = field.iter().position(|byte| *byte < 0x80)? + 1;
-    field.get(length + 1).copied()
+    Some(6 + field.iter().position(|byte| *byte < 0x80)? + 1)
+}
+
+/// The type of a Raft message, which is its first field.
+pub fn raft_type(call: &Call) -> Option<u8> {
+    call.body.get(raft_message_start(call)? + 1).copied()
+}
+
+/// The same Raft message with another recipient, which is its second field.
+pub fn readdressed(call: &Call, to: u8) -> Call {
+    let mut body = call.body.to_vec();
+    body[raft_message_start(call).unwrap() + 3] = to;
+    Call {
+        body: body.into(),
+        ..call.clone()
+    }
 }
 
 /// Asserts that `work` is not complete after this time.
