@@ -23,7 +23,8 @@
 //!
 //! `cargo rehearse write-log/chaos --times 30` kills all tasks at random moments instead, and checks that every write
 //! acknowledged five seconds earlier is restored. `losses/any` kills any subset, also during the recovery, and checks
-//! that a shard which kept a replica loses nothing. `chaos/losses` does so before each fault.
+//! that a shard which kept a replica loses nothing. `chaos/losses` does so before each fault, or kills all but a
+//! minority that it has cut off.
 //!
 //! # Silent damage
 //!
@@ -78,6 +79,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn with_losses(losing: &mut Setup) {
     setup(losing);
     super::losses::allow_any_loss(losing);
+    super::quorum_loss::allow_return(losing);
 }
 
 fn setup(setup: &mut Setup) {
@@ -133,6 +135,8 @@ fn setup(setup: &mut Setup) {
         .allowed
         .events
         .extend(["restore.replaced", "restore.undone", "restore.failed"]);
+    // The clients change vectors and shard keys during most backups. `restore` checks that complete ones continue.
+    (setup.allowed.alarm_causes).push("incomplete in two consecutive backups");
     // A fault can make an upload fail after its client has gone.
     setup.allowed.alarm_causes.push("was not restored");
     // The harness's stop timeout is a few seconds, and a backup beside all these clients takes longer.

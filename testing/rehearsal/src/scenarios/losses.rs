@@ -352,15 +352,17 @@ async fn any(world: &World) -> Result<(), Failure> {
     for _ in 0..world.times.unwrap_or(4) {
         match world.draw(5) {
             0 => lose_in_transfers(world, &ledger).await?,
-            1 if world.size() >= 3 => lose_after_partition(world, &ledger).await?,
             _ => lose_any(world, &ledger).await?,
         }
     }
     Ok(())
 }
 
-/// Loses any tasks, every other time twice in a row, and checks the ledger.
+/// Loses any tasks, every other time twice in a row, or else a majority after a partition. Checks the ledger.
 pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+    if world.size() >= 3 && world.draw(5) == 0 {
+        return lose_after_partition(world, ledger).await;
+    }
     let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
     if world.draw(2) == 0 {
         loss.repeat(world).await?;

@@ -98,7 +98,11 @@ async fn run(world: &World) -> Result<(), Failure> {
 /// Backups and the write log grow with the writes, until their retention deletes them.
 fn membership_files(world: &World) -> Vec<PathBuf> {
     let mut files = world.efs.files();
-    let of_data = [layout::BACKUPS_FOLDER, write_log::FOLDER, "restic"];
+    let of_data = [
+        layout::BACKUPS_FOLDER,
+        write_log::FOLDER,
+        store::restic::FOLDER,
+    ];
     files.retain(|file| !of_data.iter().any(|folder| file.starts_with(folder)));
     files
 }

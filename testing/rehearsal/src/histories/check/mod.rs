@@ -7,7 +7,7 @@ mod objects;
 pub(crate) mod past;
 mod queries;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -18,8 +18,9 @@ use self::layout::Layout;
 use super::history::History;
 use super::model::filter::Filter;
 use super::model::point::FIRST_UUID;
-use super::model::request::{Edit, Keys, Request, Selector, Write};
-use super::model::schema::{Collection, Schema};
+use super::model::request::{Edit, Keys, Request, Selector, VectorConfig, Write};
+use super::model::schema::Schema;
+
 use super::model::{Model, Points};
 use super::step::Via;
 use super::wire::client::{Client, Error, HANG};
@@ -162,7 +163,7 @@ impl State {
                 continue;
             };
             let replicas = self.replicas_of(&target);
-            let bad = bad_points(&replicas, history, &target, collection).await;
+            let bad = bad_points(&replicas, (history, None), &target, &collection.vectors).await;
             let points = found(&replicas, &bad);
             // Points that differ can be repaired at any moment, which changes the results.
             if bad.is_empty() {
@@ -200,21 +201,21 @@ impl State {
 }
 
 /// Compares on a thread of its own. With a long history that takes seconds, in which other requests would time out.
-async fn bad_points(
+pub(crate) async fn bad_points(
     replicas: &[&Replica],
-    history: &Arc<History>,
+    (history, since): (&Arc<History>, Option<f64>),
     target: &Target,
-    collection: &Collection,
+    vectors: &BTreeMap<String, VectorConfig>,
 ) -> Vec<BadPoint> {
     let replicas = Vec::from_iter(replicas.iter().copied().cloned());
-    let (history, target, vectors) = (history.clone(), target.clone(), collection.vectors.clone());
+    let (history, target, vectors) = (history.clone(), target.clone(), vectors.clone());
     let compare = move || {
         let comparison = Comparison {
             replicas: replicas.iter().collect(),
             history: &history,
             target: &target,
             vectors: &vectors,
-            since: None,
+            since,
         };
         comparison.bad_points()
     };

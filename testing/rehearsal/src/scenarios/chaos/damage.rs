@@ -32,6 +32,10 @@ const SIZES: [u64; 5] = [0, 0, 1, 3, 6];
 /// How long a tie is watched, so that further comparisons have the chance to overwrite the intact replica.
 const TIE: Duration = divergence::INTERVAL.saturating_mul(3);
 
+/// How long damage may stay unnoticed. All shards share a sixteenth of a node's time for their comparisons, so on a
+/// saturated machine each of the ten or so reads that confirm a difference waits for seconds.
+const NOTICED: Duration = timing::REPAIRED.saturating_mul(4);
+
 /// What happens directly after the damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Then {
@@ -188,7 +192,7 @@ impl Damage {
     /// Waits until the replicas agree on each damaged point, or an alarm has reported a tie on it for some time. The
     /// values are checked later, with those of all other points.
     pub(super) async fn until_handled(&self, clients: &Clients<'_>) -> Result<(), Failure> {
-        let deadline = Instant::now() + clients.world.patience(timing::REPAIRED);
+        let deadline = Instant::now() + clients.world.patience(NOTICED);
         let mut tied_since = None;
         loop {
             match self.tied(clients).await {

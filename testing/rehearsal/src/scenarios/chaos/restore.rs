@@ -1,7 +1,7 @@
 //! Restores a collection from the newest backup under another name, and compares it with the writes
 //! that were acknowledged before that backup began.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
@@ -10,8 +10,8 @@ use planner::restore::request::RestoreRequest;
 use reqwest::Method;
 
 use super::clients::{Clients, collection, permanent};
-use crate::histories::check::content::{BadPoint, Comparison};
-use crate::histories::check::read_settled;
+use crate::histories::check::content::BadPoint;
+use crate::histories::check::{bad_points, read_settled};
 use crate::histories::wire::client;
 use crate::scenarios::restore_beside::finished;
 use crate::verdict::Failure;
@@ -128,14 +128,9 @@ async fn restore_and_compare(
     if replicas.is_empty() {
         return Err(Failure::new("it has no replica", restored.to_string()));
     }
-    let comparison = Comparison {
-        replicas,
-        history: &lock(&clients.shared.history),
-        target,
-        vectors: &collection(1).vectors,
-        since: Some(began),
-    };
-    let bad = comparison.bad_points();
+    let history = Arc::new(lock(&clients.shared.history).clone());
+    let vectors = collection(1).vectors;
+    let bad = bad_points(&replicas, (&history, Some(began)), target, &vectors).await;
     let failure = |point: &BadPoint| {
         let mut failure = point.failure();
         failure.detail += &format!("\n  the backup was scheduled at {began:.3}");
