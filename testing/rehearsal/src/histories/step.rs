@@ -48,6 +48,8 @@ pub(crate) enum Step {
         is_full: bool,
         millis: u64,
     },
+    /// Cuts this node off from the others during the next writes, which the others take.
+    Partition(usize),
     /// Ends tasks, and waits until the cluster serves again.
     End(Ending),
 }
@@ -65,6 +67,8 @@ pub(crate) enum Ending {
         collection: String,
         storeless_millis: u64,
     },
+    /// All tasks are killed but that of the last [`Step::Partition`], which then returns with its older state.
+    OthersKilled,
     /// All tasks are killed this many milliseconds after the upload of the last [`Step::Snapshot`] has begun.
     KilledInUpload(u64),
     /// The store lacks about this many of the log's newest objects, as a replica in another region does.

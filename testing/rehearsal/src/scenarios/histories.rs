@@ -5,6 +5,7 @@ mod disturbances;
 mod endings;
 mod held;
 mod older_file;
+mod partition;
 mod player;
 mod recoveries;
 
@@ -24,6 +25,7 @@ use crate::histories::step::{self, Step};
 const REQUESTS: usize = 1000;
 /// How long a failing history is shrunk, unless `--for` is given.
 const SHRINKING: Duration = Duration::from_secs(120);
+const BACKUP_INTERVAL: &str = "ENTRYPOINT_BACKUP_INTERVAL";
 /// The shrunk histories that have found a fault.
 const REGRESSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/histories");
 
@@ -56,6 +58,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             generated,
             Scope::Recoveries
         ),
+        case!(
+            "recoveries-backups-off",
+            with_backups_off,
+            generated,
+            Scope::Recoveries
+        ),
         case!("regressions-one", |one| setup(one, 1), regressions),
         case!("regressions-three", |three| setup(three, 3), regressions),
     ],
@@ -70,7 +78,7 @@ fn setup(setup: &mut Setup, size: usize) {
     setup.longest = Duration::from_secs(24 * 3600);
     setup.env = vec![
         // The steps request the backups.
-        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".into()),
+        (BACKUP_INTERVAL, "24h".into()),
         ("ENTRYPOINT_BACKUP_VERIFY", "off".into()),
         // The comparison would repair differences before a check finds them.
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "24h".into()),
@@ -112,6 +120,9 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
     );
     recovering.breakable_store = true;
     super::losses::allow_any_loss(recovering);
+    if size > 1 {
+        super::quorum_loss::allow_return(recovering);
+    }
     recovering.allowed.alarms.push(AlarmName::NoTaskWanted);
     recovering.allowed.events.extend([
         // The tasks stop during transfers and snapshot streams, and the log covers what the final backup lacks.
@@ -144,6 +155,13 @@ fn with_recoveries(recovering: &mut Setup, size: usize) {
     recovering.allowed.alarms.push(AlarmName::StoreFails);
 }
 
+/// The store holds only the backups and uploads that the steps request.
+fn with_backups_off(off: &mut Setup) {
+    with_recoveries(off, 1);
+    off.env.retain(|(name, _)| *name != BACKUP_INTERVAL);
+    off.env.push((BACKUP_INTERVAL, "off".into()));
+}
+
 async fn make_first_backup(player: &mut Player<'_>) -> Result<(), Failure> {
     let world = player.application.world;
     let creation = Vec::from_iter(Generator::new(0, "", Scope::Requests).take(1));
@@ -165,7 +183,7 @@ async fn generated(world: &World, scope: Scope) -> Result<(), Failure> {
     let leader = world.leader()?;
     routes::check_grpc(player.application.client.grpc_types(&leader).await?)?;
     // With an even seed, the first recoveries may have only the write log.
-    if scope == Scope::Recoveries && !world.seed.is_multiple_of(2) {
+    if scope == Scope::Recoveries && held::has_write_log(world) && !world.seed.is_multiple_of(2) {
         make_first_backup(&mut player).await?;
     }
     for number in 0..world.times.unwrap_or(1) as u64 {

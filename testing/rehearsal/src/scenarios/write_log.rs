@@ -262,11 +262,15 @@ pub(super) async fn pass(time: Duration) {
 }
 
 pub(super) fn has_logged(world: &World, text: &str) -> bool {
+    times_logged(world, text) > 0
+}
+
+pub(super) fn times_logged(world: &World, text: &str) -> usize {
     let tasks = world.ecs.tasks();
-    let mut logs = tasks
+    let logs = tasks
         .iter()
         .filter_map(|it| std::fs::read_to_string(&it.log).ok());
-    logs.any(|log| log.contains(text))
+    logs.map(|log| log.matches(text).count()).sum()
 }
 
 fn host(world: &World) -> Result<String, Failure> {

@@ -530,6 +530,15 @@ impl World {
             .ok_or_else(|| Failure::new("a task is running", "none is"))
     }
 
+    /// The running tasks that have a Raft state, oldest first, each with its peer id.
+    pub(crate) fn tasks_by_peer(&self) -> Vec<(u64, Arc<Task>)> {
+        let sample = self.observer.latest();
+        let known = sample
+            .running()
+            .filter_map(|it| Some((it.raft.as_ref()?.peer_id, self.ecs.task(&it.id)?)));
+        known.collect()
+    }
+
     /// Whether a task's Qdrant is the leader with `commit ≥ 2`, which is all that a bootstrapping task waits for.
     pub(crate) async fn leads_itself(&self, task: &Task) -> bool {
         let raft = ask::raft(&self.client, &task.address.to_string(), &task.api_key).await;

@@ -79,6 +79,9 @@ enum Kind {
     Snapshot,
     EndInUpload,
     EndOfHolders,
+    /// Followed by writes, and by `EndOfOthers`.
+    Partition,
+    EndOfOthers,
 }
 
 /// Each kind with its usual weight.
@@ -117,14 +120,15 @@ const OTHER_STEPS: [(Kind, usize); 9] = [
     (Kind::DropReplica, 1),
     (Kind::Crash, 3),
 ];
-const RECOVERIES: [(Kind, usize); 4] = [
+const RECOVERIES: [(Kind, usize); 5] = [
     (Kind::Restore, 10),
     (Kind::StoreOutage, 1),
     (Kind::End, 4),
     (Kind::Snapshot, 1),
+    (Kind::Partition, 1),
 ];
 /// How often the holders of a new shard are lost within its first writes, in percent.
-const LOSSES_OF_NEW_SHARDS: u32 = 20;
+const LOSSES_OF_NEW_SHARDS: u32 = 30;
 /// The requests to a collection while one of its replicas is behind. Changes of the schema reach that replica through
 /// Raft and writes through a transfer, so it sees them in another order.
 const BESIDE_A_TRANSFER: [(Kind, usize); 9] = [
@@ -255,6 +259,8 @@ impl Generator {
                 collection: self.burst.as_ref()?.collection.clone(),
                 storeless_millis: dice.one([0, 0, 15_000]),
             }),
+            Kind::Partition => Step::Partition(replica()?.node),
+            Kind::EndOfOthers => Step::End(Ending::OthersKilled),
             Kind::Upload => Step::Upload {
                 replica: replica()?,
                 is_whole: node != 0,
@@ -432,6 +438,10 @@ impl Generator {
         let dice = &mut self.dice;
         let (name, ending, writes) = match step {
             Step::Snapshot(name) => (name, Kind::EndInUpload, 20),
+            Step::Partition(_) => {
+                let name = dice.any(self.model.schema.collections.keys())?;
+                (name, Kind::EndOfOthers, 20)
+            }
             Step::Send(
                 Request::CreateCollection(name, _) | Request::Change(name, Change::CreateKey(..)),
                 _,
@@ -493,6 +503,20 @@ mod tests {
             step::parse(&step::format(&steps(1)).unwrap()).unwrap(),
             steps(1)
         );
+    }
+
+    #[test]
+    fn a_few_histories_have_every_loss_that_follows_another_step() {
+        let histories = (0..5).map(|seed| Generator::new(seed, "", Scope::Recoveries).take(1000));
+        let endings = histories.flatten().filter_map(|step| match step {
+            Step::End(ending) => Some(ending),
+            _ => None,
+        });
+        let endings = Vec::from_iter(endings);
+        let has = |wanted: fn(&Ending) -> bool| endings.iter().any(wanted);
+        assert!(has(|it| matches!(it, Ending::HoldersKilled { .. })));
+        assert!(has(|it| matches!(it, Ending::KilledInUpload(_))));
+        assert!(has(|it| matches!(it, Ending::OthersKilled)));
     }
 
     #[test]

@@ -79,6 +79,7 @@ impl Disturbances {
             | Step::Snapshot(_)
             | Step::Restore { .. }
             | Step::StoreOutage { .. }
+            | Step::Partition(_)
             | Step::End(_) => return Ok(()),
             Step::Crash { node, millis } => {
                 self.crash(application, *node, Duration::from_millis(*millis))

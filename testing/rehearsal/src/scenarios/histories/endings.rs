@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
 
-use super::held::Remains;
+use super::held::{Remains, has_write_log};
+use super::partition::Partition;
 use crate::efs::Fault;
 use crate::histories::application::Application;
 use crate::histories::check::layout::Layout;
@@ -23,10 +24,18 @@ use crate::verdict::at_rest;
 pub(super) async fn end_and_start(
     application: &Application<'_>,
     ending: &Ending,
+    partition: Option<Partition>,
 ) -> Result<Remains, Failure> {
     let world = application.world;
+    if let Some(partition) = partition {
+        world
+            .kill_all(&partition.others(world), "the majority is lost")
+            .await?;
+        partition.heal(world);
+        return until_back(world).await.map(|()| Remains::default());
+    }
     let layout = Layout::read(&application.client, &*world.leader()?, &|_| true).await;
-    let (layout, peers) = (layout.map_err(unserved)?, tasks_by_peer(world));
+    let (layout, peers) = (layout.map_err(unserved)?, world.tasks_by_peer());
     let log_cut_at = match ending {
         Ending::SomeKilled(first, second) => {
             kill_some(world, [*first, *second]).await?;
@@ -68,14 +77,6 @@ pub(super) async fn end_and_start(
     })
 }
 
-fn tasks_by_peer(world: &World) -> Vec<(u64, Arc<Task>)> {
-    let sample = world.observer.latest();
-    let known = sample
-        .running()
-        .filter_map(|it| Some((it.raft.as_ref()?.peer_id, world.ecs.task(&it.id)?)));
-    known.collect()
-}
-
 /// Each number has a bit for each running task.
 async fn kill_some(world: &World, rounds: [u8; 2]) -> Result<(), Failure> {
     world.efs.set(Fault::None);
@@ -111,7 +112,7 @@ async fn kill_holders(
 }
 
 /// Waits until every shard is back.
-async fn until_back(world: &World) -> Result<(), Failure> {
+pub(super) async fn until_back(world: &World) -> Result<(), Failure> {
     let mut calm_since = None;
     let is_back = |sample: &Sample| {
         let since = calm_since.take().unwrap_or(sample.at);
@@ -206,6 +207,9 @@ fn announce(world: &World, ending: &Ending) -> Vec<Arc<Task>> {
 /// The objects of the log with the times of their writing, newest first.
 fn newest_objects(world: &World) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut objects = Vec::new();
+    if !has_write_log(world) {
+        return Ok(objects);
+    }
     for path in write_log::sessions(world)?.concat() {
         objects.push((fs::metadata(&path)?.modified()?.try_into()?, path));
     }

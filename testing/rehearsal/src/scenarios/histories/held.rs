@@ -6,8 +6,16 @@ use std::ops::RangeInclusive;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::BACKUP_INTERVAL;
+use crate::world::World;
+
 /// How long after its answer a write may still be missing from the store.
 pub(super) const USUAL_LOSS: SignedDuration = SignedDuration::from_secs(5);
+
+/// Whether the tasks ship a write log. They do not with backups off.
+pub(super) fn has_write_log(world: &World) -> bool {
+    !world.setup.env.contains(&(BACKUP_INTERVAL, "off".into()))
+}
 
 /// What an ending has left of the data.
 #[derive(Debug, Default)]
@@ -44,6 +52,14 @@ impl Held {
             ended,
             survived: remains.survived,
             in_store: shipped - USUAL_LOSS,
+        }
+    }
+
+    /// Without a write log, the store holds only what its newest backup of all collections has, which began at `time`.
+    pub(super) fn without_log(self, time: Option<Timestamp>) -> Self {
+        Self {
+            in_store: time.unwrap_or(Timestamp::UNIX_EPOCH),
+            ..self
         }
     }
 

@@ -3,13 +3,15 @@
 use jiff::Timestamp;
 
 use super::disturbances::{Disturbances, ballast};
+use super::held::has_write_log;
 use super::older_file::OlderFile;
+use super::partition::Partition;
 use super::recoveries::Recoveries;
 use crate::efs::Fault;
 use crate::histories::application::{Answer, Application};
 use crate::histories::check::unserved;
 use crate::histories::model::request::{Change, Request};
-use crate::histories::step::{Step, Via};
+use crate::histories::step::{Ending, Step, Via};
 use crate::lock;
 use crate::scenarios::prelude::*;
 
@@ -85,6 +87,7 @@ impl<'w> Player<'w> {
 
     /// Empties the cluster, plays the steps and checks the result. Fails only if the cluster cannot be emptied.
     pub(super) async fn play(&mut self, steps: &[Step]) -> Result<Option<Stop>, Failure> {
+        self.recoveries.heal(self.application.world).await?;
         self.disturbances.end(&self.application).await?;
         let began = Timestamp::now();
         self.application.reset().await?;
@@ -102,6 +105,12 @@ impl<'w> Player<'w> {
 
     async fn step(&mut self, step: &Step) -> Result<(), Failure> {
         let world = self.application.world;
+        if !matches!(
+            step,
+            Step::Send(Request::Change(_, Change::Points(_)), _) | Step::End(Ending::OthersKilled)
+        ) {
+            self.recoveries.heal(world).await?;
+        }
         // These steps, and a Qdrant that starts, wait for the store.
         let needs_store = !matches!(step, Step::Send(..) | Step::Stream { .. } | Step::End(_));
         if needs_store || self.recoveries.is_outage_over() {
@@ -114,6 +123,8 @@ impl<'w> Player<'w> {
             self.disturbances.recover(&self.application).await?;
         }
         match step {
+            // Only the log leads to a time.
+            Step::Restore { .. } if !has_write_log(world) => {}
             Step::Restore { name, seconds_ago } => {
                 self.recoveries
                     .restore(&self.application, name, *seconds_ago, &mut self.tally)
@@ -124,6 +135,11 @@ impl<'w> Player<'w> {
                 self.recoveries
                     .break_store(world, fault, Duration::from_millis(*millis));
             }
+            Step::Partition(node) => {
+                self.disturbances.end(&self.application).await?;
+                self.check().await?;
+                self.recoveries.partition = Partition::begin(&self.application, *node).await?;
+            }
             Step::End(ending) => {
                 let crashes = self.disturbances.past_crashes.as_slice();
                 self.recoveries
@@ -133,7 +149,10 @@ impl<'w> Player<'w> {
             }
             Step::Send(request, via) => {
                 self.tally.requests += 1;
-                return self.send(request, via).await;
+                return match &self.recoveries.partition {
+                    Some(partition) => self.send(request, &partition.avoid(world, via)).await,
+                    None => self.send(request, via).await,
+                };
             }
             Step::Check => return self.check().await,
             // The snapshot must have every write, whichever replica it comes from.

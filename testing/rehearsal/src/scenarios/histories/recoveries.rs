@@ -7,12 +7,13 @@ use std::ops::RangeInclusive;
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{ManifestCollection, Pin, layout};
+use planner::records::backup::{BackupScope, ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
-use super::endings::end_and_start;
-use super::held::{Held, USUAL_LOSS};
+use super::endings::{end_and_start, until_back};
+use super::held::{Held, USUAL_LOSS, has_write_log};
 use super::older_file::OlderFile;
+use super::partition::Partition;
 use super::player::Tally;
 use crate::efs::Fault;
 use crate::histories::application::Application;
@@ -23,6 +24,7 @@ use crate::histories::step::{Ending, Via};
 use crate::histories::timeline::{PastState, Timeline};
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
+use crate::scenarios::write_log::times_logged;
 use crate::world::backups;
 
 const EXISTED: &str = "a recovery gives the newest state that was held";
@@ -39,6 +41,7 @@ pub(super) struct Recoveries {
     /// The past times in which the store has failed, or a recovery has run.
     outages: Vec<RangeInclusive<Timestamp>>,
     pub(super) older_file: Option<OlderFile>,
+    pub(super) partition: Option<Partition>,
 }
 
 /// From when the alarm says that writes are missing.
@@ -72,6 +75,15 @@ impl Recoveries {
             self.blind
                 .push(*outage.start()..=Timestamp::now() + USUAL_LOSS);
         }
+    }
+
+    /// Ends a partition that no loss has followed.
+    pub(super) async fn heal(&mut self, world: &World) -> Result<(), Failure> {
+        let Some(partition) = self.partition.take() else {
+            return Ok(());
+        };
+        partition.heal(world);
+        until_back(world).await
     }
 
     pub(super) async fn restore(
@@ -200,17 +212,30 @@ impl Recoveries {
             }
             _ => None,
         };
+        if self.partition.is_some() {
+            // The store must then have the writes that the returning task lacks.
+            tokio::time::sleep(USUAL_LOSS.unsigned_abs()).await;
+        }
         let (world, ended) = (application.world, Timestamp::now());
-        let remains = end_and_start(application, ending).await?;
+        let (backed_up, earlier_alarms) = (newest_whole_backup(world)?, total_loss_alarms(world));
+        let remains = end_and_start(application, ending, self.partition.take()).await?;
         tally.uploads += usize::from(upload.is_some());
         self.mend_store(world);
         let held = Held::new(ended, remains, &[&self.outages, crashes].concat());
+        let held = match has_write_log(world) {
+            true => held,
+            false => held.without_log(backed_up),
+        };
         self.outages.push(ended..=Timestamp::now());
-        let loss = ReportedLoss::acknowledge(world, ended).await?;
+        let mut loss = ReportedLoss::acknowledge(world, ended).await?;
         world.step(format!("Ended at {ended:.1}; {}", loss.text));
         delete_copy(application).await?;
-        let failure = |why| Failure::new(EXISTED, format!("{why}\n  {held:?}; {}", loss.text));
         let (layout, mut model) = (application.settled_layout().await?, Model::default());
+        // A cluster that starts empty has no backup to pin. Its alarm says that everything is lost.
+        if layout.collections.is_empty() && total_loss_alarms(world) > earlier_alarms {
+            loss.in_general = loss.in_general.min(held.in_store);
+        }
+        let failure = |why| Failure::new(EXISTED, format!("{why}\n  {held:?}; {}", loss.text));
         for name in layout.collections.keys() {
             let found = check::read_settled(world, &application.client, &|it| it == name).await?;
             let since = loss.since(name).max(held.of(name));
@@ -306,6 +331,20 @@ impl ReportedLoss {
         let own = self.by_collection.get(collection);
         own.map_or(self.in_general, |own| self.in_general.min(*own))
     }
+}
+
+/// How often the tasks have logged that a cluster without a backup is lost.
+fn total_loss_alarms(world: &World) -> usize {
+    times_logged(world, "no backup exists: starting an empty cluster")
+}
+
+/// When the newest backup began that has all collections whole.
+fn newest_whole_backup(world: &World) -> anyhow::Result<Option<Timestamp>> {
+    let kept = backups::all(world)?.into_iter().filter(|it| !it.tombstone);
+    let whole = kept.filter_map(|it| it.manifest).filter(|it| {
+        it.scope == BackupScope::AllCollections && it.collections.iter().all(|it| it.has_all_shards)
+    });
+    whole.map(|it| it.started).max().map(timestamp).transpose()
 }
 
 fn kept_backups(world: &World) -> anyhow::Result<BTreeSet<BackupId>> {

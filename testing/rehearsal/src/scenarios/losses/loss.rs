@@ -33,14 +33,11 @@ async fn holders(world: &World) -> Result<BTreeMap<u64, Vec<Arc<Task>>>, Failure
     let copies = Direct::new()?
         .copies(&world.leader()?.address.to_string(), NAME)
         .await?;
-    let (sample, mut all) = (world.observer.latest(), BTreeMap::<_, Vec<_>>::new());
+    let tasks = BTreeMap::from_iter(world.tasks_by_peer());
+    let mut all = BTreeMap::<_, Vec<_>>::new();
     for (shard, peer, _) in copies.all.into_iter().filter(|(.., is_active)| *is_active) {
-        let view = sample
-            .running()
-            .find(|it| it.raft.iter().any(|raft| raft.peer_id == peer));
-        all.entry(shard)
-            .or_default()
-            .extend(view.and_then(|it| world.ecs.task(&it.id)));
+        let holders = all.entry(shard).or_default();
+        holders.extend(tasks.get(&peer).cloned());
     }
     Ok(all)
 }
