@@ -20,7 +20,6 @@ use super::model::filter::Filter;
 use super::model::point::FIRST_UUID;
 use super::model::request::{Edit, Keys, Request, Selector, VectorConfig, Write};
 use super::model::schema::Schema;
-
 use super::model::{Model, Points};
 use super::step::Via;
 use super::wire::client::{Client, Error, HANG};

@@ -55,14 +55,6 @@ impl Held {
         }
     }
 
-    /// Without a write log, the store holds only what its newest backup of all collections has, which began at `time`.
-    pub(super) fn without_log(self, time: Option<Timestamp>) -> Self {
-        Self {
-            in_store: time.unwrap_or(Timestamp::UNIX_EPOCH),
-            ..self
-        }
-    }
-
     pub(super) fn of(&self, collection: &str) -> Timestamp {
         match self.survived.contains(collection) {
             true => self.ended,

@@ -19,7 +19,8 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Cuts a task off from the others and the store, and waits until no write needs it. No task is launched until [`Self::heal`].
+    /// Cuts a task off from the others and the store, and waits until no write needs it. No task is launched until
+    /// [`Self::heal`].
     pub(super) async fn begin(
         application: &Application<'_>,
         node: usize,

@@ -217,15 +217,17 @@ impl Recoveries {
             tokio::time::sleep(USUAL_LOSS.unsigned_abs()).await;
         }
         let (world, ended) = (application.world, Timestamp::now());
-        let (backed_up, earlier_alarms) = (newest_whole_backup(world)?, total_loss_alarms(world));
+        let earlier_alarms = total_loss_alarms(world);
+        let backed_up = match has_write_log(world) {
+            true => None,
+            false => Some(newest_whole_backup(world)?.unwrap_or(Timestamp::UNIX_EPOCH)),
+        };
         let remains = end_and_start(application, ending, self.partition.take()).await?;
         tally.uploads += usize::from(upload.is_some());
         self.mend_store(world);
-        let held = Held::new(ended, remains, &[&self.outages, crashes].concat());
-        let held = match has_write_log(world) {
-            true => held,
-            false => held.without_log(backed_up),
-        };
+        let mut held = Held::new(ended, remains, &[&self.outages, crashes].concat());
+        // Without a write log, the store holds only what its newest backup has.
+        held.in_store = backed_up.unwrap_or(held.in_store);
         self.outages.push(ended..=Timestamp::now());
         let mut loss = ReportedLoss::acknowledge(world, ended).await?;
         world.step(format!("Ended at {ended:.1}; {}", loss.text));
