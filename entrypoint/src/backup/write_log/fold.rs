@@ -67,6 +67,8 @@ pub(crate) struct FoldBuilder {
     pub(super) log: Log,
     pub history: History,
     pub sources: Sources,
+    /// The collections' uuids in each backup whose settings have been read.
+    pub(super) uuids: BTreeMap<BackupId, BTreeMap<CollectionName, String>>,
 }
 
 /// Brings `sources` to these backups. The collections that have failed verification are marked.
@@ -128,6 +130,7 @@ impl FoldBuilder {
             log,
             history,
             sources,
+            uuids: BTreeMap::new(),
         }))
     }
 

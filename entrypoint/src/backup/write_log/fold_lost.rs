@@ -1,12 +1,14 @@
 //! Folds the lost shards of a live collection, each as far as its own log goes, under the collection's present settings.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
 
 use anyhow::{Result, bail};
+use planner::backup::write_log::lost_shards::{ShardState, StoredShards};
 use planner::names::CollectionName;
-use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
-use planner::records::backup::{ManifestCollection, ManifestSnapshotEntry, Sharding, layout};
+use planner::records::backup::{ManifestCollection, ManifestSnapshotEntry, layout};
 use planner::records::{LostShards, ShardSource};
 
 use super::fold::{FoldBuilder, MAX_PLANS, TOO_CORRUPT, empty_entry};
@@ -25,8 +27,10 @@ impl FoldBuilder {
         if lost.source == ShardSource::EarlierBackupAndLog {
             self.sources.failures.insert(name.clone(), 1);
         }
+        let own = self.backups_with_uuid(name, &lost.uuid).await?;
         for _ in 0..MAX_PLANS {
-            match self.entry_of_lost(name, lost, writes).await {
+            let stored = self.sources.lost_shards(&self.history, (name, lost), &own);
+            match self.entry_of_lost(stored, name, writes).await {
                 Ok(entry) => return Ok(entry),
                 Err(error) => self.step_around(error).await?,
             }
@@ -36,51 +40,31 @@ impl FoldBuilder {
 
     async fn entry_of_lost(
         &self,
+        stored: StoredShards<'_>,
         name: &CollectionName,
-        lost: &LostShards,
         writes: bool,
     ) -> Result<ManifestCollection, FoldError> {
-        let mut files = BTreeMap::new();
-        let mut description = None;
-        let listing = self.history.listing();
-        if let Some(listed) = listing.and_then(|(it, _)| it.collections.get(&lost.uuid)) {
-            description = Some(self.description(listed, listed.description).await?);
-            for (shard, chain) in self.sources.shard_by_shard(&self.history, listed) {
-                let chain = match lost.source {
-                    ShardSource::BackupAlone => chain.without_log(),
-                    _ => Some(chain),
-                };
-                if let Some(chain) = chain.filter(|_| lost.shards.contains(&shard)) {
-                    let file = match writes {
-                        true => self.file(listed, &chain, INDEX, shard).await?,
-                        false => chain.entry(INDEX, shard),
-                    };
-                    files.insert(shard, file);
+        let description = match stored.listed {
+            Some(listed) => Some(self.description(listed, listed.description).await?),
+            None => stored.backed_up.and_then(|it| it.description.clone()),
+        };
+        let mut files = Vec::new();
+        for (shard, state) in stored.newest {
+            files.push(match state {
+                ShardState::Logged(listed, chain) if writes => {
+                    self.file(listed, &chain, INDEX, shard).await?
                 }
-            }
-        }
-        if let Some(entry) = self.backup_by_uuid(name, lost).await? {
-            description = description.or_else(|| entry.description.clone());
-            for file in entry
-                .files
-                .iter()
-                .filter(|it| lost.shards.contains(&it.shard))
-            {
-                let is_newer = files
-                    .get(&file.shard)
-                    .is_none_or(|it| it.started < file.started);
-                if let Some(tree) = file.restic_tree_id.filter(|_| is_newer) {
-                    self.log.check_base(tree).await?;
-                    let path = layout::shard_file_path(INDEX, file.shard, file.source_peer);
-                    files.insert(
-                        file.shard,
-                        ManifestSnapshotEntry {
-                            path,
-                            ..file.clone()
-                        },
-                    );
+                ShardState::Logged(_, chain) => chain.entry(INDEX, shard),
+                ShardState::BackedUp(file) => {
+                    if let Some(tree) = file.restic_tree_id {
+                        self.log.check_base(tree).await?;
+                    }
+                    ManifestSnapshotEntry {
+                        path: layout::shard_file_path(INDEX, shard, file.source_peer),
+                        ..file.clone()
+                    }
                 }
-            }
+            });
         }
         let why =
             MissingReason::CollectionUnreadable("only its lost shards were folded".to_owned());
@@ -88,43 +72,31 @@ impl FoldBuilder {
             has_all_shards: false,
             missing_data: vec![MissingShardOrCollection { shard: None, why }],
             description,
-            files: files.into_values().collect(),
+            files,
             ..empty_entry(name, INDEX)
         })
     }
 
-    /// The newest backup that is of this very collection, also without a log that says so. With shard keys, only the log
-    /// can tell that a shard's id has not gone to another key since.
-    async fn backup_by_uuid(
-        &self,
+    /// The backups in which the collection `name` has this uuid.
+    async fn backups_with_uuid(
+        &mut self,
         name: &CollectionName,
-        lost: &LostShards,
-    ) -> Result<Option<&ManifestCollection>, FoldError> {
-        let is_usable = |entry: &&ManifestCollection| {
-            entry.name == *name
-                && entry.has_all_shards
-                && entry
-                    .description
-                    .iter()
-                    .any(|it| it.sharding == Sharding::Auto)
-        };
-        let mut skips_newest = lost.source == ShardSource::EarlierBackupAndLog;
-        let mut found = None;
+        uuid: &str,
+    ) -> Result<BTreeSet<BackupId>> {
+        let mut found = BTreeSet::new();
         for manifest in &self.sources.backups {
-            if let Some(entry) = manifest.collections.iter().find(is_usable)
-                && self
-                    .log
-                    .store
-                    .read_cluster_settings(manifest)
-                    .await?
-                    .uuids
-                    .get(name)
-                    == Some(&lost.uuid)
-            {
-                found = Some(entry);
-                if !std::mem::take(&mut skips_newest) {
-                    break;
+            let mut entries = manifest.collections.iter();
+            if !entries.any(|it| it.name == *name && it.has_all_shards) {
+                continue;
+            }
+            let uuids = match self.uuids.entry(manifest.backup) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(self.log.store.read_cluster_settings(manifest).await?.uuids)
                 }
+            };
+            if uuids.get(name).is_some_and(|it| it == uuid) {
+                found.insert(manifest.backup);
             }
         }
         Ok(found)

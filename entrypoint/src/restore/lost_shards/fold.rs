@@ -147,9 +147,13 @@ impl Restore<'_, RestoreJob> {
                 .write_expiry(fold.backup, Some(self.record.requested_at.plus(KEEP)))
                 .await?;
             losses.extend(entry.files.iter().map(|it| {
+                let writes = match it.started.unix_seconds() {
+                    0 => "all writes".to_owned(),
+                    _ => format!("writes since {}", it.started),
+                };
                 format!(
-                    "writes since {} are missing in shard {} of {}",
-                    it.started, it.shard, entry.name
+                    "{writes} are missing in shard {} of {}",
+                    it.shard, entry.name
                 )
             }));
         }

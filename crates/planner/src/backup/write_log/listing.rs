@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::RaftPosition;
-use crate::ids::GenerationId;
+use crate::ids::{GenerationId, PeerId};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ShardKey;
 use crate::records::write_log::{Event, Millis, ObjectHeader, Poll};
@@ -25,11 +25,17 @@ impl LoggedCollection {
     pub fn is_named(&self, name: &CollectionName) -> bool {
         self.name == *name || self.aliases.contains(&name.0)
     }
+
+    /// Whether both have this shard under the same key.
+    pub(super) fn shares_shard(&self, other: &Self, shard: ShardId) -> bool {
+        self.shards.get(&shard) == other.shards.get(&shard)
+    }
 }
 
 #[derive(Clone, Debug)]
 pub struct Listing {
     pub generation: GenerationId,
+    pub(super) peer: PeerId,
     pub qdrant_version: String,
     /// By uuid.
     pub collections: BTreeMap<String, LoggedCollection>,
@@ -39,13 +45,14 @@ pub struct Listing {
     /// The task's Qdrant has stopped for good.
     pub(super) has_stopped: bool,
     pub(super) reported_until: Millis,
-    position: RaftPosition,
+    pub(super) position: RaftPosition,
     changes: Vec<ListingChange>,
 }
 
 /// What a listing had before a poll changed it.
 #[derive(Clone, Debug)]
 struct ListingChange {
+    previous: Millis,
     began: Millis,
     ended: Millis,
     position: RaftPosition,
@@ -54,19 +61,21 @@ struct ListingChange {
     collections: BTreeMap<String, Option<LoggedCollection>>,
 }
 
-/// The poll that first had a shard.
+/// The poll in which a task first listed a shard.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Creation {
+pub(super) struct FirstSight {
     pub at: Millis,
-    /// The task's position before that poll, and after it.
-    pub between: (RaftPosition, RaftPosition),
-    pub may_be_by_restore: bool,
+    pub position: RaftPosition,
+    /// The time and the position of the poll before, unless this is the first of its session.
+    pub before: Option<(Millis, RaftPosition)>,
+    pub is_beside_restore: bool,
 }
 
 impl Listing {
     pub(super) fn new(header: &ObjectHeader) -> Self {
         Self {
             generation: header.generation.clone(),
+            peer: header.peer,
             qdrant_version: header.qdrant.clone(),
             collections: BTreeMap::new(),
             is_restoring: false,
@@ -116,6 +125,7 @@ impl Listing {
         let position = core::mem::replace(&mut self.position, (self.generation.number, poll.raft));
         if position != self.position || !before.is_empty() {
             self.changes.push(ListingChange {
+                previous: poll.previous,
                 began: poll.began,
                 ended: poll.ended,
                 position,
@@ -172,19 +182,26 @@ impl Listing {
         self.split_at(time).0.iter().rfind(lacks_it)
     }
 
-    /// How this task saw a shard begin that `listed` has. `None` if it lacks the shard, or had it from its first poll.
-    pub(super) fn creation_of(
+    /// Whether it ends with this shard of `listed`, under the same key.
+    pub(super) fn has_shard(&self, listed: &LoggedCollection, shard: ShardId) -> bool {
+        (self.collections.get(&listed.uuid)).is_some_and(|it| it.shares_shard(listed, shard))
+    }
+
+    /// The poll since which it has this shard of `listed`.
+    pub(super) fn first_sight_of(
         &self,
         listed: &LoggedCollection,
         shard: ShardId,
-    ) -> Option<Creation> {
-        let has_it = |it: &LoggedCollection| it.shards.get(&shard) == listed.shards.get(&shard);
-        self.collections.get(&listed.uuid).filter(|it| has_it(it))?;
-        let change = self.change_that_gave(&listed.uuid, Millis::MAX, has_it)?;
-        (change.position != RaftPosition::default()).then(|| Creation {
+    ) -> Option<FirstSight> {
+        let has_it = |it: &LoggedCollection| it.shares_shard(listed, shard);
+        let change = self.change_that_gave(&listed.uuid, Millis::MAX, has_it);
+        let change = change.filter(|_| self.has_shard(listed, shard))?;
+        let is_first_poll = change.position == RaftPosition::default();
+        Some(FirstSight {
             at: change.began,
-            between: (change.position, self.position_at(change.ended)),
-            may_be_by_restore: change.is_beside_restore,
+            position: self.position_at(change.ended),
+            before: (!is_first_poll).then_some((change.previous, change.position)),
+            is_beside_restore: change.is_beside_restore,
         })
     }
 

@@ -7,6 +7,8 @@
 //! | [`chain`] | chooses one shard's base and the entries to replay on it |
 //! | `moment` | ends the shards and the description of one collection at the same time |
 //! | [`fold`] | chooses the collections of a folded backup |
+//! | `creation` | tells when a shard began, which no stream says if its holders were lost at once |
+//! | [`lost_shards`] | chooses the newest state of each lost shard of a live collection |
 //! | [`search`] | chooses the blocks that hold each write to a collection once |
 //! | [`upkeep`] | decides which backups are bases, when the log needs a new one, and what may be deleted |
 //!
@@ -51,15 +53,18 @@
 //!   the log without its last minute; then the backup alone.
 //! * If a collection's replay lacks disk twice, or fails after more than ten minutes: the backup alone, for that
 //!   collection.
-//! * If the fold cannot be written three times: the backup alone, and keeps the log.
+//! * If the fold fails three times, as in a full store: the backup alone, and keeps the log. An outage of the store does
+//!   not count.
 //! * If an operator chooses a backup, as with `ENTRYPOINT_RESTORE=wait`: exactly that backup. Run `restore --until`
 //!   with the time of the loss and `--replace` for the rest.
 
 pub mod chain;
+mod creation;
 pub mod fold;
 pub mod history;
 mod last_state;
 pub mod listing;
+pub mod lost_shards;
 mod moment;
 pub mod search;
 pub mod upkeep;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::chain::{Base, Chain, POLL_SLACK};
 use super::fold::Sources;
 use super::history::{History, ShardHistory};
-use super::listing::{Creation, Listing, LoggedCollection};
+use super::listing::{Listing, LoggedCollection};
 use crate::names::ShardId;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
@@ -16,7 +16,7 @@ const MAX_LAG: Millis = 150_000;
 /// How much of its log a collection gives up after Qdrant has rejected two folds of it.
 const SETBACK: Millis = 60_000;
 /// All tasks poll at the same point of each second, so a time this far from one poll lies between those of all tasks.
-const BETWEEN_POLLS: Millis = 500;
+pub(super) const BETWEEN_POLLS: Millis = 500;
 
 type Chains<'a> = BTreeMap<ShardId, Chain<'a>>;
 
@@ -63,35 +63,8 @@ impl Sources {
         }
     }
 
-    /// Each shard of a collection as far as its own log goes. That of a lost shard ends before the others'. One that was
-    /// lost before anything of it was shipped is empty.
-    pub fn shard_by_shard<'a>(
-        &'a self,
-        history: &'a History,
-        listed: &LoggedCollection,
-    ) -> BTreeMap<ShardId, Chain<'a>> {
-        let mut chains = self.chains(history, listed, history.until, &mut false);
-        for shard in listed.shards.keys() {
-            let Some(creation) = history.creation_of(listed, *shard) else {
-                continue;
-            };
-            // What ends earlier is of a deleted key with the same id.
-            let is_of_it = |reached: Millis| reached.saturating_add(BETWEEN_POLLS) >= creation.at;
-            if chains.get(shard).is_some_and(|it| is_of_it(it.reached)) {
-                continue;
-            }
-            chains.remove(shard);
-            let log = history.shards.get(&(listed.uuid.clone(), *shard));
-            let mut streams = log.into_iter().flat_map(|it| it.streams.values());
-            if !creation.may_be_by_restore && !streams.any(|it| is_of_it(it.known_since)) {
-                chains.insert(*shard, Chain::empty(creation.at));
-            }
-        }
-        chains
-    }
-
     /// The furthest chain of each shard that has one.
-    fn chains<'a>(
+    pub(super) fn chains<'a>(
         &'a self,
         history: &'a History,
         listed: &LoggedCollection,
@@ -184,26 +157,6 @@ impl Sources {
 }
 
 impl Chain<'_> {
-    fn empty(created: Millis) -> Self {
-        Self {
-            base: Base::Origin(Origin::Empty, None),
-            sections: Vec::new(),
-            reached: created,
-            is_live: false,
-            is_final: false,
-        }
-    }
-
-    /// Its backup alone, if it has one.
-    pub fn without_log(self) -> Option<Self> {
-        let base = self.base.file()?;
-        Some(Self {
-            sections: Vec::new(),
-            reached: millis(base.started),
-            ..self
-        })
-    }
-
     /// Whether it has a later write of any clock that `other` replays.
     fn goes_beyond(&self, other: &Self) -> bool {
         let mut reached = Ticks::default();
@@ -221,25 +174,6 @@ impl Chain<'_> {
 }
 
 impl History {
-    /// The first sight of a shard's creation. A task that has died may have seen an earlier one with the same key, and
-    /// one that catches up sees it late.
-    fn creation_of(&self, listed: &LoggedCollection, shard: ShardId) -> Option<Creation> {
-        let seen = || {
-            self.listings()
-                .filter_map(|it| it.creation_of(listed, shard))
-        };
-        let last_without_it = seen().map(|it| it.between.0).max()?;
-        let latest = seen().filter(|it| it.between.1 >= last_without_it);
-        let first = latest.min_by_key(|it| it.at)?;
-        let earlier = first.at.saturating_sub(BETWEEN_POLLS);
-        let had_it_then = |listing: &Listing| {
-            let then = listing.collection_at(&listed.uuid, earlier);
-            listing.position_at(earlier) > first.between.0
-                && then.is_some_and(|it| it.shards.get(&shard) == listed.shards.get(&shard))
-        };
-        (!self.listings().any(had_it_then)).then_some(first)
-    }
-
     /// Returns `end` if the chains cover the collection up to there, and otherwise the next time worth trying.
     fn covered_until(
         &self,

@@ -1,6 +1,8 @@
 //! Folds the logs of random runs with deaths, partitions, retries, lost objects and a wrong clock, and replays the
 //! result. Also the rules for when recovery folds, and for what may be deleted.
 
+mod log;
+mod lost_shards;
 mod model;
 mod moments;
 

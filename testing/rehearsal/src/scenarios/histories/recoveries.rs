@@ -317,7 +317,10 @@ impl ReportedLoss {
                 Some((name, _)) => (Some(name), time_after(part, " backup ")),
                 None => (
                     part.split_once(" are missing in ").map(|it| it.1),
-                    time_after(part, "writes since "),
+                    match part.starts_with("all writes") {
+                        true => Some(Timestamp::UNIX_EPOCH),
+                        false => time_after(part, "writes since "),
+                    },
                 ),
             };
             let since = match name.filter(|name| !name.contains(' ')) {
