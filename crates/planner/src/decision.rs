@@ -41,6 +41,9 @@ pub struct Decision {
     pub make_probe_write: bool,
     /// Find the end of this generation's write log, which is at least this task's position.
     pub read_log_after: Option<LogPosition>,
+    /// The store is newer than this task's data, and so than any that it has quarantined before. The task does not report
+    /// that quarantine, which would keep the others from restoring the store.
+    pub hides_quarantine: bool,
     /// Whether the load balancer may send traffic to this task.
     pub ready: Result<(), NotReady>,
     /// Whether to report to other tasks that no Raft write has committed on this node for the loss timeout.

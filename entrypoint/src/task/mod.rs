@@ -125,6 +125,8 @@ pub(crate) struct Task {
     pub(crate) shared_state: watch::Sender<SharedState>,
     /// The node state that this task's heartbeats report, as of the latest decision.
     pub(crate) state: NodeState,
+    /// Whether they omit its quarantined data.
+    hides_quarantine: bool,
     /// Shutdown has begun: the loop still observes and reports, but runs no actions.
     pub(crate) is_stopping: bool,
     pub(crate) ecs: Option<EcsApi>,
@@ -390,6 +392,7 @@ impl Task {
         let suspension = self.qdrant.suspension();
         suspension.suspend_or_resume(decision.suspend_qdrant, wakes);
         self.state = decision.reported_state;
+        self.hides_quarantine = decision.hides_quarantine;
         self.generation.clone_from(&decision.generation);
         self.should_probe_commit = decision.make_probe_write;
         self.log_end.ask(decision.read_log_after.as_ref());
@@ -433,7 +436,7 @@ impl Task {
             state: self.state,
             address: self.settings.address,
             generation: self.generation.clone(),
-            has_quarantined_data: disk.has_quarantined_data,
+            has_quarantined_data: disk.has_quarantined_data && !self.hides_quarantine,
             peer_id: disk.peer_id,
             voters: disk.voters.clone(),
             zone: self.identity.zone.clone(),

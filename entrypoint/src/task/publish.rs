@@ -173,6 +173,7 @@ impl Task {
             status.generation.clone_from(&decision.generation);
             status.state = decision.reported_state;
             status.has_quarantined_data = observation.disk.has_quarantined_data;
+            status.hides_quarantine = decision.hides_quarantine;
             status.store_id = match (&observation.disk.label, &observation.store) {
                 (Some(label), _) => Some(label.store_id.clone()),
                 (None, Observed::Known(store)) => store

@@ -248,6 +248,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             generation: None,
             claim_lease_counter: 0,
             should_probe_commit: false,
+            hides_quarantine: false,
             log_end,
             last_iteration: None,
             freeze_detector,

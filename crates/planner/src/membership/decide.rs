@@ -92,6 +92,7 @@ impl Decision {
             renew_claim_lease: false,
             make_probe_write: false,
             read_log_after: None,
+            hides_quarantine: false,
             ready: Err(NotReady::NotMember),
             quorum_lost: false,
             commit_index: None,

@@ -73,6 +73,9 @@ pub struct Status {
     /// Data of an earlier generation was quarantined on this disk.
     #[serde(rename = "aside")]
     pub has_quarantined_data: bool,
+    /// The node report omits that data.
+    #[serde(skip)]
+    pub hides_quarantine: bool,
     /// The local Qdrant's Raft peer id.
     #[schema(value_type = Option<u64>)]
     pub peer_id: Option<PeerId>,
@@ -182,6 +185,7 @@ impl Status {
             // Assume that the disk holds data until it has been inspected.
             state: NodeState::HoldsData,
             has_quarantined_data: false,
+            hides_quarantine: false,
             peer_id: None,
             raft_role: None,
             is_voter: None,
@@ -314,7 +318,7 @@ impl Status {
             task: self.task.clone(),
             state: self.state,
             generation: self.generation.clone(),
-            has_quarantined_data: self.has_quarantined_data,
+            has_quarantined_data: self.has_quarantined_data && !self.hides_quarantine,
             peer_uri: self.uri.clone(),
             is_leader,
             is_membership_verified: self.is_membership_verified,

@@ -98,6 +98,7 @@ pub(crate) fn compare_with_store(
     };
     if decision.action == Action::Wait && !node_reports(observation).any(may_be_current) {
         decision.reason = Reason::StoreIsNewer;
+        decision.hides_quarantine = observation.disk.has_collections;
         // The others count a stuck task as a voter, which one that only holds data is not.
         decision.recovery_status.cannot_vote = decision.reported_state == NodeState::HoldsData;
         // A task can be stuck only in the generation that its disk names.

@@ -597,8 +597,9 @@ impl World {
                 Some(ticks) => ticks < LOSS_TIMEOUT - 1 && task.steady >= STEADY,
                 None => task.steady >= STEADY && (task.store || reaches(task)),
             };
-            let holds = (task.disk.has_collections && !self.is_behind_store(task))
-                || task.disk.has_quarantined_data
+            let is_outdated = task.disk.has_collections && self.is_behind_store(task);
+            let holds = ((task.disk.has_collections || task.disk.has_quarantined_data)
+                && !is_outdated)
                 || (task.runs() && self.commits(i) && !task.cut);
             member && noticed && holds
         })

@@ -86,6 +86,10 @@ pub fn left_behind_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()>
         0
     };
     let mut world = World::left_behind(tasks, away, asleep, rng.random(), sabotage);
+    // Each may have been left behind before.
+    for task in world.tasks.iter_mut().filter(|it| it.disk.has_collections) {
+        task.disk.has_quarantined_data = rng.random_ratio(1, 4);
+    }
     if asleep == 0 {
         // Without a further fault, that needs no operator.
         world.clone().converged()?;

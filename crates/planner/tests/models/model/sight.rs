@@ -180,7 +180,7 @@ impl World {
             task: task.id(),
             state: task.state,
             generation: task.generation.clone(),
-            has_quarantined_data: task.disk.has_quarantined_data,
+            has_quarantined_data: task.disk.has_quarantined_data && !task.hides_quarantine,
             peer_uri: task.uri(),
             is_leader: task.leads,
             is_membership_verified: task.memory.is_membership_verified,

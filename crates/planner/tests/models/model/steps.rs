@@ -296,6 +296,7 @@ impl World {
         }
         // Without a log the answer is always the same, and the question would only multiply the states.
         task.read_log_after = decision.read_log_after.clone().filter(|_| self.has_log);
+        task.hides_quarantine = decision.hides_quarantine;
         task.has_decided = true;
         task.steady = (task.steady + 1).min(STEADY);
         task.state = match decision.reported_state {
@@ -366,7 +367,7 @@ impl World {
             state: task.state,
             address: ip(task.address),
             generation: task.generation.clone(),
-            has_quarantined_data: task.disk.has_quarantined_data,
+            has_quarantined_data: task.disk.has_quarantined_data && !task.hides_quarantine,
             peer_id: task.disk.peer_id,
             voters,
             zone: None,

@@ -117,6 +117,7 @@ pub struct Task {
     pub generation: Option<GenerationId>,
     pub probe_commit: bool,
     pub read_log_after: Option<LogPosition>,
+    pub hides_quarantine: bool,
     pub quorum_lost: bool,
     pub recovery: RecoveryStatus,
     /// Qdrant's commit index. `reported_commit` is its value in the task's node report.
@@ -268,6 +269,7 @@ impl World {
             generation: None,
             probe_commit: false,
             read_log_after: None,
+            hides_quarantine: false,
             quorum_lost: false,
             recovery: RecoveryStatus::default(),
             commit: 0,
