@@ -30,8 +30,9 @@ use crate::backup::write_log::fold::{FoldBuilder, FoldRequest, StaleCatalog};
 use crate::clock::now_utc;
 use crate::events;
 use crate::qdrant::metadata;
+use crate::store::StoreError;
 
-/// After this many errors, disaster recovery goes on without the log.
+/// After this many errors that are no outage of the store, disaster recovery goes on without the log.
 const MAX_ERRORS: u32 = 3;
 /// How long an upload, or the fold of a manual restore, is kept. It is the base of the restored collections until their
 /// first backup.
@@ -45,6 +46,16 @@ pub(super) enum LogOutcome {
     AddsNothing,
     /// It is not folded again, or cannot be, whatever it has.
     Unused,
+}
+
+/// Whether the error says nothing about the log's content. A full store is no outage: it stays full without an operator.
+fn is_outage(error: &anyhow::Error) -> bool {
+    let mut causes = error
+        .chain()
+        .filter_map(|it| it.downcast_ref::<StoreError>());
+    causes
+        .next()
+        .is_some_and(|it| !it.is_corruption() && !it.is_full())
 }
 
 impl Restore<'_, RestoreProgress> {
@@ -65,12 +76,14 @@ impl Restore<'_, RestoreProgress> {
         };
         context.publish_needs_decision(None);
         context.publish_activity("Folding the write log into a backup");
-        let why = match self.fold(backups, order, previous.as_ref()).await {
+        let error = match self.fold(backups, order, previous.as_ref()).await {
             Ok(true) => return Ok(LogOutcome::Folded),
             Ok(false) => return Ok(LogOutcome::AddsNothing),
-            Err(why) => format!("cannot fold the write log: {why:#}"),
+            Err(error) => error,
         };
-        if context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS {
+        let why = format!("cannot fold the write log: {error:#}");
+        if is_outage(&error) || context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS
+        {
             return Err(WaitReason::AttemptFailed(why).into());
         }
         tracing::error!(

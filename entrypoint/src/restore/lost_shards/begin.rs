@@ -43,6 +43,10 @@ impl AutomaticRestores {
 
     /// Whether a collection needs a restore, by the controller's latest view.
     pub(in crate::restore) fn is_due(&mut self, context: &RestoreContext) -> bool {
+        !self.due(context).is_empty()
+    }
+
+    fn due(&mut self, context: &RestoreContext) -> Vec<(CollectionName, BTreeSet<ShardId>)> {
         let seen = context
             .shared_state
             .borrow()
@@ -51,11 +55,11 @@ impl AutomaticRestores {
             .cluster
             .clone();
         let Some(view) = seen.as_ref().filter(|_| self.is_enabled).map(|it| &it.view) else {
-            return false;
+            return Vec::new();
         };
         self.tried
             .retain(|name, _| view.lost_shards.iter().any(|it| it.collection == *name));
-        !self.untried(view).is_empty()
+        self.untried(view)
     }
 
     /// The vacant shards of the next job.
@@ -73,7 +77,8 @@ impl AutomaticRestores {
         ended: &RecordAtStepStart,
         mode: RepairMode,
     ) -> Result<bool> {
-        if !self.is_due(context) {
+        let due = self.due(context);
+        if due.is_empty() {
             return Ok(false);
         }
         match operations::admit(&context.client, Work::BeginRestore, Some(mode)).await {
@@ -85,6 +90,10 @@ impl AutomaticRestores {
         let view = context
             .read_cluster(&context.store_and_generation()?)
             .await?;
+        // One loss is one job. If a collection stays unreadable, the controller's next view leaves it out too.
+        if due.iter().any(|(name, _)| view.collection(name).is_none()) {
+            return Ok(false);
+        }
         let untried = self.untried(&view).into_iter();
         let lost: Vec<_> = untried
             .filter_map(|(name, shards)| {
