@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::check::{self, Told};
 use super::cluster::{Cluster, until};
 use super::data::{NOTES, OTHER, OTHER_STORE, Sources};
+use super::log::Shipping;
 use super::network::CONTROL;
 use super::reconcile;
 use super::script::{Call, Effect, Script, Stage};
@@ -42,12 +43,16 @@ pub(super) enum Operation {
     KeepNameFromOtherStore,
     /// Of a snapshot with these shards.
     Upload(&'static [u32]),
+    /// On an operator's request.
     LostShard,
+    /// Of several collections, one with shard keys, and without a request.
+    WholeLoss,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Fail,
+    FailRepeatedly,
     LoseAnswer,
     ChangeLeader,
     HangLeader,
@@ -63,6 +68,8 @@ pub(super) enum Fault {
     SecondBackup,
     StopAll,
     LoseAll,
+    /// The tasks ship their log up to the moment of their loss.
+    ShipAndLoseAll,
     /// A backup of all collections, and a total loss as soon as that has ended.
     BackUpAndLoseAll,
 }
@@ -71,6 +78,7 @@ impl Fault {
     fn effect(self) -> Effect {
         match self {
             Self::Fail => Effect::Fail,
+            Self::FailRepeatedly => Effect::FailRepeatedly,
             Self::LoseAnswer => Effect::LoseAnswer,
             _ => Effect::Hold,
         }
@@ -106,6 +114,10 @@ impl Case<'_> {
             let cluster = Cluster::start(self.root, generation, Arc::clone(&self.script)).await;
             let tasks = match self.operation {
                 Operation::LostShard => self.play_with_lost_shard(&cluster).await?,
+                Operation::WholeLoss => {
+                    cluster.prepare_whole_loss(self.root).await?;
+                    self.play(&cluster).await?
+                }
                 _ => self.play(&cluster).await?,
             };
             let calls = self.script.end();
@@ -125,8 +137,12 @@ impl Case<'_> {
         Ok(calls)
     }
 
+    pub(super) fn ships_log(&self) -> bool {
+        matches!(self.fault, Some((Fault::ShipAndLoseAll, _)))
+    }
+
     async fn play_with_lost_shard(&self, cluster: &Cluster) -> Result<Tasks> {
-        cluster.lose_shard(self.root).await?;
+        cluster.lose_shards(self.root, &[(NOTES, 0)]).await?;
         let mut play = self.play(cluster).boxed_local();
         tokio::select! {
             biased;
@@ -151,6 +167,7 @@ impl Case<'_> {
             Operation::Upload(shards) => cluster.prepare_upload(shards).await?,
             _ => Value::Null,
         };
+        let shipping = self.ships_log().then(|| cluster.ship_log(self.root));
         self.script.begin(
             self.fault
                 .map(|(fault, call)| (call.clone(), fault.effect())),
@@ -169,7 +186,10 @@ impl Case<'_> {
             }
         }
         match fault {
-            Fault::LoseAll => return Ok(Tasks::Gone),
+            Fault::LoseAll | Fault::ShipAndLoseAll => {
+                shipping.inspect(Shipping::catch_up);
+                return Ok(Tasks::Gone);
+            }
             Fault::StopAll => return Ok(self.stop(cluster).await),
             Fault::BackUpAndLoseAll => {
                 self.back_up(cluster, 3).await;
@@ -202,6 +222,11 @@ impl Case<'_> {
         let restore = match self.operation {
             Operation::FinalBackup => return Ok(self.stop(cluster).await),
             Operation::DisasterRecovery => None,
+            Operation::WholeLoss => {
+                let is_cancelled = || self.told.lock().unwrap().is_cancelled;
+                cluster.until_shards_are_back(is_cancelled).await?;
+                None
+            }
             Operation::Upload(_) => {
                 let answer = cluster.upload(upload).await?;
                 self.told.lock().unwrap().upload = answer;
@@ -245,9 +270,11 @@ impl Case<'_> {
         let release = || self.script.stage.send_replace(Stage::Released);
         match fault {
             Fault::Fail
+            | Fault::FailRepeatedly
             | Fault::LoseAnswer
             | Fault::StopAll
             | Fault::LoseAll
+            | Fault::ShipAndLoseAll
             | Fault::BackUpAndLoseAll => {}
             Fault::ChangeLeader => {
                 cluster.tasks[2].qdrant.campaign();

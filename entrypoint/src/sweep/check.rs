@@ -1,5 +1,7 @@
 //! What must hold after an operation, whatever its fault was.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use planner::backup::folder::RecordRead;
 use planner::ids::Token;
@@ -34,9 +36,10 @@ pub(super) struct Told {
 fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Version>); 4] {
     let (live, restored) = (Some(Live), Some(Restored));
     let [notes, alias, other, copy] = match operation {
-        Operation::Backup | Operation::FinalBackup | Operation::Upload(_) => {
-            [live, live, live, None]
-        }
+        Operation::Backup
+        | Operation::FinalBackup
+        | Operation::Upload(_)
+        | Operation::WholeLoss => [live, live, live, None],
         Operation::DisasterRecovery => [Some(Logged), Some(Logged), Some(BackedUp), None],
         Operation::RestoreAs => [live, live, live, restored],
         Operation::Switch => [live, restored, live, restored],
@@ -121,6 +124,23 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
             "the upload fails without a fault"
         );
     }
+    if case.operation == Operation::WholeLoss {
+        // A shard's only replica may be lost again.
+        let has_all_tasks = cluster.living().count() == cluster.tasks.len();
+        let serves_all = cluster.serves_whole_loss().await?;
+        ensure!(
+            serves_all || told.is_cancelled || !has_all_tasks,
+            "a lost shard is not back"
+        );
+        let jobs = written.iter().filter(|it| it.lost_shards.is_some());
+        let jobs = BTreeSet::from_iter(jobs.map(|it| &it.token));
+        ensure!(
+            jobs.len() <= 1 || !has_all_tasks,
+            "one loss takes {} jobs",
+            jobs.len()
+        );
+        return Ok(());
+    }
     if case.operation == Operation::LostShard {
         // The shard's only replica may be lost again.
         let has_all_tasks = cluster.living().count() == cluster.tasks.len();
@@ -179,11 +199,11 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
 
 /// The checks for the generation after all tasks were stopped or lost.
 pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
-    let has_final_backup = case.told.lock().unwrap().has_final_backup;
-    // It is newer than the prepared store, so only a later backup has it.
+    let store_has_all = case.told.lock().unwrap().has_final_backup || case.ships_log();
+    // It is newer than the prepared store, so only a later backup or the log has it.
     let all = cluster.tasks[0].client.collections().await?;
     if let Operation::Upload(shards) = case.operation
-        && (has_final_backup || all.iter().any(|it| it == HALVES))
+        && (store_has_all || all.iter().any(|it| it == HALVES))
     {
         let served = cluster.uploaded_shards().await?;
         ensure!(
@@ -193,7 +213,7 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
     }
     for (name, before, after) in names(case.operation) {
         let served = cluster.version_of(name).await?;
-        let is_backed_up = name != COPY && !has_final_backup;
+        let is_backed_up = name != COPY && !store_has_all;
         let stored = if name == OTHER { BackedUp } else { Logged };
         ensure!(
             served == before || served == after || (is_backed_up && served == Some(stored)),

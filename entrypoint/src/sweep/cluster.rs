@@ -1,6 +1,7 @@
 //! Three simulated tasks with one store, and what a client can do with them.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,13 +16,14 @@ use planner::records::{
 };
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::NodeClosedToClients;
+use qdrant_api::{BaseUrl, Client};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Network, Sender};
 use super::reconcile;
 use super::script::Script;
-use super::task::{CONFIG, Task, start_qdrant, task_id};
+use super::task::{CONFIG, TIMEOUT, Task, start_qdrant, task_id};
 use crate::backup::final_backup::FinalBackup;
 use crate::qdrant::probe_commit;
 use crate::qdrant::standins::{REST, address, peer_uri};
@@ -191,6 +193,12 @@ impl Cluster {
             let waits = status.map(|it| (it.restore.activity, it.backups.wait_reason));
             format!("the leader waits for {waits:?}")
         })
+    }
+
+    /// A client of a task's Qdrant whose calls are not part of the operation.
+    pub(super) fn client_of(&self, task: u8) -> Client {
+        let base = BaseUrl::try_from(SocketAddr::new(address(task), REST)).unwrap();
+        Client::over(self.network.wire(Sender::Client), base, TIMEOUT)
     }
 
     /// A client's request. Returns the status and the body; 504 if there is no answer in time.

@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, STORE_ID};
 use super::network::CONTROL;
-use super::task::task_id;
-use crate::backup::write_log::shipper::{LocalQdrant, Worker};
 use crate::clock;
 use crate::qdrant::standins::REST;
 
@@ -97,7 +95,10 @@ pub(super) fn prepare(root: &Path) -> Sources {
         fs::write(other.join("identity.json"), identity.to_string()).unwrap();
 
         cluster.write(NOTES, Version::Logged).await.unwrap();
-        ship_log(&cluster).await;
+        let shipping = cluster.ship_log(root);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        shipping.catch_up();
+        drop(shipping);
         let time = clock::now_utc().unwrap();
         for name in [NOTES, OTHER] {
             cluster.write(name, Version::Live).await.unwrap();
@@ -107,35 +108,6 @@ pub(super) fn prepare(root: &Path) -> Sources {
         let backup = *backups.first().unwrap();
         Sources { backup, time }
     })
-}
-
-/// Lets every task ship what it has logged. The shipper's own thread would not follow the simulated time.
-async fn ship_log(cluster: &Cluster) {
-    let mut workers = Vec::new();
-    for task in &cluster.tasks {
-        let local = LocalQdrant {
-            task: task_id(task.number),
-            storage: task.storage.clone(),
-            client: task.client.clone(),
-            qdrant_version: "1.19.0".to_owned(),
-        };
-        let mut worker = Worker::new(
-            local,
-            task.store.clone(),
-            Box::new(|_, _| bail!("the log is whole")),
-        );
-        worker.generation = Some(cluster.generation.clone());
-        workers.push(worker);
-    }
-    let now = || clock::now().as_millisecond().try_into().unwrap();
-    for _ in 0..3 {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        for worker in &mut workers {
-            let mut problem = None;
-            while worker.step(&now, false, &mut problem).unwrap() {}
-            assert!(problem.is_none(), "{problem:?}");
-        }
-    }
 }
 
 pub(super) fn copy(from: &Path, to: &Path) {
@@ -159,6 +131,13 @@ impl Cluster {
         self.qdrant(2, Method::PUT, &path, body).await.map(drop)
     }
 
+    pub(super) async fn points_of(&self, task: u8, name: &str, shard: u32) -> Result<Vec<Value>> {
+        let path = format!("/collections/{name}/shards/{shard}/points/scroll");
+        let all = json!({"with_payload": true, "with_vector": true});
+        let mut page = self.qdrant(task, Method::POST, &path, all).await?;
+        Ok(serde_json::from_value(page["points"].take())?)
+    }
+
     /// What `name` serves; `None` if it is free. Fails unless it is open, and whole on every replica.
     pub(super) async fn version_of(&self, name: &str) -> Result<Option<Version>> {
         let (path, leader) = (
@@ -175,12 +154,7 @@ impl Cluster {
         }
         let mut found = Vec::new();
         for task in self.living() {
-            let (path, all) = (
-                format!("{path}/shards/0/points/scroll"),
-                json!({"with_payload": true}),
-            );
-            let page = self.qdrant(task.number, Method::POST, &path, all).await?;
-            let points = page["points"].as_array().context("a page has points")?;
+            let points = self.points_of(task.number, name, 0).await?;
             found.push(
                 points
                     .iter()

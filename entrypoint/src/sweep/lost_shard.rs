@@ -1,4 +1,4 @@
-//! Takes all replicas from the shard of [`NOTES`], and checks what its restore leaves.
+//! Takes all replicas from shards, and checks what the restore of that of [`NOTES`] leaves.
 
 use std::path::Path;
 
@@ -21,37 +21,38 @@ const HOLDER: u8 = 4;
 const MARK: [f32; 2] = [7.0, 7.0];
 
 impl Cluster {
-    pub(super) async fn lose_shard(&self, root: &Path) -> Result<()> {
+    pub(super) async fn lose_shards(&self, root: &Path, shards: &[(&str, u32)]) -> Result<()> {
         let leader = &self.tasks[0];
         let holder = start_qdrant(&self.network, HOLDER, &root.join("holder"), false).await;
         until("the join", INTERVAL / 8, || holder.consensus().voters == 4).await?;
-        let path = format!("/collections/{NOTES}/cluster");
-        let copy =
-            json!({"replicate_shard": {"shard_id": 0, "from_peer_id": 1, "to_peer_id": HOLDER}});
-        self.qdrant(1, Method::POST, &path, copy).await?;
-        while !leader
-            .client
-            .collection_cluster(NOTES)
-            .await?
-            .transfers
-            .is_empty()
-        {
-            sleep(INTERVAL / 8).await;
+        for (name, shard) in shards {
+            self.move_to_holder(name, *shard).await?;
         }
-        for task in &self.tasks {
-            let drop = json!({"drop_replica": {"shard_id": 0, "peer_id": task.number}});
-            self.qdrant(1, Method::POST, &path, drop).await?;
-        }
-        let lost = ShardRef {
-            collection: NOTES.into(),
-            shard: ShardId(0),
-        };
+        let lost = shards.iter().map(|(name, shard)| ShardRef {
+            collection: (*name).into(),
+            shard: ShardId(*shard),
+        });
         metadata::LOST_SHARDS
-            .write(&leader.client, &[lost].into())
+            .write(&leader.client, &lost.collect())
             .await?;
         leader.client.remove_peer(HOLDER.into(), true, 5).await?;
         // The tasks see the removal with their next iteration.
         sleep(INTERVAL).await;
+        Ok(())
+    }
+
+    async fn move_to_holder(&self, name: &str, shard: u32) -> Result<()> {
+        let path = format!("/collections/{name}/cluster");
+        let copy = json!({"replicate_shard": {"shard_id": shard, "from_peer_id": 1, "to_peer_id": HOLDER}});
+        self.qdrant(1, Method::POST, &path, copy).await?;
+        let leader = &self.tasks[0].client;
+        while !leader.collection_cluster(name).await?.transfers.is_empty() {
+            sleep(INTERVAL / 8).await;
+        }
+        for task in &self.tasks {
+            let drop = json!({"drop_replica": {"shard_id": shard, "peer_id": task.number}});
+            self.qdrant(1, Method::POST, &path, drop).await?;
+        }
         Ok(())
     }
 
@@ -71,34 +72,9 @@ impl Cluster {
 
     /// Checks that one replica has what the log has, and the mark. Returns false if none is Active.
     pub(super) async fn serves_lost_shard(&self, is_marked: bool) -> Result<bool> {
-        let cluster = self
-            .leader()
-            .context("there is no leader")?
-            .client
-            .collection_cluster(NOTES)
-            .await?;
-        let is_active = |number: u8| {
-            cluster
-                .replicas()
-                .any(|it| it.peer_id == u64::from(number) && *it.state == ReplicaState::Active)
-        };
-        let holders: Vec<_> = self
-            .living()
-            .map(|it| it.number)
-            .filter(|it| is_active(*it))
-            .collect();
-        ensure!(
-            holders.len() <= 1,
-            "the tasks {holders:?} have each loaded the shard"
-        );
-        let Some(holder) = holders.first() else {
+        let Some(points) = self.only_replica(NOTES, 0).await? else {
             return Ok(false);
         };
-        let path = format!("/collections/{NOTES}/shards/0/points/scroll");
-        let page = self
-            .qdrant(*holder, Method::POST, &path, json!({"with_vector": true}))
-            .await?;
-        let points: &[Value] = page["points"].as_array().context("a page has points")?;
         ensure!(
             points.len() == Version::Logged as usize,
             "the shard serves {points:?}"
@@ -108,5 +84,29 @@ impl Cluster {
             "a load has overwritten an acknowledged write"
         );
         Ok(true)
+    }
+
+    /// The points of a shard that was lost, unless no replica is Active. Fails if several are.
+    pub(super) async fn only_replica(&self, name: &str, shard: u32) -> Result<Option<Vec<Value>>> {
+        let leader = self.leader().context("there is no leader")?;
+        let cluster = self
+            .client_of(leader.number)
+            .collection_cluster(name)
+            .await?;
+        let is_active = |number: &u8| {
+            let mut active = cluster
+                .replicas()
+                .filter(|it| *it.state == ReplicaState::Active);
+            active.any(|it| it.shard_id == shard && it.peer_id == u64::from(*number))
+        };
+        let holders = Vec::from_iter(self.living().map(|it| it.number).filter(is_active));
+        ensure!(
+            holders.len() <= 1,
+            "the tasks {holders:?} have each loaded shard {shard} of {name}"
+        );
+        match holders.first() {
+            Some(holder) => self.points_of(*holder, name, shard).await.map(Some),
+            None => Ok(None),
+        }
     }
 }

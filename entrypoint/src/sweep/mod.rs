@@ -3,17 +3,17 @@
 //! The executors and the control port are the real ones. They run in one process and on paused time, against three
 //! stand-ins for Qdrant and a store in a directory. A short loop replaces the reconcile loop.
 //!
-//! Each call to Qdrant, to a task or to the store fails once, and each change loses its answer once. Just before and
-//! just after each change, the leader changes, a Qdrant hangs, a task dies, an operator cancels (also while the leader
-//! hangs), pauses or sends a second request, or all tasks are stopped or lost. Afterwards:
+//! Each call to Qdrant, to a task or to the store fails once, in a recovery also many times in a row, and each change
+//! loses its answer once. Just before and just after each change, the leader changes, a Qdrant hangs, a task dies, an
+//! operator cancels (also while the leader hangs), pauses or sends a second request, or all tasks are stopped or lost,
+//! with or without having shipped their log. Afterwards:
 //!
 //! * every accepted request has ended, and its record says how;
 //! * each name is open, and serves the data that the record implies, whole on every replica;
 //! * a backup has whatever was deleted;
-//! * after a stop or a loss, the next generation recovers without an operator.
+//! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
 //!
-//! A failure prints its case's name for `SWEEP`, and the changes that led to it. The write log is shipped only before a
-//! case, and a dead task is not replaced.
+//! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
 //!
 //! Other tests of `entrypoint` use the same stand-in (`qdrant::standins`), with their faults in front of its routes.
 
@@ -21,12 +21,14 @@ mod case;
 mod check;
 mod cluster;
 mod data;
+mod log;
 mod lost_shard;
 mod network;
 mod reconcile;
 mod script;
 mod task;
 mod upload;
+mod whole_loss;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -67,6 +69,8 @@ fn run(
 fn events(operation: Operation) -> Vec<Fault> {
     use Fault::*;
     let mut all = vec![ChangeLeader, KillLeader, KillFollower, LoseAll];
+    // No log is shipped during a disaster recovery.
+    all.extend((operation != Operation::DisasterRecovery).then_some(ShipAndLoseAll));
     if operation == Operation::FinalBackup {
         return all;
     }
@@ -90,8 +94,13 @@ fn events(operation: Operation) -> Vec<Fault> {
 fn cases(operation: Operation, calls: &[Call]) -> Vec<(Fault, &Call)> {
     let mut cases = Vec::new();
     let mut follows_a_change = true;
+    let is_recovery = matches!(
+        operation,
+        Operation::DisasterRecovery | Operation::LostShard | Operation::WholeLoss
+    );
     for call in calls {
         cases.push((Fault::Fail, call));
+        cases.extend(is_recovery.then_some((Fault::FailRepeatedly, call)));
         cases.extend(call.is_change.then_some((Fault::LoseAnswer, call)));
         if call.is_change || follows_a_change {
             cases.extend(events(operation).into_iter().map(|event| (event, call)));
@@ -235,4 +244,9 @@ fn an_upload_of_one_shard() {
 #[test]
 fn a_restore_of_a_lost_shard() {
     sweep(Operation::LostShard);
+}
+
+#[test]
+fn a_restore_of_a_whole_loss() {
+    sweep(Operation::WholeLoss);
 }

@@ -113,7 +113,7 @@ impl Network {
             self.script.on_call(text, is_change(&request))
         });
         match effect {
-            Some(Effect::Fail) => return Some(unavailable()),
+            Some(Effect::Fail | Effect::FailRepeatedly) => return Some(unavailable()),
             Some(Effect::Hold) => {
                 let mut stage = self.script.stage.subscribe();
                 let released = stage.wait_for(|stage| *stage == Stage::Released);

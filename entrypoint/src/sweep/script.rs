@@ -8,6 +8,9 @@ use tokio::sync::watch;
 
 use crate::clock;
 
+/// How many calls [`Effect::FailRepeatedly`] fails after the first.
+const REPEATS: usize = 6;
+
 /// A call to Qdrant, to another task or to the store. Repeats between the same two changes count as one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Call {
@@ -27,6 +30,8 @@ impl fmt::Display for Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Fail,
+    /// So do the next calls with the same text, more often than any rule retries.
+    FailRepeatedly,
     LoseAnswer,
     /// It waits, so that an event falls between its sender's checks and itself.
     Hold,
@@ -51,6 +56,8 @@ pub(super) struct Script {
 struct State {
     is_recording: bool,
     target: Option<(Call, Effect)>,
+    /// The texts of the calls that are still to fail.
+    repeats: Vec<String>,
     changes: usize,
     calls: Vec<Call>,
     /// The changes and events. The store's threads have no simulated time.
@@ -89,12 +96,19 @@ impl Script {
         };
         state.changes += usize::from(is_change);
         let target = state.target.take_if(|(target, _)| *target == call);
+        let is_repeat = state.repeats.pop_if(|text| *text == call.text).is_some();
+        if let Some((call, Effect::FailRepeatedly)) = &target {
+            state.repeats = vec![call.text.clone(); REPEATS];
+        }
         let recent = state.calls.iter().rev();
         let mut recent = recent.take_while(|it| it.changes_before == call.changes_before);
         if !recent.any(|it| *it == call) {
             state.calls.push(call);
         }
         drop(state);
+        if is_repeat {
+            return Some(Effect::Fail);
+        }
         let (call, effect) = target?;
         self.note(format!("{effect:?}: {call}"));
         self.stage.send_replace(Stage::Reached);

@@ -20,6 +20,7 @@ use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::worker::BackupWorker;
+use crate::backup::write_log::shipper::Shipper;
 use crate::backup::{BackupStore, retention_settings};
 use crate::config::Config;
 use crate::platform::discovery::{Ports, Prober};
@@ -36,7 +37,7 @@ use crate::store::{DirectoryStore, Op, Store};
 
 pub(super) static CONFIG: LazyLock<Arc<Config>> =
     LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "24h")]).into());
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Task {
     pub number: u8,
@@ -44,6 +45,7 @@ pub(super) struct Task {
     pub client: Client,
     pub store: BackupStore,
     pub storage: PathBuf,
+    pub shipper: Shipper,
     pub state: watch::Sender<SharedState>,
     pub leadership: watch::Sender<Option<LeaderContext>>,
     pub assignment: Mutex<CurrentAssignment>,
@@ -81,15 +83,15 @@ pub(super) async fn start_qdrant(
 /// The store in `root`, whose calls go through `script`.
 fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> {
     let choose = move |op, path: &str| {
-        // The repository's files have random names, and its threads write them in any order.
+        // The files of the repository and the log have random names, and threads use them in any order.
         let folders = path
             .rsplit_once('/')
-            .filter(|_| path.starts_with("restic/"));
+            .filter(|_| path.starts_with("restic/") || path.starts_with("log/"));
         let shown = folders.map_or(path, |(folder, _)| folder.get(..11).unwrap_or(folder));
         let is_change =
             folders.is_none() && matches!(op, Op::Create | Op::PublishBlob | Op::Remove);
         match script.on_call(format!("{task} to the store {op:?} {shown}"), is_change)? {
-            Effect::Fail => Some(Fault::ErrorBefore),
+            Effect::Fail | Effect::FailRepeatedly => Some(Fault::ErrorBefore),
             Effect::LoseAnswer => Some(Fault::ErrorAfter),
             Effect::Hold => None,
         }
@@ -130,13 +132,14 @@ impl Task {
         state.status.peer_id = Some(PeerId(number.into()));
         let (state, reader) = watch::channel(state);
         let requests = RestoreRequests::new(config, client.clone(), sources.clone());
+        let shipper = Shipper::default();
         let handles = SubsystemHandles {
             file_server: FileServer::new(store.clone()),
             replica_loader: ReplicaLoader::new(
                 client.clone(),
                 CONTROL,
                 None,
-                Default::default(),
+                shipper.clone(),
                 store.clone(),
             ),
             backup_requests: BackupRequests::new(config, client.clone()),
@@ -204,6 +207,7 @@ impl Task {
             client,
             store,
             storage,
+            shipper,
             state,
             leadership,
             assignment: Mutex::new(assignment),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use axum::http::{Method, Request};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -34,11 +34,7 @@ impl Cluster {
     }
 
     async fn payloads(&self, task: u8, shard: u32) -> Result<Vec<Value>> {
-        let path = format!("/collections/{HALVES}/shards/{shard}/points/scroll");
-        let page = self
-            .qdrant(task, Method::POST, &path, json!({"with_payload": true}))
-            .await?;
-        let points = page["points"].as_array().context("a page has points")?;
+        let points = self.points_of(task, HALVES, shard).await?;
         Ok(points
             .iter()
             .map(|it| it["payload"]["version"].clone())

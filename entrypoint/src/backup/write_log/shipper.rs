@@ -2,6 +2,7 @@
 //! so it can hang with the store.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
@@ -78,19 +79,25 @@ impl LocalQdrant {
 
 impl Shipper {
     pub(crate) fn start(&self, local: LocalQdrant, store: BackupStore) -> std::io::Result<()> {
-        let (commands, received) = mpsc::channel();
         let (runtime, own) = (Handle::current(), local.clone());
         let clocks = move |name: &CollectionName, shard| runtime.block_on(own.clocks(name, shard));
-        let worker = Worker::new(local.clone(), store, Box::new(clocks));
-        let caught_up = worker.caught_up.subscribe();
+        let worker = self.attach(Worker::new(local, store, Box::new(clocks)));
         let thread = std::thread::Builder::new().name("write-log".to_owned());
-        thread.spawn(move || worker.run(&received))?;
+        thread.spawn(move || worker.run()).map(drop)
+    }
+
+    /// Sends all later commands to `worker`.
+    pub(crate) fn attach(&self, worker: Worker) -> AttachedWorker {
+        let (commands, received) = mpsc::channel();
         self.0.get_or_init(|| Started {
             commands,
-            local,
-            caught_up,
+            local: worker.local.clone(),
+            caught_up: worker.caught_up.subscribe(),
         });
-        Ok(())
+        AttachedWorker {
+            worker,
+            commands: received,
+        }
     }
 
     fn send(&self, command: Command) {
@@ -147,6 +154,62 @@ impl Shipper {
     }
 }
 
+/// A worker, and the commands that its [`Shipper`] has sent.
+pub(crate) struct AttachedWorker {
+    worker: Worker,
+    commands: Receiver<Command>,
+}
+
+impl AttachedWorker {
+    fn run(mut self) {
+        let mut has_more = false;
+        loop {
+            let wait = if has_more {
+                1
+            } else {
+                1000 - (now_millis() + 1000 - PHASE) % 1000
+            };
+            match self.commands.recv_timeout(Duration::from_millis(wait)) {
+                Ok(command) => {
+                    if self.obey(command).is_break() {
+                        return;
+                    }
+                }
+                Err(RecvTimeoutError::Timeout) => has_more = self.worker.step_and_report(false),
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    fn obey(&mut self, command: Command) -> ControlFlow<()> {
+        let worker = &mut self.worker;
+        match command {
+            Command::Ship(generation) => {
+                if worker.generation.as_ref() != Some(&generation) {
+                    (worker.generation, worker.sequence) = (Some(generation), None);
+                }
+            }
+            Command::Loaded(shard, position) => drop(worker.loaded.insert(shard, *position)),
+            Command::Finish(done) => {
+                while worker.step_and_report(true) {}
+                let _the_task_has_stopped_waiting = done.send(());
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Makes one poll in place of the thread, which would not follow a simulated time.
+    #[cfg(test)]
+    pub(crate) fn poll(&mut self, now: Millis) -> Result<()> {
+        while let Ok(command) = self.commands.try_recv() {
+            assert!(self.obey(command).is_continue());
+        }
+        while self.worker.step(&|| now, false, &mut None)? {}
+        Ok(())
+    }
+}
+
 /// The objects that this task writes in a row, as one peer of one generation.
 struct Sequence {
     name: String,
@@ -194,32 +257,6 @@ impl Worker {
             unwritten: None,
             caught_up: watch::Sender::default(),
             waits: WaitReasonLog::default(),
-        }
-    }
-
-    fn run(mut self, commands: &Receiver<Command>) {
-        let mut has_more = false;
-        loop {
-            let wait = if has_more {
-                1
-            } else {
-                1000 - (now_millis() + 1000 - PHASE) % 1000
-            };
-            match commands.recv_timeout(Duration::from_millis(wait)) {
-                Ok(Command::Ship(generation)) => {
-                    if self.generation.as_ref() != Some(&generation) {
-                        (self.generation, self.sequence) = (Some(generation), None);
-                    }
-                }
-                Ok(Command::Loaded(shard, position)) => drop(self.loaded.insert(shard, *position)),
-                Ok(Command::Finish(done)) => {
-                    while self.step_and_report(true) {}
-                    let _the_task_has_stopped_waiting = done.send(());
-                    return;
-                }
-                Err(RecvTimeoutError::Timeout) => has_more = self.step_and_report(false),
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
         }
     }
 
