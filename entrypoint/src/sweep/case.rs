@@ -80,6 +80,7 @@ impl Fault {
             Self::Fail => Effect::Fail,
             Self::FailRepeatedly => Effect::FailRepeatedly,
             Self::LoseAnswer => Effect::LoseAnswer,
+            Self::ShipAndLoseAll => Effect::HoldAtItsPlace,
             _ => Effect::Hold,
         }
     }

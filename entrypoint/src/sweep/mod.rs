@@ -125,6 +125,10 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
             Operation::Backup => is_request,
             Operation::KeepName => is_request || changes_a_name,
             Operation::Replace => changes_a_name,
+            // The first collection is open by then, but lacks its alias.
+            Operation::KeepAllNames => {
+                fault == Fault::ShipAndLoseAll && call.text.ends_with("PATCH /collections/other")
+            }
             // The late write of a job would close the name again.
             Operation::RestoreDeleted => {
                 matches!(fault, Fault::HangLeader | Fault::HangLeaderAndCancel)

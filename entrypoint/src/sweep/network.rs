@@ -114,7 +114,7 @@ impl Network {
         });
         match effect {
             Some(Effect::Fail | Effect::FailRepeatedly) => return Some(unavailable()),
-            Some(Effect::Hold) => {
+            Some(Effect::Hold | Effect::HoldAtItsPlace) => {
                 let mut stage = self.script.stage.subscribe();
                 let released = stage.wait_for(|stage| *stage == Stage::Released);
                 drop(tokio::time::timeout(HOLD, released).await);

@@ -20,6 +20,12 @@ pub(super) struct Call {
     pub is_change: bool,
 }
 
+impl Call {
+    fn place(&self) -> (usize, bool) {
+        (self.changes_before, self.is_change)
+    }
+}
+
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} after {} changes", self.text, self.changes_before)
@@ -35,6 +41,9 @@ pub(super) enum Effect {
     LoseAnswer,
     /// It waits, so that an event falls between its sender's checks and itself.
     Hold,
+    /// The same for whichever call has its place among the changes. Shipping tasks note their loads on other threads,
+    /// so concurrent loads end in any order.
+    HoldAtItsPlace,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +104,10 @@ impl Script {
             is_change,
         };
         state.changes += usize::from(is_change);
-        let target = state.target.take_if(|(target, _)| *target == call);
+        let target = state.target.take_if(|(target, effect)| match effect {
+            Effect::HoldAtItsPlace => call.place() >= target.place(),
+            _ => call == *target,
+        });
         let is_repeat = state.repeats.pop_if(|text| *text == call.text).is_some();
         if let Some((call, Effect::FailRepeatedly)) = &target {
             state.repeats = vec![call.text.clone(); REPEATS];

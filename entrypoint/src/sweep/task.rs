@@ -93,7 +93,7 @@ fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> 
         match script.on_call(format!("{task} to the store {op:?} {shown}"), is_change)? {
             Effect::Fail | Effect::FailRepeatedly => Some(Fault::ErrorBefore),
             Effect::LoseAnswer => Some(Fault::ErrorAfter),
-            Effect::Hold => None,
+            Effect::Hold | Effect::HoldAtItsPlace => None,
         }
     };
     FaultyStore::choosing(Arc::new(DirectoryStore::new(root)), Box::new(choose))

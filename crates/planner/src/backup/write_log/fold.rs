@@ -135,7 +135,7 @@ impl Sources {
             let folded = Folded::FromLog(listed.clone(), chains);
             fold.collections.insert(&newest.name, folded);
         }
-        let taken = fold.assign_aliases(reference.filter(|_| history.until == Millis::MAX));
+        let taken = fold.assign_aliases(reference, history.until == Millis::MAX);
         // A collection may have been deleted in favor of one that cannot be brought back, or only half filled. A
         // restore to a time has someone to choose an earlier one.
         let mut aliases = listing.collections.values().flat_map(|it| &it.aliases);
@@ -203,9 +203,14 @@ impl Fold<'_> {
 
     /// Settles which folded collection has each alias, and returns the names and aliases that are then in use.
     ///
-    /// A collection that ends early has the aliases of its moment, unless they have moved on. An alias that moved to it
-    /// only later goes back to its collection in `reference`.
-    fn assign_aliases(&mut self, reference: Option<&BackupManifest>) -> BTreeSet<String> {
+    /// A collection that ends early has the aliases of its moment, unless they have moved on. In a recovery, an alias that
+    /// moved to it only later goes back to its collection in `reference`, and a collection that has taken another one's
+    /// name gets the aliases that its unfinished restore has yet to give it.
+    fn assign_aliases(
+        &mut self,
+        reference: Option<&BackupManifest>,
+        is_recovery: bool,
+    ) -> BTreeSet<String> {
         let newest = &self.listing.collections;
         let mut folded: Vec<_> = (self.collections.values_mut())
             .filter_map(|folded| match folded {
@@ -230,8 +235,12 @@ impl Fold<'_> {
                 let entry = reference?.collection_by_name_or_alias(alias)?;
                 Some((alias.clone(), entry.name.clone()))
             });
+        let deleted = self.listing.deleted_during_restore();
+        let pending = deleted
+            .flat_map(|it| (it.aliases.iter()).map(|alias| (alias.clone(), it.name.clone())));
+        let recovered = backed_up.chain(pending).filter(|_| is_recovery);
         let mut taken: BTreeSet<_> = folded.iter().map(|it| it.name.0.clone()).collect();
-        for (alias, name) in kept.into_iter().chain(former).chain(backed_up) {
+        for (alias, name) in kept.into_iter().chain(former).chain(recovered) {
             if let Some(listed) = folded.iter_mut().find(|it| it.name == name)
                 && !self.lost.contains(&CollectionName(alias.clone()))
                 && taken.insert(alias.clone())

@@ -205,6 +205,13 @@ impl Listing {
         })
     }
 
+    /// The states of the collections that have been deleted since the running restore began, the latest first.
+    pub(super) fn deleted_during_restore(&self) -> impl Iterator<Item = &LoggedCollection> {
+        let changes = self.split_at(self.last_without_restore).1.iter().rev();
+        let former = changes.flat_map(|it| it.collections.values().flatten());
+        former.filter(|it| !self.collections.contains_key(&it.uuid))
+    }
+
     /// When the poll ended that last changed or removed a collection with this name or alias, and what that was before.
     pub(super) fn last_change_of(
         &self,

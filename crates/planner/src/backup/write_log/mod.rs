@@ -48,7 +48,7 @@
 //! * If the log cannot bring back a collection or an alias: also the collections that were deleted since the backup,
 //!   which may hold the same data.
 //! * If a manual restore was running: also the collections that were deleted during a restore. Those of the unfinished
-//!   one have all their writes.
+//!   one have all their writes, and leave their aliases to a collection that has their name.
 //! * If Qdrant refuses a collection's log, or it or its task dies of it, twice: an earlier backup with the log; then
 //!   the log without its last minute; then the backup alone.
 //! * If a collection's replay lacks disk twice, or fails after more than ten minutes: the backup alone, for that
