@@ -255,7 +255,7 @@ impl Run<'_> {
         let caused = faults::cause(self.clients, faults, &self.touched).await?;
         let (ended, begun) = (world.timeline.now(), world.rolls(name)?);
         self.writers.through_returned(&caused.returned).await;
-        world.steady(name, world.size()).await?;
+        self.until_steady(name).await?;
         world.replicated(name, ended, world.size()).await?;
         let seconds = world.timeline.now() - ended;
         let (failure, damaged) = match caused.damage {
@@ -270,6 +270,31 @@ impl Run<'_> {
             damaged,
             failure,
         })
+    }
+
+    /// The clients leave a rolling update little of a small machine, so the deadline begins again with each task that
+    /// it replaces.
+    async fn until_steady(&self, name: &str) -> Result<(), Failure> {
+        let world = self.world;
+        let exited = || {
+            world
+                .ecs
+                .tasks()
+                .iter()
+                .filter(|it| it.ended().is_some())
+                .count()
+        };
+        let bound = timing::ROLL * u32::try_from(world.size()).unwrap_or(u32::MAX);
+        let what = format!("the next replacement after {name}");
+        for _ in (0..world.size()).take_while(|_| world.ecs.steady().is_err()) {
+            let before = exited();
+            let goes_on = |_: &_| match exited() > before {
+                true => Ok(()),
+                false => world.ecs.steady(),
+            };
+            world.until(&what, bound, goes_on).await?;
+        }
+        world.steady(name, world.size()).await
     }
 
     /// The number of acknowledged writes in a period, and the longest gap between them.
