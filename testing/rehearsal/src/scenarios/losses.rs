@@ -17,7 +17,7 @@ use super::prelude::*;
 use super::rescue::command;
 use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
 use crate::direct::Direct;
-use crate::ecs::{Names, api};
+use crate::ecs::api;
 use crate::report::figures::Spread;
 use crate::world::absence::Away;
 use crate::world::backups;
@@ -293,17 +293,11 @@ async fn holders_return(world: &World) -> Result<(), Failure> {
     let loss = Loss::of(world, &tasks).await?;
     let absences = [
         world.send_away(&tasks, Away::CutOff)?,
-        world.send_away(&tasks, Away::Frozen)?,
+        world.send_away_unlisted(&tasks, Away::Frozen)?,
     ];
-    tasks
-        .iter()
-        .for_each(|it| Names::deregister(&world.dns, &it.id));
     until_served(world, &ledger).await?;
     ledger.during(world, pass(WINDOW)).await;
     absences.into_iter().for_each(|it| world.bring_back(it));
-    tasks
-        .iter()
-        .for_each(|it| Names::register(&world.dns, &it.id, it.address));
     until_whole(world).await?;
     expect(
         "a holder that returns is quarantined",

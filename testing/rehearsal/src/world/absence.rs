@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::ecs::Names;
 use crate::ecs::cut::Cut;
 use crate::ecs::task::{Pause, Task};
 use crate::verdict::Failure;
@@ -22,6 +23,7 @@ pub(crate) enum Away {
 pub(crate) struct Absence {
     tasks: Vec<Arc<Task>>,
     network: Option<Cut>,
+    is_unlisted: bool,
 }
 
 impl World {
@@ -45,16 +47,44 @@ impl World {
         }
         self.fault(&tasks.iter().collect::<Vec<_>>(), format!("{how:?}"));
         let tasks = tasks.to_vec();
-        Ok(Absence { tasks, network })
+        Ok(Absence {
+            tasks,
+            network,
+            is_unlisted: false,
+        })
+    }
+
+    /// Also removes the tasks from DNS until they are back, as a failed health check does.
+    pub(crate) fn send_away_unlisted(
+        &self,
+        tasks: &[Arc<Task>],
+        how: Away,
+    ) -> Result<Absence, Failure> {
+        let absence = self.send_away(tasks, how)?;
+        for task in tasks {
+            Names::deregister(&self.dns, &task.id);
+        }
+        Ok(Absence {
+            is_unlisted: true,
+            ..absence
+        })
     }
 
     /// Resumes the tasks and heals the partition.
-    pub(crate) fn bring_back(&self, Absence { tasks, network }: Absence) {
+    pub(crate) fn bring_back(&self, absence: Absence) {
+        let Absence {
+            tasks,
+            network,
+            is_unlisted,
+        } = absence;
         drop(network);
         self.efs.cut_off(&groups(&tasks), false);
         for task in &tasks {
             self.repairing.harm(task);
             task.resume();
+            if is_unlisted {
+                Names::register(&self.dns, &task.id, task.address);
+            }
         }
         self.fault(&tasks.iter().collect::<Vec<_>>(), "reachable again");
     }

@@ -2,7 +2,6 @@
 
 use anyhow::ensure;
 
-use crate::ecs::Names;
 use crate::histories::application::Application;
 use crate::histories::check::layout::Layout;
 use crate::histories::step::Via;
@@ -33,8 +32,8 @@ impl Partition {
             return Ok(None);
         };
         world.ecs.shut_all_zones();
-        let absence = world.send_away(std::slice::from_ref(&task), Away::CutOffFromStore)?;
-        Names::deregister(&world.dns, &task.id);
+        let absence =
+            world.send_away_unlisted(std::slice::from_ref(&task), Away::CutOffFromStore)?;
         let is_left_out = async || {
             let layout = Layout::read(&application.client, &other, &|_| true).await?;
             let collections = layout.collections.values();
@@ -68,7 +67,6 @@ impl Partition {
 
     pub(super) fn heal(self, world: &World) {
         world.bring_back(self.absence);
-        Names::register(&world.dns, &self.task.id, self.task.address);
         world.ecs.open_all_zones();
     }
 }

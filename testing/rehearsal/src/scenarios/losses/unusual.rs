@@ -5,7 +5,6 @@ use anyhow::Context;
 use super::begin;
 use super::loss::{Loss, eventually, until_served, until_whole};
 use crate::direct::Direct;
-use crate::ecs::Names;
 use crate::scenarios::prelude::*;
 use crate::scenarios::restore_in_use::WEIGHT;
 use crate::scenarios::write_log::{Ledger, NAME, WINDOW, expect, has_logged, pass};
@@ -30,9 +29,7 @@ pub(super) async fn lose_after_partition(world: &World, ledger: &Ledger) -> Resu
     }
     let loss = Loss::of(world, &world.ecs.running()).await?;
     world.ecs.shut_all_zones();
-    let absence = world.send_away(&away, Away::CutOff)?;
-    away.iter()
-        .for_each(|it| Names::deregister(&world.dns, &it.id));
+    let absence = world.send_away_unlisted(&away, Away::CutOff)?;
     let writer = world.any(&others)?;
     let write = async || {
         ledger
@@ -44,8 +41,6 @@ pub(super) async fn lose_after_partition(world: &World, ledger: &Ledger) -> Resu
     let loss = loss.now();
     world.kill_all(&others, "the majority is lost").await?;
     world.bring_back(absence);
-    away.iter()
-        .for_each(|it| Names::register(&world.dns, &it.id, it.address));
     world.ecs.open_all_zones();
     until_whole(world).await?;
     until_served(world, ledger).await?;
