@@ -23,6 +23,7 @@ use super::aliases_and_quotas::restore_quotas;
 use super::announced_reach::Announcement;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult, transient};
+use crate::backup::BackupStoreError;
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::recovery_losses::pin_backup_with_loss;
@@ -50,12 +51,11 @@ pub(super) enum LogOutcome {
 
 /// Whether the error says nothing about the log's content. A full store is no outage: it stays full without an operator.
 fn is_outage(error: &anyhow::Error) -> bool {
-    let mut causes = error
-        .chain()
-        .filter_map(|it| it.downcast_ref::<StoreError>());
-    causes
-        .next()
-        .is_some_and(|it| !it.is_corruption() && !it.is_full())
+    let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
+        Some(BackupStoreError::Store(cause)) => Some(cause),
+        _ => cause.downcast_ref::<StoreError>(),
+    });
+    cause.is_some_and(|it| !it.is_corruption() && !it.is_full())
 }
 
 impl Restore<'_, RestoreProgress> {
