@@ -154,6 +154,7 @@ impl Case<'_> {
     }
 
     async fn play(&self, cluster: &Cluster) -> Result<Tasks> {
+        let shipping = self.ships_log().then(|| cluster.ship_log(self.root));
         if self.operation == Operation::RestoreDeleted {
             cluster
                 .qdrant(
@@ -168,7 +169,10 @@ impl Case<'_> {
             Operation::Upload(shards) => cluster.prepare_upload(shards).await?,
             _ => Value::Null,
         };
-        let shipping = self.ships_log().then(|| cluster.ship_log(self.root));
+        if shipping.is_some() {
+            // A deletion in the same poll as the restore's beginning would pass for that restore's.
+            tokio::time::sleep(reconcile::INTERVAL).await;
+        }
         self.script.begin(
             self.fault
                 .map(|(fault, call)| (call.clone(), fault.effect())),
@@ -188,7 +192,7 @@ impl Case<'_> {
         }
         match fault {
             Fault::LoseAll | Fault::ShipAndLoseAll => {
-                shipping.inspect(Shipping::catch_up);
+                shipping.iter().for_each(Shipping::catch_up);
                 return Ok(Tasks::Gone);
             }
             Fault::StopAll => return Ok(self.stop(cluster).await),

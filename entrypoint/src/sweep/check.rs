@@ -215,8 +215,17 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
         let served = cluster.version_of(name).await?;
         let is_backed_up = name != COPY && !store_has_all;
         let stored = if name == OTHER { BackedUp } else { Logged };
+        // A limit in docs/write-log.md: the log does not cover what a restore has opened from another store.
+        let is_uncovered = case.operation == Operation::KeepNameFromOtherStore
+            && case.ships_log()
+            && case.script.time_of("the job is AssigningAliases").is_some()
+            && name != OTHER
+            && served == Some(BackedUp);
         ensure!(
-            served == before || served == after || (is_backed_up && served == Some(stored)),
+            served == before
+                || served == after
+                || is_uncovered
+                || (is_backed_up && served == Some(stored)),
             "after the recovery, {name} serves {served:?}"
         );
         let was_deleted = case

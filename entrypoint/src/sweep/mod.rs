@@ -124,6 +124,9 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
         && match operation {
             Operation::Backup => is_request,
             Operation::KeepName => is_request || changes_a_name,
+            Operation::DisasterRecovery => {
+                fault == Fault::FailRepeatedly && call.text.ends_with("manifest.json")
+            }
             Operation::Replace => changes_a_name,
             // The first collection is open by then, but lacks its alias.
             Operation::KeepAllNames => {
