@@ -186,6 +186,10 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         }
         args.tasks = template.tasks;
     }
+    // A typing error must not wait for a build.
+    if !args.scenario.starts_with("bench-") {
+        chosen(&args.scenario)?;
+    }
     let qdrant = Qdrant::choose(args.qdrant.as_deref(), folder.path())?;
     let entrypoint = tools::entrypoint(args.entrypoint.as_deref(), args.release)?;
     let plan = plan(&args, qdrant, entrypoint, template);
