@@ -7,6 +7,7 @@ use planner::backup::folder::RecordRead;
 use planner::ids::Token;
 use planner::records::backup::BackupManifest;
 use planner::records::{self, OperationKind, OperationPhase, RestoreJob};
+use planner::restore::lost_shards::losses;
 
 use super::case::{COPY, Case, Fault, HANG, OUTAGE, Operation, SECOND_COPY};
 use super::cluster::Cluster;
@@ -132,7 +133,8 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
             serves_all || told.is_cancelled || !has_all_tasks,
             "a lost shard is not back"
         );
-        let jobs = written.iter().filter(|it| it.lost_shards.is_some());
+        // A hung leader's late job finds nothing to load.
+        let jobs = (written.iter()).filter(|job| losses(job).values().any(|it| it.lost.round > 0));
         let jobs = BTreeSet::from_iter(jobs.map(|it| &it.token));
         ensure!(
             jobs.len() <= 1 || !has_all_tasks,
