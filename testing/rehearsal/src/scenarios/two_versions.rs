@@ -207,14 +207,14 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
         true => None,
         false => Some(Deletions::start(world, COLLECTION)?),
     };
-    let before = exited(world);
+    let before = world.exited();
     let half = before + world.size() / 2;
     let bound = timing::ROLL * u32::try_from(world.size()).unwrap_or(u32::MAX);
     world
         .until(
             "half of the old tasks have exited",
             bound,
-            |_| match exited(world) {
+            |_| match world.exited() {
                 exited if exited >= half => Ok(()),
                 exited => bail!("{exited} have exited"),
             },
@@ -232,11 +232,6 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
         ));
     }
     points.more(world, 30).await
-}
-
-fn exited(world: &World) -> usize {
-    let tasks = world.ecs.tasks();
-    tasks.iter().filter(|task| task.ended().is_some()).count()
 }
 
 /// Restores the collection from `backup` under a new name, and checks its points.

@@ -55,6 +55,12 @@ impl World {
         })
     }
 
+    /// How many tasks have ended so far.
+    pub(crate) fn exited(&self) -> usize {
+        let tasks = self.ecs.tasks();
+        tasks.iter().filter(|task| task.ended().is_some()).count()
+    }
+
     /// Waits until ECS has replaced every task that it is going to.
     pub(crate) async fn steady(&self, what: &str, members: usize) -> Result<(), Failure> {
         let bound = timing::ROLL * u32::try_from(members.max(1)).unwrap_or(u32::MAX);

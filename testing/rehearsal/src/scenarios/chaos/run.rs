@@ -276,19 +276,11 @@ impl Run<'_> {
     /// it replaces.
     async fn until_steady(&self, name: &str) -> Result<(), Failure> {
         let world = self.world;
-        let exited = || {
-            world
-                .ecs
-                .tasks()
-                .iter()
-                .filter(|it| it.ended().is_some())
-                .count()
-        };
         let bound = timing::ROLL * u32::try_from(world.size()).unwrap_or(u32::MAX);
         let what = format!("the next replacement after {name}");
         for _ in (0..world.size()).take_while(|_| world.ecs.steady().is_err()) {
-            let before = exited();
-            let goes_on = |_: &_| match exited() > before {
+            let before = world.exited();
+            let goes_on = |_: &_| match world.exited() > before {
                 true => Ok(()),
                 false => world.ecs.steady(),
             };
