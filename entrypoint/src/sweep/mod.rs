@@ -11,7 +11,8 @@
 //! * every accepted request has ended, and its record says how;
 //! * each name is open, and serves the data that the record implies, whole on every replica;
 //! * a backup has whatever was deleted;
-//! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
+//! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has,
+//!   unless a restore from another store has just opened its collection.
 //!
 //! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
 //!
