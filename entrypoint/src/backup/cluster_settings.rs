@@ -29,6 +29,9 @@ pub(crate) struct ClusterSettings {
     /// Qdrant's uuid of each collection, which tells it from a later one of the same name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) uuids: BTreeMap<CollectionName, String>,
+    /// Raft had committed this entry before the backup began. `None` if a later leader has finished the backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) raft_index: Option<u64>,
 }
 
 impl ClusterSettings {

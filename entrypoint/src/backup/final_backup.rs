@@ -93,6 +93,7 @@ impl FinalBackup {
         };
         let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
         self.warn_if_short_of_time(&catalog).await;
+        let raft_index = self.shared_state.borrow().status.commit_index();
         let started = now_utc().context("system time is out of range")?;
         let latest = catalog.backups().iter().map(|seen| seen.id).max();
         let backup = request::requested_backup_id(started, latest, self.scheduled_backup_interval);
@@ -113,14 +114,14 @@ impl FinalBackup {
         );
         self.shared_state
             .send_modify(|shared_state| shared_state.set_running_backup(Some(backup)));
-        let made = self.finish(&run, &plan, failed).await;
+        let made = self.finish(&run, (&plan, raft_index), failed).await;
         made.with_context(|| format!("backup {backup}"))
     }
 
     async fn finish(
         &self,
         run: &BackupRun<'_>,
-        plan: &BackupPlan,
+        (plan, raft_index): (&BackupPlan, Option<u64>),
         failed: &mut FailedReplicas,
     ) -> Result<BackupManifest> {
         let worker = BackupWorker::new(
@@ -154,7 +155,7 @@ impl FinalBackup {
         }
         failed.extend(run::failed_replicas(plan, &parts));
         let (manifest, created) = run
-            .store_manifest(plan, &parts, self.observe().await?)
+            .store_manifest(plan, &parts, self.observe().await?, raft_index)
             .await?;
         ensure!(
             created == CreateOutcome::OursStored,

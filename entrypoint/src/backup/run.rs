@@ -199,6 +199,7 @@ impl BackupRun<'_> {
         plan: &BackupPlan,
         parts: &[UploadResultRecord],
         mut observation: Observation,
+        raft_index_at_start: Option<u64>,
     ) -> Result<(BackupManifest, CreateOutcome), ManifestWriteError> {
         let restore = restore_records::account_for_restore(self.client, &mut observation).await;
         let restore =
@@ -221,7 +222,10 @@ impl BackupRun<'_> {
                 return Err(ManifestWriteError::Permanent(why));
             }
         }
-        let settings = ClusterSettings::collect_current(self.storage_dir, view);
+        let settings = ClusterSettings {
+            raft_index: raft_index_at_start,
+            ..ClusterSettings::collect_current(self.storage_dir, view)
+        };
         let kept = self
             .backup_store
             .create_restic_snapshot(&manifest, &settings)

@@ -211,7 +211,7 @@ impl Restore<'_, RestoreProgress> {
         )
         .await
         .map_err(|error| self.escalated(error.into()))?;
-        let (chosen, older) = choose_after_total_loss(catalog.backups(), record);
+        let (chosen, others) = choose_after_total_loss(catalog.backups(), record);
         let ChosenBackup {
             backup,
             verify_before_restore,
@@ -261,7 +261,7 @@ impl Restore<'_, RestoreProgress> {
             self.context.publish_needs_decision(None);
             context.verify_backup(&manifest).await?;
         }
-        for (name, from) in &older {
+        for (name, from) in others.iter().filter(|(_, from)| **from < backup) {
             tracing::warn!(
                 event = events::RESTORE_SKIPPED,
                 "Collection {name} is incomplete or corrupt in backup {backup}; restoring it from backup {from}"
@@ -280,7 +280,7 @@ impl Restore<'_, RestoreProgress> {
         record
             .corrupt_collections
             .extend(bad.map(|(name, _)| (backup, name.clone())));
-        let begun = disaster_recovery::with_backup_and_fallbacks(&record, &manifest, older);
+        let begun = disaster_recovery::with_backup_and_fallbacks(&record, &manifest, others);
         self.ensure_backup_files_exist(&begun).await?;
         self.begin(&begun, &manifest, None).await
     }

@@ -41,6 +41,8 @@ pub(super) enum Operation {
     ReplaceFromLog,
     /// `--keep-name --from`.
     KeepNameFromOtherStore,
+    /// `--replace --from`.
+    ReplaceFromOtherStore,
     /// Of a snapshot with these shards.
     Upload(&'static [u32]),
     /// On an operator's request.
@@ -70,6 +72,8 @@ pub(super) enum Fault {
     LoseAll,
     /// The tasks ship their log up to the moment of their loss.
     ShipAndLoseAll,
+    /// The store has only backups, as when the write log is off.
+    LoseAllWithoutLog,
     /// A backup of all collections, and a total loss as soon as that has ended.
     BackUpAndLoseAll,
 }
@@ -127,6 +131,9 @@ impl Case<'_> {
             }
             anyhow::Ok((tasks, calls))
         })?;
+        if !self.has_log() {
+            std::fs::remove_dir_all(self.root.join("store/log"))?;
+        }
         if tasks == Tasks::Gone {
             clock::simulated::run("2026-03-01T12:00:00Z".parse()?, async {
                 let cluster =
@@ -136,6 +143,10 @@ impl Case<'_> {
             })?;
         }
         Ok(calls)
+    }
+
+    pub(super) fn has_log(&self) -> bool {
+        !matches!(self.fault, Some((Fault::LoseAllWithoutLog, _)))
     }
 
     pub(super) fn ships_log(&self) -> bool {
@@ -191,7 +202,7 @@ impl Case<'_> {
             }
         }
         match fault {
-            Fault::LoseAll | Fault::ShipAndLoseAll => {
+            Fault::LoseAll | Fault::ShipAndLoseAll | Fault::LoseAllWithoutLog => {
                 shipping.iter().for_each(Shipping::catch_up);
                 return Ok(Tasks::Gone);
             }
@@ -253,9 +264,12 @@ impl Case<'_> {
             Operation::ReplaceFromLog => {
                 Some(json!({"collection": NOTES, "replace": true, "until": self.sources.time}))
             }
-            Operation::KeepNameFromOtherStore => {
+            Operation::KeepNameFromOtherStore | Operation::ReplaceFromOtherStore => {
                 let from = self.root.join(OTHER_STORE);
-                Some(json!({"collection": NOTES, "replace": true, "keep_name": true, "from": from}))
+                let keep_name = self.operation == Operation::KeepNameFromOtherStore;
+                Some(
+                    json!({"collection": NOTES, "replace": true, "keep_name": keep_name, "from": from}),
+                )
             }
         };
         if let Some(request) = restore {
@@ -280,6 +294,7 @@ impl Case<'_> {
             | Fault::StopAll
             | Fault::LoseAll
             | Fault::ShipAndLoseAll
+            | Fault::LoseAllWithoutLog
             | Fault::BackUpAndLoseAll => {}
             Fault::ChangeLeader => {
                 cluster.tasks[2].qdrant.campaign();

@@ -47,7 +47,8 @@ fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Versio
         Operation::RestoreDeleted
         | Operation::Replace
         | Operation::KeepName
-        | Operation::KeepNameFromOtherStore => [restored, restored, live, None],
+        | Operation::KeepNameFromOtherStore
+        | Operation::ReplaceFromOtherStore => [restored, restored, live, None],
         Operation::ReplaceFromLog | Operation::LostShard => {
             [Some(Logged), Some(Logged), live, None]
         }
@@ -204,8 +205,14 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
     let store_has_all = case.told.lock().unwrap().has_final_backup || case.ships_log();
     // It is newer than the prepared store, so only a later backup or the log has it.
     let all = cluster.tasks[0].client.collections().await?;
+    let was_deleted = |name| {
+        let deletion = format!("DELETE /collections/{name}");
+        case.script.time_of(&deletion).is_some()
+    };
+    // With a log that has ended before it, no fold takes an undo backup.
+    let has_undo_backup = |name| was_deleted(name) && !case.has_log();
     if let Operation::Upload(shards) = case.operation
-        && (store_has_all || all.iter().any(|it| it == HALVES))
+        && (store_has_all || has_undo_backup(HALVES) || all.iter().any(|it| it == HALVES))
     {
         let served = cluster.uploaded_shards().await?;
         ensure!(
@@ -215,26 +222,17 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
     }
     for (name, before, after) in names(case.operation) {
         let served = cluster.version_of(name).await?;
-        let is_backed_up = name != COPY && !store_has_all;
-        let stored = if name == OTHER { BackedUp } else { Logged };
-        // A limit in docs/write-log.md: the log does not cover what a restore has opened from another store.
-        let is_uncovered = case.operation == Operation::KeepNameFromOtherStore
-            && case.ships_log()
-            && case.script.time_of("the job is AssigningAliases").is_some()
-            && name != OTHER
-            && served == Some(BackedUp);
+        let is_replaced = before.is_some() && name != ALIAS && has_undo_backup(name);
+        let is_backed_up = name != COPY && !store_has_all && !is_replaced;
+        let stored = match name == OTHER || !case.has_log() {
+            true => BackedUp,
+            false => Logged,
+        };
         ensure!(
-            served == before
-                || served == after
-                || is_uncovered
-                || (is_backed_up && served == Some(stored)),
+            served == before || served == after || (is_backed_up && served == Some(stored)),
             "after the recovery, {name} serves {served:?}"
         );
-        let was_deleted = case
-            .script
-            .time_of(&format!("DELETE /collections/{name}"))
-            .is_some();
-        if was_deleted && before.is_some() {
+        if was_deleted(name) && before.is_some() {
             ensure!(
                 has_backup_of(cluster, name, Live).await?,
                 "what {name} served is in no backup"

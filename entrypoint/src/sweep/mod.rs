@@ -6,13 +6,12 @@
 //! Each call to Qdrant, to a task or to the store fails once, in a recovery also many times in a row, and each change
 //! loses its answer once. Just before and just after each change, the leader changes, a Qdrant hangs, a task dies, an
 //! operator cancels (also while the leader hangs), pauses or sends a second request, or all tasks are stopped or lost,
-//! with or without having shipped their log. Afterwards:
+//! with or without having shipped their log, or with no log at all. Afterwards:
 //!
 //! * every accepted request has ended, and its record says how;
 //! * each name is open, and serves the data that the record implies, whole on every replica;
 //! * a backup has whatever was deleted;
-//! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has,
-//!   unless a restore from another store has just opened its collection.
+//! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
 //!
 //! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
 //!
@@ -86,6 +85,7 @@ fn events(operation: Operation) -> Vec<Fault> {
             PauseAndCancel,
             HangLeaderAndCancel,
             BackUpAndLoseAll,
+            LoseAllWithoutLog,
         ]);
     }
     all
@@ -129,6 +129,10 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
                 fault == Fault::FailRepeatedly && call.text.ends_with("manifest.json")
             }
             Operation::Replace => changes_a_name,
+            // The log does not cover the restored collection, which has taken the name.
+            Operation::KeepNameFromOtherStore | Operation::ReplaceFromOtherStore => {
+                fault == Fault::ShipAndLoseAll && call.text.ends_with("/aliases")
+            }
             // The first collection is open by then, but lacks its alias.
             Operation::KeepAllNames => {
                 fault == Fault::ShipAndLoseAll && call.text.ends_with("PATCH /collections/other")
@@ -237,6 +241,11 @@ fn a_restore_to_a_time() {
 #[test]
 fn a_restore_from_another_store() {
     sweep(Operation::KeepNameFromOtherStore);
+}
+
+#[test]
+fn a_restore_from_another_store_that_leaves_an_alias() {
+    sweep(Operation::ReplaceFromOtherStore);
 }
 
 #[test]

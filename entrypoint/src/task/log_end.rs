@@ -1,4 +1,4 @@
-//! Reads the end of the write log beside the reconcile loop, which must not wait for many calls to the store.
+//! Reads the end of the write log, or of the backups, beside the reconcile loop, which must not wait for many calls to the store.
 
 use futures::FutureExt as _;
 use planner::ids::TaskId;
@@ -7,11 +7,12 @@ use planner::observed::Observed;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::backup::BackupStore;
-use crate::backup::write_log::end::log_end;
+use crate::backup::write_log::end::{backups_end, log_end};
 
 pub(crate) struct LogEndReader {
-    /// `None` if the write log is off, so that nothing would be restored from it.
-    store: Option<BackupStore>,
+    store: BackupStore,
+    /// Without it, a recovery would restore the backups alone.
+    has_write_log: bool,
     task: TaskId,
     question: Option<LogPosition>,
     running: Option<AbortOnDropHandle<anyhow::Result<LogPosition>>>,
@@ -19,9 +20,10 @@ pub(crate) struct LogEndReader {
 }
 
 impl LogEndReader {
-    pub(super) fn new(store: Option<BackupStore>, task: TaskId) -> Self {
+    pub(super) fn new(store: BackupStore, has_write_log: bool, task: TaskId) -> Self {
         Self {
             store,
+            has_write_log,
             task,
             question: None,
             running: None,
@@ -38,12 +40,11 @@ impl LogEndReader {
         let Some(own) = self.question.clone().filter(|_| is_open) else {
             return;
         };
-        let Some(store) = self.store.clone() else {
-            self.answer = Some(Observed::Known(own));
-            return;
+        let (store, task) = (self.store.clone(), self.task.clone());
+        let read = match self.has_write_log {
+            true => tokio::spawn(async move { log_end(&store, &task, own).await }),
+            false => tokio::spawn(async move { backups_end(&store, own).await }),
         };
-        let task = self.task.clone();
-        let read = tokio::spawn(async move { log_end(&store, &task, own).await });
         self.running = Some(AbortOnDropHandle::new(read));
     }
 

@@ -224,8 +224,8 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             shared_state.clone(),
             leadership.clone(),
         );
-        let logged = config.write_log_keep().map(|_| backup_store.clone());
-        let log_end = LogEndReader::new(logged, settings.task.clone());
+        let has_write_log = config.write_log_keep().is_some();
+        let log_end = LogEndReader::new(backup_store.clone(), has_write_log, settings.task.clone());
         let task = Self {
             health: QdrantHealthTracker::new(config.dead_timeout),
             rescue: None,

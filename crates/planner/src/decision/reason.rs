@@ -90,7 +90,7 @@ pub enum Reason {
     ConsensusStopped,
     /// Raft cannot commit, and this disk holds no collections.
     NoQuorumAndNoData,
-    /// Quorum is lost, and the write log has more than any survivor.
+    /// Quorum is lost, and the store has more than any survivor.
     StoreIsNewer,
     /// Quorum is lost, and this task is the most up-to-date survivor.
     MayClaimQuorumRecovery,

@@ -113,7 +113,8 @@ fn choose_among(
 
 /// Chooses the backups for disaster recovery: the newest one, and for each collection that is incomplete or corrupt in
 /// it, the newest backup in which that collection is intact. A collection that is intact in no backup does not block
-/// the others. If the choice is uncertain, the newest backup is skipped and an operator must decide.
+/// the others. If the choice is uncertain, the newest backup is skipped and an operator must decide. A later backup of
+/// a single collection comes before all of these.
 pub fn choose_after_total_loss(
     backups: &[CatalogedBackup],
     record: &RestoreProgress,
@@ -152,14 +153,42 @@ pub fn choose_after_total_loss(
         .skipped_newer_backups
         .iter()
         .find(|(_, why)| !why.allows_automatic_fallback());
+    let mut sources = BTreeMap::new();
     if let Some(&(newest, SkipReason::IncompleteCollections(_))) = unsettled
         && let Some(older) = older_sources(&backups, newest, &record.abandoned_backups)
     {
         choice.skipped_newer_backups.retain(|(id, _)| *id > newest);
         (choice.backup, choice.verify_before_restore) = (Some(newest), false);
-        return (choice, older);
+        sources = older;
     }
-    (choice, BTreeMap::new())
+    if let Some(chosen) = choice.backup {
+        sources.extend(later_sources(&backups, chosen, &record.abandoned_backups));
+    }
+    (choice, sources)
+}
+
+/// The newest manual or undo backup of each single collection since `chosen`. There is none after a fold of the write log.
+fn later_sources(
+    backups: &[CatalogedBackup],
+    chosen: BackupId,
+    given_up: &BTreeSet<BackupId>,
+) -> BTreeMap<CollectionName, BackupId> {
+    let mut sources = BTreeMap::new();
+    for backup in backups.iter().filter(|it| it.id > chosen) {
+        let was_served = |it: &&BackupContents| match it.kind {
+            BackupKind::Ordinary | BackupKind::Undo => !it.covers_all_collections,
+            BackupKind::Upload | BackupKind::RecoveryFold | BackupKind::RestoreFold => false,
+        };
+        let contents = backup.contents().filter(was_served);
+        for name in contents.into_iter().flat_map(|it| it.collections.keys()) {
+            let desired = DesiredCollections::Named([name.clone()].into());
+            if usable(backups, backup, &desired, given_up).is_ok() {
+                let newest = sources.entry(name.clone()).or_insert(backup.id);
+                *newest = backup.id.max(*newest);
+            }
+        }
+    }
+    sources
 }
 
 /// Whether a disaster recovery may serve an empty cluster, if the write log has no collection either. An upload is not

@@ -176,20 +176,20 @@ pub fn with_chosen_backup(record: &RestoreProgress, manifest: &BackupManifest) -
     }
 }
 
-/// Returns the restore progress after choosing this backup, like [`with_chosen_backup`], but takes the collections in `older` from
-/// older backups. A collection that is already restored from the right backup stays restored.
+/// Returns the restore progress after choosing this backup, like [`with_chosen_backup`], but takes the collections in `others` from
+/// other backups. A collection that is already restored from the right backup stays restored.
 pub fn with_backup_and_fallbacks(
     record: &RestoreProgress,
     manifest: &BackupManifest,
-    older: BTreeMap<CollectionName, BackupId>,
+    others: BTreeMap<CollectionName, BackupId>,
 ) -> RestoreProgress {
     let mut after = with_chosen_backup(record, manifest);
     after.collections.extend(
-        older
+        others
             .keys()
             .map(|name| (name.clone(), CollectionProgress::Pending)),
     );
-    after.fallback_backups = older;
+    after.fallback_backups = others;
     for (name, from) in restored_collections(record) {
         if after.collections.get(name) == Some(&CollectionProgress::Pending)
             && source_backup(&after, name) == Some(from)

@@ -76,7 +76,7 @@ pub fn fallback_warnings(
     for name in contents.collections.keys() {
         let from = source_backup(record, name).filter(|_| record.collections.contains_key(name));
         let (kept, why) = match from {
-            Some(from) if from == newest => continue,
+            Some(from) if from >= newest => continue,
             Some(from) => {
                 let older = span(newest.time().since(from.time()).as_secs());
                 (

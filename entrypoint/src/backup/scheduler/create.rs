@@ -46,6 +46,8 @@ pub(super) struct RunningBackup {
     pub(super) upload_results: Vec<UploadResultRecord>,
     /// Whether the tasks are asked to upload. An obsolete plan is only adopted to be aborted.
     pub(super) is_announced: bool,
+    /// `None` if it was adopted.
+    raft_index_at_start: Option<u64>,
 }
 
 impl RunningBackup {
@@ -61,6 +63,7 @@ impl RunningBackup {
             newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
             upload_results: Vec::new(),
             is_announced: why_obsolete(plan, &cluster.generation).is_none(),
+            raft_index_at_start: None,
         }
     }
 }
@@ -148,6 +151,7 @@ impl BackupScheduler {
                     newest_automatic_backup: backup,
                     upload_results: Vec::new(),
                     is_announced: true,
+                    raft_index_at_start: self.shared_state.borrow().status.commit_index(),
                 });
                 if request.is_none()
                     && let Some((failed, _)) = self.to_repeat.take()
@@ -299,7 +303,12 @@ impl BackupScheduler {
         };
         let finished = self
             .run(cluster)
-            .store_manifest(plan, &running_backup.upload_results, seen)
+            .store_manifest(
+                plan,
+                &running_backup.upload_results,
+                seen,
+                running_backup.raft_index_at_start,
+            )
             .await;
         let manifest = match finished {
             Ok((manifest, _)) => manifest,

@@ -92,6 +92,7 @@ async fn backup_has_one_restic_snapshot_until_it_is_forgotten() {
     let kept = take(&bench.backup_store, &small(10)).await.unwrap();
     let manifest = manifest(&kept);
     let settings = ClusterSettings {
+        raft_index: Some(7),
         uuids: [("notes".into(), "uuid".to_owned())].into(),
         quotas: Some(serde_json::json!({"enabled": true})),
         replica_counts_above_factor: [("c".into(), [(ShardId(1), 4)].into())].into(),

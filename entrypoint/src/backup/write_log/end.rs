@@ -1,10 +1,13 @@
-//! Finds how far a generation's write log goes in Raft's log, so that a survivor can tell whether it is current.
+//! Finds how far a generation's write log goes in Raft's log, or else its backups, so that a survivor can tell whether it
+//! is current.
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use planner::backup::folder::RecordRead;
 use planner::ids::TaskId;
 use planner::observation::LogPosition;
+use planner::records::backup::BackupScope;
 use planner::records::write_log::ObjectHeader;
 use planner::time::Utc;
 
@@ -39,6 +42,30 @@ pub(crate) async fn log_end(
         let mut of_task = headers.iter().filter(|it| it.task == *task);
         if of_task.any(|it| index_of(it).is_some_and(|index| index < own.index)) {
             break;
+        }
+    }
+    Ok(own)
+}
+
+/// The Raft index at which this generation's last backup of all collections began, or `own` if that is not higher.
+pub(crate) async fn backups_end(store: &BackupStore, own: LogPosition) -> Result<LogPosition> {
+    for backup in store.list_backup_ids().await?.into_iter().rev() {
+        let manifest = match store.read_manifest(backup).await {
+            RecordRead::Valid(manifest) => manifest,
+            RecordRead::Absent | RecordRead::Invalid(_) => continue,
+            RecordRead::Unreadable(why) => bail!(why),
+        };
+        if manifest.scope != BackupScope::AllCollections
+            || store.deletion_reason(backup).await?.is_some()
+        {
+            continue;
+        }
+        if manifest.provenance.generation != own.generation {
+            break;
+        }
+        if let Some(index) = store.read_cluster_settings(&manifest).await?.raft_index {
+            let index = index.max(own.index);
+            return Ok(LogPosition { index, ..own });
         }
     }
     Ok(own)

@@ -183,6 +183,7 @@ impl FoldBuilder {
         };
         // A collection may have been created again since the reference.
         settings.uuids.clear();
+        settings.raft_index = None;
         if store.list_backup_ids().await?.contains(&backup) {
             bail!(StaleCatalog::IdTaken(backup));
         }

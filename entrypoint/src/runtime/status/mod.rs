@@ -161,6 +161,11 @@ impl Status {
         (newest.map(|it| it.time())).max(self.write_log.recoverable_until)
     }
 
+    /// Raft's commit index in the last iteration of the reconcile loop.
+    pub(crate) fn commit_index(&self) -> Option<u64> {
+        self.observations.raft.as_ref().map(|it| it.commit_index)
+    }
+
     /// The process id of Qdrant, if it is running.
     pub(crate) fn qdrant_pid(&self) -> Option<u64> {
         self.qdrant_process.get("pid")?.as_u64()

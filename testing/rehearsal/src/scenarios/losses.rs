@@ -12,7 +12,9 @@ use planner::alarms::AlarmName;
 
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
 use self::single_replicas::{loader_without_store, many_collections};
-use self::unusual::{before_first_backup, left_behind, lose_after_partition};
+use self::unusual::{
+    Newest, before_first_backup, left_behind, left_behind_by_a_backup, lose_after_partition,
+};
 use super::prelude::*;
 use super::rescue::command;
 use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
@@ -46,6 +48,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("holders-return", six_with_partitions, holders_return),
         case!("deleted", three, deleted),
         case!("left-behind", six_with_partitions, left_behind),
+        case!(
+            "left-behind-by-a-backup",
+            unlogged_partitions,
+            left_behind_by_a_backup
+        ),
         case!("before-first-backup", with_ecs, before_first_backup),
         case!("loader-without-store", store_faults, loader_without_store),
         case!("many-collections", one_replica, many_collections),
@@ -122,6 +129,12 @@ fn partitions(network: &mut Setup) {
 fn six_with_partitions(six: &mut Setup) {
     partitions(six);
     six.at_least = 6;
+}
+
+fn unlogged_partitions(unlogged: &mut Setup) {
+    partitions(unlogged);
+    unlogged.size = 3;
+    unlogged.without_write_log();
 }
 
 fn one_replica(single: &mut Setup) {
@@ -355,7 +368,7 @@ async fn any(world: &World) -> Result<(), Failure> {
 /// Loses any tasks, every other time twice in a row, or else a majority after a partition. Checks the ledger.
 pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
     if world.size() >= 3 && world.draw(5) == 0 {
-        return lose_after_partition(world, ledger).await;
+        return lose_after_partition(world, ledger, Newest::InLog).await;
     }
     let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
     if world.draw(2) == 0 {

@@ -109,33 +109,12 @@ impl Sources {
         let present = listing.collections.values().map(|it| (None, it));
         let deleted = history.deleted_by_unfinished_restore(listing);
         for (last_listed, newest) in present.chain(deleted.map(|(time, it)| (Some(time), it))) {
-            let listed_at = last_listed.unwrap_or(listed_at);
-            let found = self.at_one_moment(
-                history,
-                newest,
-                (listed_at, last_listed),
-                &mut fold.needs_base,
-            );
-            // A client may have deleted it, so the recovery must raise its alarm.
-            fold.is_final &= last_listed.is_none();
-            let backed_up = entries().find(|it| it.name == newest.name && it.has_all_shards);
-            let backed_up = backed_up.and_then(reach).map(millis);
-            let reached = |it: &BTreeMap<_, Chain<'_>>| {
-                (it.values().map(|it| it.reached).min()).unwrap_or(listed_at)
-            };
-            // Only shards have a time, so no alarm could name an earlier moment without any.
-            let found = found.filter(|(listed, chains)| !chains.is_empty() || *listed == newest);
-            let Some((listed, chains)) = found.filter(|it| Some(reached(&it.1)) >= backed_up)
-            else {
+            let times = (last_listed.unwrap_or(listed_at), last_listed);
+            if self.add(&mut fold, history, newest, times).is_none() {
                 fold.lost.insert(&newest.name);
-                continue;
-            };
-            fold.reached = fold.reached.min(reached(&chains));
-            fold.is_final &= listed == newest && chains.values().all(|it| it.is_final);
-            let folded = Folded::FromLog(listed.clone(), chains);
-            fold.collections.insert(&newest.name, folded);
+            }
         }
-        let taken = fold.assign_aliases(reference, history.until == Millis::MAX);
+        let mut taken = fold.assign_aliases(reference, history.until == Millis::MAX);
         // A collection may have been deleted in favor of one that cannot be brought back, or only half filled. A
         // restore to a time has someone to choose an earlier one.
         let mut aliases = listing.collections.values().flat_map(|it| &it.aliases);
@@ -146,6 +125,30 @@ impl Sources {
         };
         if !fold.lost.is_empty() {
             (fold.reached, fold.is_final) = (fold.reached.min(since), false);
+        }
+        // So a name that would serve nothing, or the reference, gets the last state of the collection that had it.
+        let listed = listing.collections.values().flat_map(|it| it.names());
+        for name in listed.chain(entries().map(|it| it.name.clone())) {
+            let Some((time, former)) = history.former_holder(&name) else {
+                continue;
+            };
+            let backed_up = entries().find(|it| it.name == former.name);
+            let is_doubted = history.deletions.get(&former.name).is_some_and(|it| {
+                it.at >= since && !is_trusted(it) && (it.may_be_by_restore || backed_up.is_some())
+            });
+            if !is_doubted || taken.contains(&name.0) || taken.contains(&former.name.0) {
+                continue;
+            }
+            let Some(added) = self.add(&mut fold, history, former, (time, Some(time))) else {
+                continue;
+            };
+            // A restore moves the aliases before it deletes.
+            let described = backed_up.and_then(|it| it.description.as_ref());
+            let earlier = described.into_iter().flat_map(|it| it.aliases.clone());
+            added.aliases.extend(earlier.chain([name.0]));
+            taken.insert(former.name.0.clone());
+            added.aliases.retain(|alias| taken.insert(alias.clone()));
+            fold.lost.remove(&former.name);
         }
         for entry in entries()
             .filter(|it| !fold.collections.contains_key(&it.name))
@@ -177,6 +180,34 @@ impl Sources {
         Some(fold)
     }
 
+    /// Adds a collection to the fold, unless the log does not cover it or the reference is newer. Tasks have reported up
+    /// to `end`, and a deleted collection has the time when it was `last_listed`.
+    fn add<'a, 'f>(
+        &'a self,
+        fold: &'f mut Fold<'a>,
+        history: &'a History,
+        newest: &'a LoggedCollection,
+        (end, last_listed): (Millis, Option<Millis>),
+    ) -> Option<&'f mut LoggedCollection> {
+        // A client may have deleted it, so the recovery must raise its alarm.
+        fold.is_final &= last_listed.is_none();
+        let (listed, chains) =
+            self.at_one_moment(history, newest, (end, last_listed), &mut fold.needs_base)?;
+        let mut entries = self.reference().into_iter().flat_map(|it| &it.collections);
+        let backed_up = entries.find(|it| it.name == newest.name && it.has_all_shards);
+        let reached = chains.values().map(|it| it.reached).min().unwrap_or(end);
+        // Only shards have a time, so no alarm could name an earlier moment without any.
+        let lacks_a_time = chains.is_empty() && listed != newest;
+        if lacks_a_time || Some(reached) < backed_up.and_then(reach).map(millis) {
+            return None;
+        }
+        fold.reached = fold.reached.min(reached);
+        fold.is_final &= listed == newest && chains.values().all(|it| it.is_final);
+        let folded = Folded::FromLog(listed.clone(), chains);
+        let entry = fold.collections.entry(&newest.name).insert_entry(folded);
+        entry.into_mut().logged()
+    }
+
     /// The description of the backup from which a chain starts.
     pub fn base_description(&self, chain: &Chain<'_>) -> Option<&CollectionDescription> {
         let base = chain.base.file()?;
@@ -191,6 +222,15 @@ impl Sources {
             if (entry.files.iter()).any(|file| file.restic_tree_id == Some(tree)) {
                 discard(entry, "its backup is corrupt");
             }
+        }
+    }
+}
+
+impl Folded<'_> {
+    fn logged(&mut self) -> Option<&mut LoggedCollection> {
+        match self {
+            Self::FromLog(listed, _) => Some(listed),
+            Self::Unchanged(_) => None,
         }
     }
 }
@@ -213,10 +253,7 @@ impl Fold<'_> {
     ) -> BTreeSet<String> {
         let newest = &self.listing.collections;
         let mut folded: Vec<_> = (self.collections.values_mut())
-            .filter_map(|folded| match folded {
-                Folded::FromLog(listed, _) => Some(listed),
-                Folded::Unchanged(_) => None,
-            })
+            .filter_map(Folded::logged)
             .collect();
         let (mut kept, mut former) = (Vec::new(), Vec::new());
         for listed in &mut folded {

@@ -22,13 +22,29 @@ impl History {
     fn last_state(&self, name: &CollectionName) -> Option<(Millis, &LoggedCollection)> {
         let removals = self.listings().filter_map(|listing| {
             listing
-                .last_change_of(name)
+                .last_change_of(|it| it.is_named(name))
                 .filter(|(_, it)| !listing.collections.contains_key(&it.uuid))
         });
         let removals: Vec<_> = removals.collect();
         let uuid = &removals.iter().max_by_key(|(at, _)| *at)?.1.uuid;
         let of_it = removals.iter().filter(|(_, it)| it.uuid == *uuid);
         let (first, listed) = of_it.min_by_key(|(at, _)| *at)?;
+        Some((first.checked_sub(1)?, listed))
+    }
+
+    /// The last deleted collection that had this name or alias, whichever has it now, and when it was last listed.
+    pub(super) fn former_holder(
+        &self,
+        name: &CollectionName,
+    ) -> Option<(Millis, &LoggedCollection)> {
+        let changes = self
+            .listings()
+            .filter_map(|listing| listing.last_change_of_deleted(|it| it.is_named(name)));
+        let (_, holder) = changes.max_by_key(|(at, _)| *at)?;
+        let removals = self
+            .listings()
+            .filter_map(|listing| listing.last_change_of_deleted(|it| it.uuid == holder.uuid));
+        let (first, listed) = removals.min_by_key(|(at, _)| *at)?;
         Some((first.checked_sub(1)?, listed))
     }
 
@@ -50,7 +66,7 @@ impl History {
             .iter()
             .filter(is_undone)
             .map(|(name, _)| name);
-        names.filter_map(|name| self.last_state(name).filter(|(_, it)| it.name == *name))
+        names.filter_map(|name| self.former_holder(name).filter(|(_, it)| it.name == *name))
     }
 
     /// Dates all writes to a collection to before the time of this history. The last ones before its deletion are in

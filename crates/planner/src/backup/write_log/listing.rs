@@ -26,6 +26,12 @@ impl LoggedCollection {
         self.name == *name || self.aliases.contains(&name.0)
     }
 
+    /// Its name and its aliases.
+    pub(super) fn names(&self) -> impl Iterator<Item = CollectionName> {
+        let aliases = self.aliases.iter().cloned().map(CollectionName);
+        [self.name.clone()].into_iter().chain(aliases)
+    }
+
     /// Whether both have this shard under the same key.
     pub(super) fn shares_shard(&self, other: &Self, shard: ShardId) -> bool {
         self.shards.get(&shard) == other.shards.get(&shard)
@@ -212,15 +218,23 @@ impl Listing {
         former.filter(|it| !self.collections.contains_key(&it.uuid))
     }
 
-    /// When the poll ended that last changed or removed a collection with this name or alias, and what that was before.
+    /// When the poll ended that last changed or removed a collection which `is_meant`, and what that was before.
     pub(super) fn last_change_of(
         &self,
-        name: &CollectionName,
+        is_meant: impl Fn(&LoggedCollection) -> bool,
     ) -> Option<(Millis, &LoggedCollection)> {
         self.changes.iter().rev().find_map(|change| {
             let mut former = change.collections.values().flatten();
-            Some((change.ended, former.find(|it| it.is_named(name))?))
+            Some((change.ended, former.find(|it| is_meant(it))?))
         })
+    }
+
+    /// The same among the collections that have been deleted.
+    pub(super) fn last_change_of_deleted(
+        &self,
+        is_meant: impl Fn(&LoggedCollection) -> bool,
+    ) -> Option<(Millis, &LoggedCollection)> {
+        self.last_change_of(|it| is_meant(it) && !self.collections.contains_key(&it.uuid))
     }
 
     pub(super) fn has_changed_after(&self, time: Millis) -> bool {

@@ -45,8 +45,8 @@
 //! * If the log does not cover a new shard key, as that of a large tenant just after its promotion: the collection
 //!   before it had that key.
 //! * If a collection ends before an alias moved to it: the alias on its former collection.
-//! * If the log cannot bring back a collection or an alias: also the collections that were deleted since the backup,
-//!   which may hold the same data.
+//! * If the log cannot bring back a collection or an alias: also the last state of the collections that were deleted
+//!   since the backup, which may hold the same data.
 //! * If a manual restore was running: also the collections that were deleted during a restore. Those of the unfinished
 //!   one have all their writes, and leave their aliases to a collection that has their name.
 //! * If Qdrant refuses a collection's log, or it or its task dies of it, twice: an earlier backup with the log; then

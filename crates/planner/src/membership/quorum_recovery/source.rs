@@ -2,7 +2,8 @@
 //!
 //! A survivor may have been cut off while the others went on, and cannot tell that by itself. But the others acknowledge
 //! no write without its replicas until they have committed a Raft entry that deactivates those, and the write log
-//! records Raft's index. So a survivor is current unless the log has an index beyond its commit index.
+//! records Raft's index. So a survivor is current unless the log has an index beyond its commit index. While the write
+//! log is off, the index at which the last backup began takes its place.
 //!
 //! If no survivor is current, they report that they hold nothing. Empty tasks then restore the store (R7), and that
 //! generation makes the survivors quarantine their data (R9). Until it is formed, a member that returns undoes this.
@@ -41,14 +42,14 @@ pub(super) fn ensure_current(
     match observation.store.known().and_then(|it| it.log_end.as_ref()) {
         Some(Observed::Known(end)) if end.generation == own.generation => match end.index > own.index {
             true => Err(format!(
-                "the cluster went on without this node, whose Raft index is {} and that of the write log {}",
+                "the cluster went on without this node, whose Raft index is {} and that of the store {}",
                 own.index, end.index
             )
             .into()),
             false => Ok(()),
         },
-        Some(Observed::Unknown(why)) => Err(format!("the write log may be newer than this node: {why}").into()),
-        Some(Observed::Known(_)) | None => Err("the write log is being compared with this node".into()),
+        Some(Observed::Unknown(why)) => Err(format!("the store may be newer than this node: {why}").into()),
+        Some(Observed::Known(_)) | None => Err("the store is being compared with this node".into()),
     }
 }
 

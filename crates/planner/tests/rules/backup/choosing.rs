@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use planner::backup::catalog::unexpectedly_missing_collections;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::restore::choose::{
     ChosenBackup, DesiredCollections, SkipReason, choose_after_total_loss, choose_backup_to_restore,
@@ -256,4 +257,32 @@ fn a_left_out_collection_raises_an_alarm_and_blocks_no_later_restore() {
     standing(&mut backups[0], "b").failed_verification = true;
     assert_eq!(all(&backups).backup, Some(backup_id(NEW)));
     assert_eq!(unexpectedly_missing_collections(&backups), names(&["b"]));
+}
+
+#[test]
+fn a_later_backup_of_one_collection_is_its_source_after_a_total_loss() {
+    let sources = |kind, is_intact: bool| {
+        let mut backups = [
+            seen(OLD, &["a", "b"]),
+            seen(MIDDLE, &["a"]),
+            seen(NEW, &["a"]),
+        ];
+        for single in &mut backups[1..] {
+            contents(single).covers_all_collections = false;
+        }
+        contents(&mut backups[2]).kind = kind;
+        standing(&mut backups[2], "a").failed_verification = !is_intact;
+        let (choice, sources) = choose_after_total_loss(&backups, &initial_progress(generation(2)));
+        assert_eq!(choice.backup, Some(backup_id(OLD)));
+        Vec::from_iter(sources)
+    };
+    for (kind, is_intact, source) in [
+        (BackupKind::Undo, true, NEW),
+        (BackupKind::Ordinary, true, NEW),
+        (BackupKind::Undo, false, MIDDLE),
+        (BackupKind::Upload, true, MIDDLE),
+        (BackupKind::RestoreFold, true, MIDDLE),
+    ] {
+        assert_eq!(sources(kind, is_intact), [(name("a"), backup_id(source))]);
+    }
 }

@@ -6,13 +6,14 @@ use super::begin;
 use super::loss::{Loss, eventually, until_served, until_whole};
 use crate::direct::Direct;
 use crate::scenarios::prelude::*;
+use crate::scenarios::rescue::command;
 use crate::scenarios::restore_in_use::WEIGHT;
 use crate::scenarios::write_log::{Ledger, NAME, WINDOW, expect, has_logged, pass};
 use crate::world::absence::Away;
 use crate::world::backups;
 
 pub(super) async fn left_behind(world: &World) -> Result<(), Failure> {
-    lose_after_partition(world, &begin(world).await?).await?;
+    lose_after_partition(world, &begin(world).await?, Newest::InLog).await?;
     let is_kept = has_logged(world, "disk.set_aside");
     expect(
         "a task that was left behind is quarantined",
@@ -21,8 +22,22 @@ pub(super) async fn left_behind(world: &World) -> Result<(), Failure> {
     )
 }
 
+pub(super) async fn left_behind_by_a_backup(world: &World) -> Result<(), Failure> {
+    lose_after_partition(world, &begin(world).await?, Newest::InBackup).await
+}
+
+/// Where the store has the last writes.
+pub(super) enum Newest {
+    InLog,
+    InBackup,
+}
+
 /// A minority is cut off, the others go on and die, and the minority returns. The store has more than it.
-pub(super) async fn lose_after_partition(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+pub(super) async fn lose_after_partition(
+    world: &World,
+    ledger: &Ledger,
+    newest: Newest,
+) -> Result<(), Failure> {
     let (mut others, mut away) = (world.ecs.running(), Vec::new());
     for _ in 0..=world.draw((others.len() - 1) / 2) {
         away.push(others.remove(world.draw(others.len())));
@@ -38,6 +53,9 @@ pub(super) async fn lose_after_partition(world: &World, ledger: &Ledger) -> Resu
     };
     eventually(world, "the others go on", write).await?;
     pass(WINDOW).await;
+    if let Newest::InBackup = newest {
+        command(&writer, &["backup", "create", "--wait"]).await?;
+    }
     let loss = loss.now();
     world.kill_all(&others, "the majority is lost").await?;
     world.bring_back(absence);

@@ -96,7 +96,7 @@ fn a_shard_that_ends_early_ends_the_others_unless_it_may_be_idle() {
 fn an_alias_does_not_move_to_a_collection_that_ends_before_the_switch() {
     for (covered, is_deleted, expected) in [
         (10, false, &["articles {live} [30]", "new {} [10]"][..]),
-        (10, true, &["articles {live} backup", "new {} [10]"]),
+        (10, true, &["articles {live} [30]", "new {} [10]"]),
         (22, true, &["new {live} [22]"]),
     ] {
         let mut log = Log::default();
