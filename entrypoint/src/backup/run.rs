@@ -25,7 +25,7 @@ use planner::records::backup::{
     RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, UploadResultRecord,
 };
 use planner::restore::deleted_collections::{
-    deletions_to_record, is_inherited, last_whole_backup, lost_if_only_restoring,
+    counted_as_deleted_after_quorum_recovery, deletions_to_record,
 };
 use planner::shutdown::final_backup::could_retry_include_missing;
 use planner::time::Utc;
@@ -292,7 +292,7 @@ impl BackupRun<'_> {
         let mut accepted =
             restore_records::collections_counted_as_deleted(self.client, &provenance.generation)
                 .await;
-        match self.inherited_collections(catalog, &present).await {
+        match self.inherited_collections(catalog).await {
             Ok(names) => accepted.extend(names),
             Err(why) => tracing::debug!("Leaving deletions to the next backup: {why:#}"),
         }
@@ -318,50 +318,30 @@ impl BackupRun<'_> {
         }
     }
 
-    /// The collections that a quorum recovery has taken over, if one of the former generation's is gone.
+    /// The collections that a quorum recovery has taken over, if this generation began with one.
     async fn inherited_collections(
         &self,
         catalog: &BackupCatalog,
-        present: &BTreeSet<CollectionName>,
     ) -> Result<BTreeSet<CollectionName>> {
-        let gone = lost_if_only_restoring(catalog.backups(), present);
-        let mut by_backup: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for name in gone {
-            let generation = &self.provenance.generation;
-            if let Some(backup) = last_whole_backup(catalog.backups(), generation, &name) {
-                by_backup.entry(backup).or_default().insert(name);
-            }
-        }
-        let mut inherited = BTreeSet::new();
-        if by_backup.is_empty() {
-            return Ok(inherited);
-        }
-        let Some(bootstrapper) = self.quorum_recovered_by().await? else {
-            return Ok(inherited);
+        let is_recovered = match self.data_label {
+            Some(label) => !label.quorum_loss_survivors.is_empty(),
+            None => (metadata::CLUSTER_IDENTITY.read(self.client).await?)
+                .is_some_and(|it| !it.quorum_loss_survivors.is_empty()),
         };
-        for (backup, names) in by_backup {
-            let entries = self
-                .backup_store
-                .require_manifest(backup)
-                .await?
-                .collections;
-            let known = (entries.into_iter())
-                .filter(|it| names.contains(&it.name) && is_inherited(it, bootstrapper));
-            inherited.extend(known.map(|it| it.name));
+        if !is_recovered {
+            return Ok(BTreeSet::new());
         }
-        Ok(inherited)
-    }
-
-    /// The peer whose state this generation continues, if it began with a quorum recovery.
-    async fn quorum_recovered_by(&self) -> Result<Option<PeerId>> {
-        if let Some(label) = self.data_label {
-            return Ok(label
-                .bootstrapper
-                .filter(|_| !label.quorum_loss_survivors.is_empty()));
-        }
-        let formed = metadata::CLUSTER_IDENTITY.read(self.client).await?;
-        let recovered = formed.filter(|it| !it.quorum_loss_survivors.is_empty());
-        Ok(recovered.map(|it| it.bootstrapper))
+        let restore = metadata::DISASTER_RECOVERY_PROGRESS
+            .read(self.client)
+            .await?;
+        let decision = metadata::OPERATOR_RESTORE_DECISION
+            .read(self.client)
+            .await?;
+        Ok(counted_as_deleted_after_quorum_recovery(
+            catalog.backups(),
+            restore.as_ref(),
+            decision.as_ref(),
+        ))
     }
 
     /// The replica that the previous backup read for each shard of these collections. Read errors are ignored, because

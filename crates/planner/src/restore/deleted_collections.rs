@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{CatalogedBackup, newest_full_backup};
-use crate::ids::{GenerationId, PeerId};
+use crate::ids::GenerationId;
 use crate::names::CollectionName;
-use crate::records::backup::ManifestCollection;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 use crate::restore::decision::{OperatorRestoreDecision, RestoreChoice};
@@ -71,29 +70,19 @@ pub fn counted_as_deleted_if_missing(
     accepted
 }
 
-/// The newest backup of an earlier generation that has all of a collection, and so tells whether it [`is_inherited`].
-pub fn last_whole_backup(
+/// The same in a generation that a quorum recovery has begun. Its survivors had all that the store has, so it continues
+/// every generation since the last disaster recovery, whose records it has kept.
+pub fn counted_as_deleted_after_quorum_recovery(
     backups: &[CatalogedBackup],
-    generation: &GenerationId,
-    name: &CollectionName,
-) -> Option<BackupId> {
-    let has_it = |backup: &&CatalogedBackup| {
-        backup.contents().is_some_and(|it| {
-            it.generation != *generation
-                && it.covers_all_collections
-                && !it.kind.is_folded()
-                && it.collections.get(name).is_some_and(|it| it.has_all_shards)
-        })
-    };
-    backups.iter().rfind(has_it).map(|backup| backup.id)
-}
-
-/// Whether a collection that is missing after a quorum recovery has been deleted. The recovery continues the state of its
-/// `bootstrapper`, which can lack a new collection, but not one that it has uploaded. One without shards has no data to
-/// lose.
-pub fn is_inherited(entry: &ManifestCollection, bootstrapper: PeerId) -> bool {
-    let mut sources = entry.files.iter().map(|file| file.source_peer);
-    sources.any(|peer| peer == bootstrapper) || (entry.has_all_shards && entry.files.is_empty())
+    restore: Option<&RestoreProgress>,
+    decision: Option<&OperatorRestoreDecision>,
+) -> BTreeSet<CollectionName> {
+    let first = restore.map(|record| &record.generation);
+    let continued = (backups.iter().filter_map(CatalogedBackup::contents))
+        .filter(|contents| first.is_none_or(|it| it.number <= contents.generation.number));
+    let backed_up = continued.flat_map(|contents| contents.collections.keys().cloned());
+    let restored = first.map(|it| counted_as_deleted_if_missing(it, restore, decision));
+    backed_up.chain(restored.into_iter().flatten()).collect()
 }
 
 /// The collections that would be lost if only `kept` were restored: every other collection in any backup, except those

@@ -12,10 +12,10 @@ use planner::records::backup::{
 };
 use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::restore::deleted_collections::{
-    counted_as_deleted_if_missing, deletions_to_record, is_inherited, last_whole_backup,
+    counted_as_deleted_after_quorum_recovery, counted_as_deleted_if_missing, deletions_to_record,
     lost_if_only_restoring,
 };
-use planner::restore::disaster_recovery::initial_progress;
+use planner::restore::disaster_recovery::{initial_progress, marked_finished};
 
 use crate::backup::sample::{
     SLOT, at, backup_id, contents, generation, manifest, name, names, seen, standing,
@@ -308,30 +308,24 @@ fn tombstoned_backup_is_ignored() {
 }
 
 #[test]
-fn a_quorum_recovery_knows_only_the_collections_that_its_bootstrapper_has_uploaded() {
-    let (mut entry, survivor) = (manifest().collections.remove(0), PeerId(777));
-    assert!(!is_inherited(&entry, survivor));
-    entry.files[0].source_peer = survivor;
-    assert!(is_inherited(&entry, survivor));
-}
-
-#[test]
-fn a_quorum_recovery_cannot_lose_the_data_of_a_collection_without_shards() {
-    let mut entry = manifest().collections.remove(0);
-    entry.files.clear();
-    for has_all_shards in [true, false] {
-        entry.has_all_shards = has_all_shards;
-        assert_eq!(is_inherited(&entry, PeerId(777)), has_all_shards);
+fn a_quorum_recovery_continues_every_generation_since_the_last_disaster_recovery() {
+    let mut backups = [
+        seen("20260228T090000Z", &["left_out", "restored"]),
+        seen("20260228T091500Z", &["created"]),
+        seen("20260228T093000Z", &["later"]),
+    ];
+    for (backup, number) in backups.iter_mut().zip(1..) {
+        contents(backup).generation = generation(number);
     }
-}
-
-#[test]
-fn each_inherited_collection_is_judged_by_its_own_last_whole_backup() {
-    let mut newest = seen("20260228T093000Z", &["a", "b"]);
-    standing(&mut newest, "b").has_all_shards = false;
-    let backups = [seen("20260228T090000Z", &["a", "b"]), newest];
-    let last = |number, of| last_whole_backup(&backups, &generation(number), &name(of));
-    assert_eq!(last(2, "a"), Some(backups[1].id));
-    assert_eq!(last(2, "b"), Some(backups[0].id));
-    assert_eq!((last(2, "c"), last(1, "a")), (None, None));
+    let mut record = marked_finished(&initial_progress(generation(2)));
+    let done = CollectionProgress::Done {
+        uuid: "u".to_owned(),
+    };
+    record.collections.insert(name("restored"), done);
+    let counted = |record| counted_as_deleted_after_quorum_recovery(&backups, record, None);
+    assert_eq!(
+        counted(Some(&record)),
+        names(&["created", "later", "restored"])
+    );
+    assert_eq!(counted(None).len(), 4);
 }
