@@ -156,8 +156,8 @@ Parameters:
     AllowedValues: ['off', 'on']
   IdleTimeout:
     Type: String
-    Description: Idle timeout of the load balancer, in seconds.
-    Default: '60'
+    Description: Idle timeout of the load balancer, in seconds. An uploaded snapshot gets its answer only after its restore.
+    Default: '3600'
     AllowedValues: ['60', '300', '3600']
   AccessLogBucket:
     Type: String

@@ -91,7 +91,7 @@ async fn gather(toc: &TableOfContent, collection: &Collection, before: &State) -
     Ok(get_snapshot_description(&target).await?)
 }
 
-fn temporary_file(directory: &Path) -> io::Result<TempPath> {
+pub(super) fn temporary_file(directory: &Path) -> io::Result<TempPath> {
     TempPath::try_from_path(directory.join(format!("{}.tmp", uuid::Uuid::new_v4())))
 }
 

@@ -1,96 +1,152 @@
-//! Checks a client's snapshot, and hands it to this node's entrypoint, which restores it like a backup.
+//! Hands a client's snapshot to this node's entrypoint, which stores it as a backup and queues its restore.
+//!
+//! While it handles that call, the entrypoint fetches the shards that it needs, each of which is loaded first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
-use std::path::Path;
-use std::sync::LazyLock;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
+use collection::collection::payload_index_schema::PayloadIndexSchema;
+use collection::config::CollectionConfigInternal;
 use collection::operations::snapshot_ops::SnapshotPriority;
 use collection::operations::types::CollectionConfig;
 use collection::shards::local_shard::LocalShard;
 use collection::shards::shard::ShardId;
 use collection::shards::shard_path;
+use parking_lot::Mutex;
 use segment::types::PayloadIndexInfo;
+use serde::Serialize;
 use serde_json::{Value, json};
-use shard::snapshots::snapshot_data::SnapshotData;
 use tempfile::TempDir;
+use tokio::io::DuplexStream;
 use validator::Validate as _;
 
 use super::layout::Layout;
 use super::peers::Peers;
-use super::repack::repack;
+use super::receive::Received;
+use super::repack::LoadedShard;
 use crate::content_manager::errors::{StorageError, StorageResult};
 use crate::content_manager::toc::TableOfContent;
 use crate::rbac::CollectionPass;
 
 static ENTRYPOINT: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("QDRANT_UPLOADS_URL").ok());
+/// The snapshots that are being handed over, by their ids.
+static OFFERS: LazyLock<Mutex<HashMap<String, Arc<Offer>>>> = LazyLock::new(Mutex::default);
 
 /// Without one, Qdrant's own recovery applies.
 pub fn has_entrypoint() -> bool {
     ENTRYPOINT.is_some()
 }
 
-/// Restores the snapshot of a collection, or of its `shard`. Returns whether it had every shard.
-pub async fn restore(
-    toc: &TableOfContent,
-    (pass, shard): (&CollectionPass<'_>, Option<ShardId>),
-    snapshot: SnapshotData,
-    priority: Option<SnapshotPriority>,
-) -> StorageResult<bool> {
-    let temporary = toc.optional_temp_or_storage_temp_path()?;
-    let unpacked = tokio::task::spawn_blocking(move || unpack(snapshot, &temporary)).await??;
-    let (config, indexes, shards, described) = match shard {
-        // The restore deletes the collection, which waits for every reference to it. So none is kept.
-        Some(_) if !LocalShard::check_data(unpacked.path()) => {
-            return Err(StorageError::bad_input("The file is not a shard snapshot, or was cut off"));
-        }
-        Some(shard) => {
-            let state = toc.get_collection(pass).await?.state().await;
-            (state.config, state.payload_index_schema, vec![(shard, unpacked.path().to_owned())], Value::Null)
-        }
-        None => {
-            let directory = unpacked.path().to_owned();
-            let layout = tokio::task::spawn_blocking(move || Layout::read(&directory)).await??;
-            let described = describe(toc, &layout)?;
-            let shards = layout.held.iter().map(|shard| (*shard, shard_path(unpacked.path(), *shard)));
-            (layout.config, layout.indexes, shards.collect(), described)
-        }
-    };
-    let folder = tempfile::Builder::new().prefix("upload-").tempdir_in(toc.storage_temp_path()?)?;
-    let mut points = BTreeMap::new();
-    for (shard, directory) in shards {
-        let target = folder.path().join(format!("{shard}.tar"));
-        points.insert(shard, repack(toc, (&config, &indexes), directory, &target).await?);
-    }
-    drop(unpacked);
-    let folder_name = folder.path().file_name().unwrap_or_default().to_string_lossy();
-    let upload = json!({"collection": pass.name(), "folder": folder_name, "points": points, "settings": described, "priority": priority});
-    Ok(post(toc, json!({"file": upload})).await? == "true")
+/// The client, for the entrypoint's change log.
+#[derive(Clone, Serialize)]
+pub struct Caller {
+    pub address: Option<std::net::SocketAddr>,
+    /// Those that hold its credential, or name it behind a proxy.
+    pub headers: Vec<(&'static str, String)>,
 }
 
-/// Has the entrypoint raise an alarm for a failure that no client was waiting for.
+/// A request to restore a collection, or its `shard`.
+pub struct Upload {
+    pub collection: CollectionPass<'static>,
+    pub shard: Option<ShardId>,
+    pub priority: Option<SnapshotPriority>,
+    pub caller: Caller,
+    pub began: Instant,
+    pub waits: bool,
+}
+
+/// The entrypoint's receipt, with which [`outcome`] asks for the end of the restore.
+pub struct Accepted(Value);
+
+struct Offer {
+    config: CollectionConfigInternal,
+    indexes: PayloadIndexSchema,
+    /// Each can be fetched once.
+    shards: Mutex<BTreeMap<ShardId, PathBuf>>,
+    _directory: TempDir,
+}
+
+impl Upload {
+    /// Returns once the restore no longer depends on this node.
+    pub async fn hand_over(self, toc: &TableOfContent, received: Received) -> StorageResult<Accepted> {
+        let Received { directory, fingerprint } = received;
+        let (config, indexes, shards, described) = match self.shard {
+            Some(_) if !LocalShard::check_data(directory.path()) => {
+                return Err(StorageError::bad_input("The file is not a shard snapshot, or was cut off"));
+            }
+            Some(shard) => {
+                // The restore deletes the collection, which waits for every reference to it. So none is kept.
+                let state = toc.get_collection(&self.collection).await?.state().await;
+                (state.config, state.payload_index_schema, BTreeMap::from([(shard, directory.path().to_owned())]), Value::Null)
+            }
+            None => {
+                let path = directory.path().to_owned();
+                let layout = tokio::task::spawn_blocking(move || Layout::read(&path)).await??;
+                let described = describe(toc, &layout)?;
+                let shards = layout.held.iter().map(|shard| (*shard, shard_path(directory.path(), *shard)));
+                (layout.config, layout.indexes, shards.collect(), described)
+            }
+        };
+        let id = uuid::Uuid::new_v4().simple().to_string();
+        let file = json!({
+            "id": id,
+            "collection": self.collection.name(),
+            "fingerprint": fingerprint,
+            "shards": Vec::from_iter(shards.keys()),
+            "settings": described,
+            "priority": self.priority,
+            "caller": self.caller,
+            "waits": self.waits,
+            "age_ms": self.began.elapsed().as_millis() as u64,
+        });
+        let offer = Offer { config, indexes, shards: Mutex::new(shards), _directory: directory };
+        OFFERS.lock().insert(id.clone(), Arc::new(offer));
+        let receipt = post(toc, json!({"file": file})).await;
+        let offer = OFFERS.lock().remove(&id);
+        tokio::task::spawn_blocking(move || drop(offer)).await?;
+        Ok(Accepted(serde_json::from_str(&receipt?)?))
+    }
+}
+
+/// Loads a shard of a snapshot that is being handed over. Returns the number of its points, and its stream.
+pub async fn stream_shard(toc: Arc<TableOfContent>, id: &str, shard: ShardId) -> StorageResult<(usize, DuplexStream)> {
+    let offer = OFFERS.lock().get(id).cloned();
+    let offered = offer.and_then(|offer| {
+        let directory = offer.shards.lock().remove(&shard)?;
+        Some((offer, directory))
+    });
+    let (offer, directory) = offered.ok_or_else(|| StorageError::not_found(format!("Upload {id} has no shard {shard}")))?;
+    let (sender, answer) = tokio::sync::oneshot::channel();
+    // A loaded shard must be stopped, also if the caller has gone.
+    toc.general_runtime_handle().clone().spawn(async move {
+        let loaded = match LoadedShard::load(&toc, (&offer.config, &offer.indexes), directory).await {
+            Ok(loaded) => loaded,
+            Err(error) => return drop(sender.send(Err(error))),
+        };
+        let (reader, writer) = tokio::io::duplex(4 * super::PIECE);
+        drop(sender.send(Ok((loaded.points().await, reader))));
+        if let Err(error) = loaded.write_and_remove(writer).await {
+            log::warn!("Shard {shard} of an uploaded snapshot was not handed over: {error}");
+        }
+    });
+    answer.await.map_err(|_| StorageError::bad_input("Nothing was restored, because a shard of the snapshot does not load"))?
+}
+
+/// Waits for the end of the restore, and returns whether the file had every shard. The entrypoint takes the client to
+/// have heard that, so this must be dropped when the client leaves.
+pub async fn outcome(toc: &TableOfContent, Accepted(receipt): Accepted, is_browser: bool) -> StorageResult<bool> {
+    Ok(post(toc, json!({"outcome": {"receipt": receipt, "is_browser": is_browser}})).await? == "true")
+}
+
+/// Has the entrypoint raise an alarm for a snapshot that was not accepted, and that no client was waiting for.
 pub async fn report_unheard(toc: &TableOfContent, collection: &str, error: &StorageError) {
     let why = format!("the snapshot for {collection} was not restored: {error}");
     if let Err(error) = post(toc, json!({"unheard": why})).await {
         log::error!("Cannot tell the entrypoint that {why}: {error}");
     }
-}
-
-fn unpack(snapshot: SnapshotData, temporary: &Path) -> StorageResult<TempDir> {
-    let file = match snapshot {
-        SnapshotData::Unpacked(directory) => return Ok(directory),
-        SnapshotData::Packed(file) => file,
-    };
-    let directory = tempfile::Builder::new().prefix("recovery-").tempdir_in(temporary)?;
-    common::tar_unpack::tar_unpack_file(&file, directory.path()).map_err(|error| {
-        let message = format!("Nothing was restored, because the snapshot cannot be unpacked: {error}");
-        match error.kind() {
-            std::io::ErrorKind::StorageFull => StorageError::service_error(message),
-            _ => StorageError::bad_input(format!("{message}. It may be cut off: download it again")),
-        }
-    })?;
-    file.close()?;
-    Ok(directory)
 }
 
 /// The settings in the file, as the API would show them.

@@ -15,6 +15,7 @@ mod orders;
 mod required;
 mod rescue;
 mod restore;
+mod upload;
 pub mod verdict;
 pub mod verification;
 pub mod write_log;
@@ -29,6 +30,7 @@ pub use orders::*;
 pub use required::*;
 pub use rescue::*;
 pub use restore::*;
+pub use upload::*;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -219,8 +219,37 @@ impl Client {
         with: &Recreation,
         timeout_secs: u64,
     ) -> Result<(), Error> {
+        let create = Request::new(Method::PUT, &["collections", collection]).json(&with.create);
+        self.create_and_change(create, collection, with, timeout_secs)
+            .await
+    }
+
+    /// The same on chosen peers (patch `cluster-snapshots`). `placement` has those of each shard, in the order of the
+    /// shards' ids. The collection must have no shard keys.
+    ///
+    /// # Errors
+    /// As [`Client::create_collection_from`]; 404 without the patch.
+    pub async fn create_placed_collection_from(
+        &self,
+        collection: &str,
+        with: &Recreation,
+        placement: &[Vec<u64>],
+        timeout_secs: u64,
+    ) -> Result<(), Error> {
+        let body = json!({"collection": with.create, "placement": placement});
+        let create = Request::new(Method::PUT, &["collections", collection, "placed"]).json(&body);
+        self.create_and_change(create, collection, with, timeout_secs)
+            .await
+    }
+
+    async fn create_and_change(
+        &self,
+        create: Request,
+        collection: &str,
+        with: &Recreation,
+        timeout_secs: u64,
+    ) -> Result<(), Error> {
         let segments = ["collections", collection];
-        let create = Request::new(Method::PUT, &segments).json(&with.create);
         self.ask_done(waiting(create.flag(RESTORE), timeout_secs))
             .await?;
         let Some(change) = &with.change else {

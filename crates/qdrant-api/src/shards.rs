@@ -183,8 +183,27 @@ impl Client {
         copies: Option<usize>,
         timeout_secs: u64,
     ) -> Result<(), Error> {
-        let body =
+        self.create_shard_key_among(collection, key, (shards, copies), None, timeout_secs)
+            .await
+    }
+
+    /// The same on these `peers`, or on any.
+    ///
+    /// # Errors
+    /// As [`Client::create_shard_key_with_copies`].
+    pub async fn create_shard_key_among(
+        &self,
+        collection: &str,
+        key: &ShardKey,
+        (shards, copies): (u32, Option<usize>),
+        peers: Option<&[u64]>,
+        timeout_secs: u64,
+    ) -> Result<(), Error> {
+        let mut body =
             json!({ "shard_key": key, "shards_number": shards, "replication_factor": copies });
+        if let (Some(peers), Some(fields)) = (peers, body.as_object_mut()) {
+            fields.insert("placement".to_owned(), json!(peers));
+        }
         let request = Request::new(Method::PUT, &["collections", collection, "shards"]).json(&body);
         self.ask_done(waiting(
             request.flag(crate::recreate::RESTORE),

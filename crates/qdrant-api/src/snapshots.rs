@@ -139,6 +139,57 @@ impl Client {
         Ok(ShardStream { asked, answer })
     }
 
+    /// `GET /uploaded-snapshots/{id}/shards/{s}` (patch `cluster-snapshots`): loads a shard of a snapshot that this node is
+    /// handing to its entrypoint, and starts streaming it. Also returns the number of its points. The client's timeout
+    /// covers the loading.
+    ///
+    /// # Errors
+    /// [`Error`]; 400 if the shard does not load.
+    pub async fn stream_uploaded_shard(
+        &self,
+        upload: &str,
+        shard_id: u32,
+    ) -> Result<(ShardStream, Option<u64>), Error> {
+        let segments = [
+            "uploaded-snapshots",
+            upload,
+            "shards",
+            &shard_id.to_string(),
+        ];
+        let (asked, answer) = self.begin(Request::new(Method::GET, &segments)).await?;
+        let head = answer.head();
+        let points = head
+            .headers
+            .get("x-points")
+            .and_then(|it| it.to_str().ok()?.parse().ok());
+        Ok((ShardStream { asked, answer }, points))
+    }
+
+    /// `PUT /downloaded-snapshots` (patch `cluster-snapshots`): downloads and unpacks a shard's snapshot, which
+    /// [`Client::recover_shard`] from the same location then takes. `longest` is added to the client's timeout.
+    ///
+    /// # Errors
+    /// [`Error`]; 404 without the patch, and otherwise as [`Client::recover_shard`].
+    pub async fn download_shard_ahead(
+        &self,
+        from: &Recovery,
+        longest: Duration,
+    ) -> Result<(), Error> {
+        let body =
+            json!({"location": from.location, "checksum": from.sha256, "api_key": from.api_key});
+        let request = Request::new(Method::PUT, &["downloaded-snapshots"]).json(&body);
+        self.ask_done(request.extra_time(longest)).await
+    }
+
+    /// `DELETE /downloaded-snapshots`: deletes all such downloads that no recovery has taken.
+    ///
+    /// # Errors
+    /// [`Error`]; 404 without the patch.
+    pub async fn discard_downloads(&self) -> Result<(), Error> {
+        self.ask_done(Request::new(Method::DELETE, &["downloaded-snapshots"]))
+            .await
+    }
+
     /// `PUT /collections/{c}/shards/{s}/snapshots/recover` with priority `no_sync`: replaces this node's replica with
     /// the snapshot and makes it Active, ignoring other replicas. Returns once the data is in place, before Raft has
     /// the new state. `longest` is added to the client's timeout.

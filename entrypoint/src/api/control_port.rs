@@ -25,6 +25,7 @@ mod restore_routes;
 mod routes;
 mod saved_points_routes;
 mod to_leader;
+mod upload_routes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -127,26 +127,27 @@ impl ManifestShardFile<'_> {
         let Some(mut reader) = opened.await? else {
             return wrong(MISSING.to_owned());
         };
-        let (mut verifier, mut sum) = (Verifier::new(), StreamDigest::default());
-        let mut archive = Ok(());
+        // A file in the repository has no hash of its own, because each of its chunks has one.
+        let mut sum = file.sha256.map(|listed| (listed, StreamDigest::default()));
+        let (mut verifier, mut archive, mut size) = (Verifier::new(), Ok(()), 0);
         while let Some(bytes) = reader.next_bytes().await? {
             throttle.acquire(bytes.len()).await;
-            sum.add(&bytes);
+            size += bytes.len() as u64;
+            sum.iter_mut().for_each(|(_, sum)| sum.add(&bytes));
             // Keep reading after an archive error: a hash mismatch is the more informative result.
             archive = archive.and_then(|()| verifier.push(&bytes));
         }
-        let actual = sum.finish();
-        if actual.size != file.bytes {
+        if size != file.bytes {
             return wrong(format!(
-                "size mismatch: the file has {} bytes, but the manifest lists {}",
-                actual.size, file.bytes
+                "size mismatch: the file has {size} bytes, but the manifest lists {}",
+                file.bytes
             ));
         }
-        if !file.matches_size_and_hash(actual.size, actual.sha256) {
-            let listed = file.sha256.unwrap_or(actual.sha256);
+        if let Some((listed, actual)) = sum.map(|(listed, sum)| (listed, sum.finish().sha256))
+            && actual != listed
+        {
             return wrong(format!(
-                "SHA-256 mismatch: the file has {}, but the manifest lists {listed}",
-                actual.sha256
+                "SHA-256 mismatch: the file has {actual}, but the manifest lists {listed}"
             ));
         }
         let refusal = archive.and_then(|()| verifier.finish()).err();

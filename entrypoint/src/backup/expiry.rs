@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::catalog_entry;
-use planner::backup::prune::manual::{DeletionRefusal, has_expired, may_delete_on_request};
+use planner::backup::prune::manual::{
+    DeletionRefusal, has_expired, implied_expiry, may_delete_on_request,
+};
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::FORMAT;
 use planner::records::backup::ids::BackupId;
@@ -106,7 +108,12 @@ pub(super) async fn delete_expired(
     task: &TaskId,
     backups: &[CatalogedBackup],
 ) -> Result<()> {
-    for (backup, at) in store.expiries().await? {
+    let implied = backups
+        .iter()
+        .filter_map(|it| Some((it.id, implied_expiry(it.id, it.contents())?)));
+    let mut expiries = BTreeMap::from_iter(implied);
+    expiries.extend(store.expiries().await?);
+    for (backup, at) in expiries {
         let Some(known) = backups.iter().find(|known| known.id == backup) else {
             if !store.list_backup_ids().await?.contains(&backup) {
                 store.write_expiry(backup, None).await?;
@@ -117,9 +124,13 @@ pub(super) async fn delete_expired(
             continue;
         }
         let context = || format!("Keeping the expired backup {backup}");
-        let checked = ensure_deletable(store, qdrant, store_id, backup).await;
-        checked.with_context(context)?;
-        if store.expiry(backup).await? == Some(at) {
+        match ensure_deletable(store, qdrant, store_id, backup).await {
+            // It has been pinned, or it waits for the end of a restore.
+            Err(refusal) if matches!(refusal.downcast_ref(), Some(Conflict(_))) => continue,
+            checked => checked.with_context(context)?,
+        }
+        let implied = implied_expiry(backup, known.contents());
+        if store.expiry(backup).await?.or(implied) == Some(at) {
             let why = format!("it expired at {at}");
             mark_deleted(store, store_id, backup, task, &why).await?;
             tracing::info!(

@@ -1,47 +1,49 @@
 //! Stores the shards of a client's snapshot as a backup of one collection, so that any task can restore it.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bytes::BytesMut;
 use planner::backup::schedule::Interval;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::records::UPLOADED;
-use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::{
     BackupManifest, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
     ManifestSnapshotEntry, PointCount, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
 };
 use planner::restore::upload::{self, UploadPlan};
-use tokio::io::AsyncReadExt as _;
+use qdrant_api::{Client, ErrorKind};
 use tokio::time::Instant;
 
 use super::catalog::BackupCatalog;
 use super::cluster_settings::ClusterSettings;
 use super::file::StoredShard;
-use super::{BackupStore, FileError, LocalShard};
+use super::{BackupStore, FileError};
 use crate::clock::now_utc;
-use crate::store::CreateOutcome;
+use crate::store::{CreateOutcome, Key};
 
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 /// No peer has this id, so the write log takes the files for the state of no replica.
 const PEER: PeerId = PeerId(0);
-const CHUNK_BYTES: usize = 1 << 20;
-/// How long a shard waits for this task's backups, which are written one file at a time.
+/// How long a shard waits for this task's other uploads, which are written one file at a time.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long Qdrant may take to load a shard, and how long its stream may then pause.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Uploads that arrive together choose the same id, and only one of them gets it.
 const MAX_IDS: usize = 32;
 const CLOCK: &str = "system time is out of range";
 
-/// A snapshot that Qdrant has checked.
+/// A snapshot that Qdrant has unpacked.
 pub(crate) struct Import<'a> {
     pub name: &'a CollectionName,
-    /// Has the file `N.tar` for shard N.
-    pub folder: &'a Path,
-    pub points: &'a BTreeMap<ShardId, u64>,
+    pub qdrant: &'a Client,
+    /// Qdrant's id of the snapshot.
+    pub id: &'a str,
+    /// Describes the client.
+    pub sender: &'a str,
     pub plan: UploadPlan,
     pub provenance: BackupProvenance,
 }
@@ -55,12 +57,9 @@ impl Import<'_> {
     ) -> Result<BackupManifest> {
         let (started, mut files) = (now_utc().context(CLOCK)?, Vec::new());
         for (shard, source) in &self.plan.sources {
-            let path = self.folder.join(format!("{source}.tar"));
-            let stored = store_shard(store, &path, BackupId::from_time(started), *shard).await;
-            let stored = stored.with_context(|| format!("cannot store shard {source}"))?;
-            // The replicas need its room.
-            tokio::fs::remove_file(&path).await?;
-            let points = self.points.get(source).copied().unwrap_or_default();
+            let stored = store_shard(store, self.qdrant, (self.id, *source)).await;
+            let (stored, points) =
+                stored.with_context(|| format!("cannot store shard {source}"))?;
             let points = PointCount {
                 points,
                 exact: false,
@@ -98,6 +97,7 @@ impl Import<'_> {
                 requester: Some(Requester::of_upload(
                     backup,
                     &uuid::Uuid::new_v4().simple().to_string(),
+                    self.sender,
                 )),
                 scope: BackupScope::OneCollection(self.name.clone()),
                 provenance: self.provenance.clone(),
@@ -117,32 +117,39 @@ impl Import<'_> {
     }
 }
 
-/// `backup` only names the file in errors.
+/// The answer of Qdrant to a shard that does not load.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct DoesNotLoad(String);
+
+/// Also returns the number of its points.
 async fn store_shard(
     store: &BackupStore,
-    path: &Path,
-    backup: BackupId,
-    shard: ShardId,
-) -> Result<StoredShard> {
-    let (mut source, began) = (tokio::fs::File::open(path).await?, Instant::now());
+    qdrant: &Client,
+    (upload, shard): (&str, ShardId),
+) -> Result<(StoredShard, u64)> {
+    let (name, began) = (Key::new(format!("upload/{shard}"))?, Instant::now());
     let mut file = loop {
-        let local = LocalShard {
-            folder: path.to_owned(),
-            is_final_backup: false,
-        };
-        match store
-            .begin_shard_upload(backup, INDEX, shard, PEER, Some(local))
-            .await
-        {
+        match store.begin_shard_import(name.clone()).await {
             Err(FileError::TooManyOpenFiles { .. }) if began.elapsed() < TURN_TIMEOUT => {}
             begun => break begun?,
         }
     };
+    let qdrant = qdrant.with_timeout(LOAD_TIMEOUT);
+    let opened = qdrant.stream_uploaded_shard(upload, shard.0).await;
+    let (mut stream, points) = opened.map_err(|error| match error.kind() {
+        // The message goes back through Qdrant, which adds its prefix again.
+        ErrorKind::Status { code: 400, message } => {
+            DoesNotLoad(message.trim_start_matches("Wrong input: ").to_owned()).into()
+        }
+        _ => anyhow::Error::from(error),
+    })?;
+    let points = points.context("Qdrant has not counted its points")?;
     loop {
-        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        match source.read_buf(&mut chunk).await? {
-            0 => return Ok(file.finish().await?),
-            _ => file.push(chunk.freeze()).await?,
+        let piece = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
+        match piece.context("Qdrant's stream has stalled")?? {
+            Some(piece) => file.push(piece).await?,
+            None => return Ok((file.finish().await?, points)),
         }
     }
 }

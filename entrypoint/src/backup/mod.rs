@@ -26,6 +26,7 @@
 //! | `increment` | builds a full snapshot in the repository from a shard's changes |
 //! | `repository_snapshots` | keeps one restic snapshot per backup; unreferenced data is pruned |
 //! | `sample_points` | samples points of a shard to compare with a test restore |
+//! | `upload_records` | the records of accepted uploads |
 //! | [`check_files`] | checks the files of a backup against its manifest |
 //! | [`throttle`] | limits how fast those files are read |
 //! | `suspect_packs` | which packs of the repository are missing or corrupt |
@@ -75,6 +76,7 @@ mod repository_snapshots;
 mod suspect_packs;
 #[cfg(test)]
 pub(crate) mod tests;
+mod upload_records;
 
 use planner::backup::prune::retention;
 use planner::ids::{StoreId, TaskId};

@@ -83,6 +83,8 @@ struct Shared {
     records: Pool,
     many_records: Pool,
     written: Pool,
+    /// An upload must not hold up an undo backup, for which clients wait.
+    imported: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
     /// The thread pool for operations on the whole restic repository.
@@ -160,6 +162,7 @@ impl BackupStore {
             records: Pool::with_permanent_thread("backup-records"),
             many_records: Pool::new("backup-catalog", MAX_CONCURRENT_READS),
             written: Pool::new("backup-write", 1),
+            imported: Pool::new("upload-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),
             mending: Pool::new("mending", 1),
@@ -455,6 +458,17 @@ impl BackupStore {
         };
         let call = Call::new(Op::WriteBlob, key.as_str(), files).with_queue_timeout(files);
         FileWriter::begin(written, call, target, key, self.niceness).await
+    }
+
+    /// Starts writing a shard of a client's snapshot into the repository. `name` appears in errors.
+    ///
+    /// # Errors
+    /// As [`BackupStore::begin_shard_upload`].
+    pub(super) async fn begin_shard_import(&self, name: Key) -> Result<FileWriter, FileError> {
+        let (shared, longest) = (&self.shared, PACK.max(self.shared.files));
+        let call = Call::new(Op::WriteBlob, name.as_str(), longest).with_queue_timeout(longest);
+        let target = WriteDestination::Import(Arc::clone(&shared.restic));
+        FileWriter::begin(&shared.imported, call, target, name, self.niceness).await
     }
 
     /// Opens a file from this backup's manifest, in the backup's directory or in the repository. Returns `None` if it

@@ -318,7 +318,7 @@ pub(crate) struct Restore {
     /// Read the backup from another cluster's store: a directory that every node has mounted, or s3://bucket/prefix.
     #[arg(long, value_name = "STORE", requires = "collection", conflicts_with_all = ["accept_loss", "cancel"])]
     pub from: Option<String>,
-    /// Restore only this collection.
+    /// Restore only this collection. With --cancel, cancel its restore and the uploads that wait for it.
     #[arg(long)]
     pub collection: Option<String>,
     /// Restore the collection under this name.
@@ -354,7 +354,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with_all = ["collection", "replace"])]
     pub accept_loss: bool,
     /// Cancel the running manual restore and delete the collections that it has created.
-    #[arg(long, visible_alias = "call-off", conflicts_with_all = ["collection", "replace", "accept_loss", "dry_run", "wait"])]
+    #[arg(long, visible_alias = "call-off", conflicts_with_all = ["new_name", "replace", "accept_loss", "dry_run", "wait"])]
     pub cancel: bool,
     /// Your name, recorded with the request (default: the current user).
     #[arg(long)]

@@ -13,7 +13,9 @@ use super::args::{BackupOrLatest, Restore};
 use super::control_port::{CATALOG_TIMEOUT, ControlPort, RAFT_COMMIT_TIMEOUT, parse_json_response};
 use super::output::{errln, outln, print_json};
 use super::{print_done, restore_wait, user};
-use crate::restore::request::{AcceptedRequest, CancelRestore, RestoreRequest, RestoreResponse};
+use crate::restore::request::{
+    AcceptedRequest, CancelRestore, Cancelled, RestoreRequest, RestoreResponse,
+};
 
 pub(super) const ROUTE: &str = "/v1/restores";
 
@@ -21,7 +23,16 @@ pub(super) const ROUTE: &str = "/v1/restores";
 pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result<()> {
     let requester = args.owner.unwrap_or_else(user);
     if args.cancel {
-        return cancel(port, &CancelRestore { requester }, json).await;
+        let collection = args.collection.map(CollectionName);
+        return cancel(
+            port,
+            &CancelRestore {
+                requester,
+                collection,
+            },
+            json,
+        )
+        .await;
     }
     let request = RestoreRequest {
         requested_by: requester,
@@ -129,11 +140,23 @@ async fn confirmed(port: &ControlPort, request: &RestoreRequest) -> Result<Reque
 }
 
 async fn cancel(port: &ControlPort, by: &CancelRestore, json: bool) -> Result<()> {
-    let job: RestoreJob = parse_json_response(
+    let cancelled = parse_json_response(
         port.request(Method::DELETE, ROUTE, Some(by), RAFT_COMMIT_TIMEOUT * 2)
             .await?,
     )?;
-    print_done(&describe_cancellation(&job), json);
+    let line = match cancelled {
+        Cancelled::Running(job) => describe_cancellation(&job),
+        Cancelled::Waiting { uploads, job } => {
+            let waiting = match uploads.len() {
+                1 => "Cancelled 1 upload that was waiting".to_owned(),
+                count => format!("Cancelled {count} uploads that were waiting"),
+            };
+            let running =
+                job.map(|job| format!(". The running restore is {}", describe_cancellation(&job)));
+            waiting + &running.unwrap_or_default()
+        }
+    };
+    print_done(&line, json);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
+use planner::restore::disaster_recovery::ReplicaHolders;
 use planner::restore::replicas;
 use planner::restore::wait_reason::WaitReason;
 use qdrant_api::CollectionIdentity;
@@ -19,6 +20,7 @@ use super::coalesce::CoalescedRead;
 use super::collection::{CollectionRestore, has_job_token};
 use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
+use super::loader::BackupFile;
 use super::outcome::{StepError, StepResult};
 use super::progress::Progress;
 use super::replay::Replays;
@@ -30,7 +32,7 @@ use crate::restore::serve_file;
 ///
 /// Both keep a core busy, and more of them than cores delay Raft until it elects another leader. Four is a task's limit
 /// of concurrent file reads. Two overlap the waits for the store even on one core.
-fn concurrency() -> usize {
+pub(super) fn concurrency() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 4))
 }
 
@@ -42,6 +44,8 @@ pub(super) struct CollectionToRestore<'a> {
     pub(super) target_name: &'a CollectionName,
     /// The undo backup, if some of the files are its own because an upload lacks them.
     pub(super) kept_from: Option<&'a BackupManifest>,
+    /// The peers that have downloaded its shards ahead, and others for the rest.
+    pub(super) holders: Option<&'a ReplicaHolders>,
 }
 
 impl CollectionToRestore<'_> {
@@ -70,6 +74,18 @@ impl CollectionToRestore<'_> {
             file.shard,
             file.source_peer,
         ))
+    }
+
+    pub(super) fn backup_file(
+        &self,
+        context: &RestoreContext,
+        file: &ManifestSnapshotEntry,
+    ) -> BackupFile {
+        BackupFile {
+            url_path: self.file_url_path(context, file),
+            sha256: file.sha256.map(|hash| hash.to_string()),
+            bytes: file.bytes,
+        }
     }
 
     fn bytes(&self) -> u64 {

@@ -1,6 +1,6 @@
 //! Restores one collection: creates it, waits until its replicas are placed, loads them, and compares them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use planner::cluster::view::ClusterView;
 use planner::ids::{PeerId, Token};
 use planner::names::{CollectionName, ShardId};
 use planner::records::JOB_TOKEN_FIELD;
-use planner::records::backup::{CollectionDescription, Sharding};
+use planner::records::backup::{CollectionDescription, ShardKey, Sharding};
 use planner::restore::disaster_recovery::{self, ReplicaHolders};
 use planner::restore::replicas;
 use planner::restore::shard_keys::{self, ShardKeyStep};
@@ -80,6 +80,13 @@ impl CollectionRestore<'_> {
         })?;
         // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
         config.mark(JOB_TOKEN_FIELD, self.job_token.map(|mark| mark.0.as_str()));
+        // Repair must not move the replicas away from their downloads.
+        let chosen = self
+            .source
+            .holders
+            .filter(|_| self.uuid_to_resume.is_none());
+        let exemption = || RepairExemption::new(&self.context.shared_state, target_name);
+        let mut exempt = chosen.map(|_| exemption());
         let uuid = match self.uuid_to_resume {
             Some(uuid) => {
                 // An earlier step may have finished restoring this collection and applied its strict mode, so reset the
@@ -103,15 +110,21 @@ impl CollectionRestore<'_> {
                     .acquire()
                     .await
                     .map_err(|error| transient(&error))?;
-                let uuid = self.create(&config).await?;
+                let uuid = self.create(&config, description).await?;
                 self.create_keys_and_indexes(description, &uuid).await?;
                 uuid
             }
         };
         self.report_ignored_settings(description).await;
         enter(Phase::PlacingReplicas);
-        let holders = self.placed().await?;
-        let _exempt = RepairExemption::new(&self.context.shared_state, target_name);
+        let holders = match chosen {
+            Some(chosen) if self.is_placed_on(chosen).await => chosen.clone(),
+            _ => {
+                drop(exempt.take());
+                self.placed().await?
+            }
+        };
+        let _exempt = exempt.unwrap_or_else(exemption);
         enter(Phase::LoadingReplicas);
         self.load_or_replay(&holders, &uuid).await?;
         enter(Phase::ComparingReplicas);
@@ -159,17 +172,43 @@ impl CollectionRestore<'_> {
     }
 
     /// Creates the empty collection and returns its uuid.
-    async fn create(&self, config: &Recreation) -> StepResult<String> {
+    async fn create(
+        &self,
+        config: &Recreation,
+        description: &CollectionDescription,
+    ) -> StepResult<String> {
         let (name, client) = (self.source.target_name, &self.context.client);
         retry_briefly(|| {
             self.context
                 .ensure_same_term_and_record(self.record_at_step_start)
         })
         .await?;
-        let created = client.create_collection_from(&name.0, config, APPLY_SECS);
-        created
-            .await
-            .map_err(|error| collection_creation_error(name, &error))?;
+        let mut created = None;
+        if let Some(holders) = self
+            .source
+            .holders
+            .filter(|_| description.sharding == Sharding::Auto)
+        {
+            let placement = Vec::from_iter(
+                holders
+                    .values()
+                    .map(|it| it.iter().map(|peer| peer.0).collect()),
+            );
+            let placed =
+                client.create_placed_collection_from(&name.0, config, &placement, APPLY_SECS);
+            // This node's Qdrant may lack the patch.
+            created = Some(placed.await)
+                .filter(|it| !it.as_ref().is_err_and(|error| error.code() == Some(404)));
+        }
+        let created = match created {
+            Some(created) => created,
+            None => {
+                client
+                    .create_collection_from(&name.0, config, APPLY_SECS)
+                    .await
+            }
+        };
+        created.map_err(|error| collection_creation_error(name, &error))?;
         let identity = retry_briefly(|| self.identity()).await?;
         // The name was unused when it was checked, so unless the leader has changed since, this is the collection that
         // was just created.
@@ -274,7 +313,8 @@ impl CollectionRestore<'_> {
             .remove(&self.source.manifest_entry.name)
             .unwrap_or_default();
         // Suspend repair, which would replicate the temporary shards that are created only to skip unused shard ids.
-        let _exempt = RepairExemption::new(&self.context.shared_state, name);
+        let is_exempt = self.source.holders.is_some();
+        let _exempt = (!is_exempt).then(|| RepairExemption::new(&self.context.shared_state, name));
         for step in &order {
             self.ensure_still_owns_collection(uuid).await?;
             let (key, shards, replicas) = match step {
@@ -297,12 +337,16 @@ impl CollectionRestore<'_> {
                     continue;
                 }
             };
+            let peers = self
+                .chosen_peers_of(description, key)
+                .filter(|it| replicas.is_none() && !it.is_empty());
+            let key = api_shard_key(key);
             let made = client
-                .create_shard_key_with_copies(
+                .create_shard_key_among(
                     &name.0,
-                    &api_shard_key(key),
-                    shards,
-                    replicas,
+                    &key,
+                    (shards, replicas),
+                    peers.as_deref(),
                     APPLY_SECS,
                 )
                 .await;
@@ -318,6 +362,33 @@ impl CollectionRestore<'_> {
             true => Ok(()),
             false => Err(WaitReason::OtherShardIds(name.clone()).into()),
         }
+    }
+
+    /// The peers that were chosen for the shards of a key. Qdrant distributes several shards among them as it likes.
+    fn chosen_peers_of(
+        &self,
+        description: &CollectionDescription,
+        key: &ShardKey,
+    ) -> Option<Vec<u64>> {
+        let of_key = |(shard, _): &(&ShardId, _)| description.shard_keys.get(shard) == Some(key);
+        let peers = self
+            .source
+            .holders?
+            .iter()
+            .filter(of_key)
+            .flat_map(|(_, peers)| peers);
+        Some(Vec::from_iter(BTreeSet::from_iter(
+            peers.map(|peer| peer.0),
+        )))
+    }
+
+    /// False also if that is unknown.
+    async fn is_placed_on(&self, chosen: &ReplicaHolders) -> bool {
+        let (name, entry) = (self.source.target_name, self.source.manifest_entry);
+        self.read_cluster().await.is_ok_and(|view| {
+            disaster_recovery::replica_holders_once_placed(&view, name, entry, Duration::ZERO)
+                .is_ok_and(|holders| holders == *chosen)
+        })
     }
 
     /// Waits until the controller has placed all replicas, because a replica must not move while it is loaded.

@@ -43,7 +43,12 @@ impl CollectionRestore<'_> {
                     if self.uuid_to_resume.is_some() {
                         replicas::dead_peers_are_removed(&view)?;
                     }
-                    self.compare_once(&view, holders, uuid).await
+                    tokio::select! {
+                        biased;
+                        // A dead holder's count would only time out, and its name may be closed meanwhile.
+                        why = self.until_a_voter_dies() => return Err(why),
+                        compared = self.compare_once(&view, holders, uuid) => compared,
+                    }
                 }
                 Err(failed) => Err(failed),
             };

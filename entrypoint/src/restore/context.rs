@@ -37,7 +37,10 @@ use crate::runtime::status::SharedState;
 
 /// Qdrant serves one telemetry request at a time, and its metrics endpoint can block the queue for up to a minute
 /// while a replica is being loaded (src/actix/api/service_api.rs).
-const TELEMETRY_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TELEMETRY_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Longer than a backup takes that has little to read.
+pub(super) const HURRY: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(super) struct RestoreContext {
@@ -341,6 +344,14 @@ impl RestoreContext {
                 &mut shared_state.status.restore.loaded_and_total_bytes,
                 bytes,
             ) != bytes
+        });
+    }
+
+    /// Has the backup scheduler poll often for a while. That is bounded, because each poll reads the store.
+    pub(super) fn hurry_backups(&self) {
+        self.shared_state.send_if_modified(|shared_state| {
+            shared_state.signals.restore.hurries_backups_until = Some(Instant::now() + HURRY);
+            false
         });
     }
 

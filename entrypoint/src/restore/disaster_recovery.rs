@@ -476,6 +476,7 @@ impl Restore<'_, RestoreProgress> {
                 manifest_entry,
                 target_name,
                 kept_from: None,
+                holders: None,
             });
         }
         let existing = self.find_existing_collections(&sources).await?;

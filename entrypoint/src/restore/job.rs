@@ -9,7 +9,7 @@ use planner::names::CollectionName;
 use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::records::{
-    JOB_TOKEN_FIELD, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup,
+    JOB_TOKEN_FIELD, JobCollectionState, RestoreJob, RestoreJobState, RestoreKind, UndoBackup,
 };
 use planner::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
 use planner::restore::job::{self, JobStep};
@@ -20,6 +20,8 @@ use super::batch::CollectionToRestore;
 use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult};
+use super::rollback::list;
+use super::upload::UNDO_BACKUP_KEEP;
 use crate::events;
 
 impl RestoreRecord for RestoreJob {
@@ -87,7 +89,7 @@ impl RestoreRecord for RestoreJob {
 impl Restore<'_, RestoreJob> {
     /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
     async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
-        let (in_use, mut after) = (self.names_in_use().await?, self.record.clone());
+        let (in_use, mut after) = (self.context.names_in_use().await?, self.record.clone());
         for name in names {
             if in_use.contains(name) && self.record.gives_up_its_name_for(name).is_none() {
                 return self
@@ -138,7 +140,15 @@ impl Restore<'_, RestoreJob> {
                 manifest_entry,
                 target_name,
                 kept_from: undo.as_ref(),
+                holders: None,
             });
+        }
+        let holders = match self.record.keeps_names {
+            true => self.holders_of_downloads(&sources).await?,
+            false => Vec::new(),
+        };
+        for (source, holders) in sources.iter_mut().zip(&holders) {
+            source.holders = holders.as_ref();
         }
         for name in names {
             if let Deletion::Foreign(why) = self.delete_for_its_name(name).await? {
@@ -235,17 +245,19 @@ impl Restore<'_, RestoreJob> {
     /// Raises the alarm for an upload, whose client may be long gone.
     pub(super) fn report_failure(&self, ended: &RestoreJob) {
         if let Some(why) = upload::unwanted_failure(ended) {
-            let signals = &self.context.shared_state.borrow().signals;
-            signals
-                .restore
-                .failed_upload
-                .raise(format!("an uploaded snapshot was not restored: {why}"));
+            let names = list(ended.collections.keys());
+            let alarm = format!("the snapshot for {names} was not restored: {why}");
+            self.context.uploads().raise(alarm);
         }
     }
 
     /// The end of a message about deleted collections, which names their undo backup.
     pub(super) fn way_back(&self) -> String {
         match self.record.undo_backup {
+            Some(UndoBackup::Made(backup)) if self.record.kind() == RestoreKind::Upload => {
+                let days = UNDO_BACKUP_KEEP.as_secs() / 86_400;
+                format!("; backup {backup} has the former data for {days} days")
+            }
             Some(UndoBackup::Made(backup)) => format!("; backup {backup} has the former data"),
             Some(UndoBackup::Pending) | None => String::new(),
         }

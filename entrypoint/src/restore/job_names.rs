@@ -14,7 +14,7 @@ use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;
 use super::collection::has_job_token;
-use super::context::BackupLookup;
+use super::context::RestoreContext;
 use super::driver::Restore;
 use super::job::{Deletion, mark};
 use super::outcome::{StepError, StepResult, qdrant_error, transient};
@@ -36,10 +36,10 @@ impl From<StepError> for NamingError {
     }
 }
 
-impl Restore<'_, RestoreJob> {
+impl RestoreContext {
     /// Each alias, with its collection.
-    async fn aliases(&self) -> StepResult<BTreeMap<CollectionName, CollectionName>> {
-        let aliases = self.context.client.aliases().await;
+    pub(super) async fn aliases(&self) -> StepResult<BTreeMap<CollectionName, CollectionName>> {
+        let aliases = self.client.aliases().await;
         let aliases = aliases.map_err(|error| transient(&error))?.into_iter();
         let named = |it: Alias| {
             (
@@ -52,16 +52,18 @@ impl Restore<'_, RestoreJob> {
 
     /// The names of all collections and aliases.
     pub(super) async fn names_in_use(&self) -> StepResult<BTreeSet<CollectionName>> {
-        let collections = self.context.client.collections().await;
+        let collections = self.client.collections().await;
         let collections = collections.map_err(|error| transient(&error))?;
         let collections = collections.into_iter().map(CollectionName);
         Ok(collections
             .chain(self.aliases().await?.into_keys())
             .collect())
     }
+}
 
+impl Restore<'_, RestoreJob> {
     /// Waits until every peer responds or is dead. Returns the reason once that has taken too long.
-    async fn unresponsive_peer(&self) -> StepResult<Option<String>> {
+    pub(super) async fn unresponsive_peer(&self) -> StepResult<Option<String>> {
         let view = self
             .context
             .read_cluster(&self.store_and_generation)
@@ -71,27 +73,6 @@ impl Restore<'_, RestoreJob> {
             Err(why) if self.since_last_successful_step > PEER_TIMEOUT => Ok(Some(why.into())),
             Err(why) => Err(why.into()),
         }
-    }
-
-    /// Closes the collections that give up their names. They are deleted before their replacements are loaded, so those
-    /// files are verified first.
-    pub(super) async fn close_replaced(&self) -> StepResult<()> {
-        if let Some(why) = self.unresponsive_peer().await? {
-            return self.abort(why).await;
-        }
-        let mut manifest = match self.source_manifest().await? {
-            BackupLookup::Usable(manifest) => manifest,
-            BackupLookup::Unusable(why) => return self.abort(why).await,
-        };
-        manifest.collections.retain(|entry| {
-            let mut targets = self.record.collections.values();
-            targets.any(|target| target.name_in_backup == entry.name)
-        });
-        let activity = format!("Verifying backup {}", manifest.backup);
-        self.context.publish_activity(&activity);
-        self.context.verify_backup(&manifest).await?;
-        let closed = protection::with_replaced_names_closed(&self.record, &self.aliases().await?);
-        self.write_record(&closed).await
     }
 
     /// Deletes the collection that gives up its name for `name`. A previous step may already have deleted it.
@@ -279,7 +260,7 @@ impl Restore<'_, RestoreJob> {
 
     /// Atomically moves all aliases of one collection to another.
     async fn move_aliases(&self, from: &CollectionName, to: &CollectionName) -> StepResult<()> {
-        let mut aliases = self.aliases().await?;
+        let mut aliases = self.context.aliases().await?;
         aliases.retain(|_, target| *target == *from);
         self.create_aliases(aliases.into_keys().collect(), to).await
     }
@@ -300,7 +281,7 @@ impl Restore<'_, RestoreJob> {
         to: &CollectionName,
     ) -> StepResult<()> {
         if !aliases.is_empty() {
-            let in_use = self.names_in_use().await?;
+            let in_use = self.context.names_in_use().await?;
             aliases.retain(|alias| !in_use.contains(alias));
         }
         self.create_aliases(aliases, to).await

@@ -12,6 +12,8 @@ use planner::restore::disaster_recovery::ReplicaHolders;
 use planner::restore::replicas::{self, SnapshotLoadState, SnapshotLoadsByShard};
 use planner::restore::wait_reason::WaitReason;
 use qdrant_api::ClusterInfo;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::collection::CollectionRestore;
 use super::context::RestoreContext;
@@ -40,11 +42,22 @@ impl RestoreContext {
         info: &ClusterInfo,
         request: &LoadRequest,
     ) -> Result<Option<SnapshotLoadsByShard>> {
-        let peer = request.recipient;
+        self.call_holder(info, request.recipient, loader::ROUTE, request)
+            .await
+    }
+
+    /// Returns `None` if the peer's release lacks the route.
+    pub(super) async fn call_holder<T: DeserializeOwned>(
+        &self,
+        info: &ClusterInfo,
+        peer: PeerId,
+        route: &str,
+        request: &(impl Serialize + Sync),
+    ) -> Result<Option<T>> {
         let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
         let response = self.prober.post(
             host,
-            loader::ROUTE,
+            route,
             body,
             loader::LONG_POLL_TIMEOUT + TRANSIENT_RETRY_PERIOD,
         );
@@ -203,7 +216,7 @@ impl CollectionRestore<'_> {
     }
 
     /// Returns once the loads must make way for repair to remove a dead voter.
-    async fn until_a_voter_dies(&self) -> StepError {
+    pub(super) async fn until_a_voter_dies(&self) -> StepError {
         loop {
             let now = self.context.dead_voters();
             if let Err(why) = replicas::may_keep_loading(&self.batch.dead_voters_at_start, &now) {
@@ -233,9 +246,7 @@ impl CollectionRestore<'_> {
             controller_term: self.record_at_step_start.term,
             collection: self.source.target_name.clone(),
             shard: file.shard,
-            file_url_path: self.source.file_url_path(context, file),
-            sha256: file.sha256.map(|hash| hash.to_string()),
-            bytes: file.bytes,
+            file: self.source.backup_file(context, file),
             lost_in: None,
         };
         let mut tries = 0;
@@ -291,7 +302,7 @@ impl RestoreContext {
             let poll = || async { Ok(self.request_loads(info, &request).await?) };
             let loads = retry_briefly(poll).await?;
             let load = loads.and_then(|mut loads| loads.remove(&order.shard));
-            match load.filter(|load| load.snapshot_url_path == order.file_url_path) {
+            match load.filter(|load| load.snapshot_url_path == order.file.url_path) {
                 Some(load) if load.state == SnapshotLoadState::Running => {
                     request.load_to_start = None
                 }
@@ -299,7 +310,7 @@ impl RestoreContext {
                 None => {
                     return Err(anyhow!(
                         "the node does not report a restore status for {}",
-                        order.file_url_path
+                        order.file.url_path
                     )
                     .into());
                 }

@@ -25,6 +25,7 @@ use crate::backup::write_log::shipper::Shipper;
 use crate::config::Secret;
 use crate::log::error_chain;
 use crate::qdrant::other_qdrant::host_of_peer;
+use crate::restore::downloader::Downloader;
 use crate::restore::{lost_shards, serve_file};
 
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
@@ -57,14 +58,44 @@ pub(crate) struct LoadReplicaCommand {
     pub controller_term: u64,
     pub collection: CollectionName,
     pub shard: ShardId,
-    /// The URL path of the backup file on the control port of the task that holds the replica.
-    #[serde(rename = "file")]
-    pub file_url_path: String,
-    pub sha256: Option<String>,
-    pub bytes: u64,
+    #[serde(flatten)]
+    pub file: BackupFile,
     /// Set if the collection is live and has lost this shard: the job, as of the round that orders the load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_in: Option<RestoreJob>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct BackupFile {
+    /// Its path on the control port of the task that holds the replica.
+    #[serde(rename = "file")]
+    pub url_path: String,
+    pub sha256: Option<String>,
+    pub bytes: u64,
+}
+
+impl BackupFile {
+    /// A path without the `/v1/` prefix could change the host of the URL to which Qdrant sends the API key.
+    pub(super) fn check_path(&self) -> Result<()> {
+        let path = &self.url_path;
+        ensure!(
+            path.starts_with("/v1/"),
+            "{path:?} is not the path of a backup file"
+        );
+        Ok(())
+    }
+
+    pub(super) fn recovery(&self, control_port: SocketAddr, key: Option<&Secret>) -> Recovery {
+        Recovery {
+            location: format!("http://{control_port}{}", self.url_path),
+            sha256: self.sha256.clone(),
+            api_key: key.map(|key| key.expose().to_owned()),
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        serve_file::READ_SLOT_TIMEOUT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND)
+    }
 }
 
 impl LoadReplicaCommand {
@@ -75,13 +106,7 @@ impl LoadReplicaCommand {
         control_port: SocketAddr,
         key: Option<&Secret>,
     ) -> SnapshotLoadState {
-        let from = Recovery {
-            location: format!("http://{control_port}{}", self.file_url_path),
-            sha256: self.sha256.clone(),
-            api_key: key.map(|key| key.expose().to_owned()),
-        };
-        let timeout =
-            serve_file::READ_SLOT_TIMEOUT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
+        let (from, timeout) = (self.file.recovery(control_port, key), self.file.timeout());
         let recovery = qdrant.recover_shard(&self.collection.0, self.shard.0, &from, timeout);
         match recovery.await {
             Ok(()) => SnapshotLoadState::Loaded,
@@ -103,6 +128,7 @@ pub(crate) struct ReplicaLoader {
     qdrant: Client,
     control_port: u16,
     key: Option<Secret>,
+    pub downloader: Downloader,
     shipper: Shipper,
     /// The store from which the control port serves the files.
     store: BackupStore,
@@ -119,6 +145,7 @@ impl ReplicaLoader {
         store: BackupStore,
     ) -> Self {
         Self {
+            downloader: Downloader::new(qdrant.clone(), control_port, key.clone()),
             qdrant,
             control_port,
             key,
@@ -150,12 +177,7 @@ impl ReplicaLoader {
     }
 
     async fn start(&self, key: LoadsKey, order: LoadReplicaCommand) -> Result<()> {
-        // A path without the `/v1/` prefix could change the host of the URL to which Qdrant sends the API key.
-        ensure!(
-            order.file_url_path.starts_with("/v1/"),
-            "{:?} is not the path of a backup file",
-            order.file_url_path
-        );
+        order.file.check_path()?;
         let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
             bail!("Qdrant is not in cluster mode");
         };
@@ -168,7 +190,7 @@ impl ReplicaLoader {
                 || (order.lost_in.is_some() && state == Some(&SnapshotLoadState::Loaded));
             if is_new {
                 let (snapshot_url_path, state) =
-                    (order.file_url_path.clone(), SnapshotLoadState::Running);
+                    (order.file.url_path.clone(), SnapshotLoadState::Running);
                 loads.insert(
                     order.shard,
                     ReplicaSnapshotLoad {
@@ -199,7 +221,7 @@ impl ReplicaLoader {
                 // A live shard may have taken writes by now. Its log goes on from that of the lost replicas instead.
                 if state == SnapshotLoadState::Loaded
                     && order.lost_in.is_none()
-                    && let Some((backup, index, ..)) = serve_file::parse_path(&order.file_url_path)
+                    && let Some((backup, index, ..)) = serve_file::parse_path(&order.file.url_path)
                 {
                     let (shard, origin) =
                         ((key.1.clone(), order.shard), Origin::Backup(backup, index));
@@ -208,7 +230,7 @@ impl ReplicaLoader {
                         .note_loaded(&order.collection, shard, origin)
                         .await;
                 }
-                let snapshot_url_path = order.file_url_path;
+                let snapshot_url_path = order.file.url_path;
                 loader.loads.send_modify(|all| {
                     let loads = all.entry(key).or_default();
                     loads.insert(
@@ -269,9 +291,11 @@ mod tests {
                 controller_term,
                 collection: CollectionName("c".to_owned()),
                 shard: ShardId(0),
-                file_url_path: file.to_owned(),
-                sha256: None,
-                bytes: 1,
+                file: BackupFile {
+                    url_path: file.to_owned(),
+                    sha256: None,
+                    bytes: 1,
+                },
             }),
             wait_for_shard: wait.then_some(ShardId(0)),
         }

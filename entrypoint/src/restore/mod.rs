@@ -4,12 +4,13 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`request`] | checks an operator's request and stores it in the cluster metadata |
-//! | [`upload`] | turns a snapshot from a client into a backup and such a request |
+//! | [`upload`] | turns a snapshot from a client into a backup, and queues such a request |
 //! | [`driver`] | runs one step of either kind of restore |
 //! | [`disaster_recovery`] | the steps of disaster recovery |
 //! | [`accept_loss`] | applies or discards `--accept-loss` |
 //! | [`stored_choice`] | adopts the backup that an operator chose before the cluster formed |
 //! | [`job`] | the steps of a manual restore |
+//! | [`close_names`], [`download_ahead`] | its step that closes the names which it keeps, and the downloads before that |
 //! | [`job_names`] | its steps that delete replaced collections and assign aliases |
 //! | [`job_end`] | the record of how it has ended, and the repair of a late write |
 //! | [`rollback`] | its steps that undo it |
@@ -20,6 +21,7 @@
 //! | [`fold`], [`replay`] | folds the write log into a backup, and bounds the attempts to load that |
 //! | [`announced_reach`] | fails a restore to a time whose fold ends earlier than its request has said |
 //! | [`loader`] | on every task: loads the local replicas and remembers the results |
+//! | [`downloader`] | on every task: downloads them ahead |
 //! | [`serve_file`], [`serve_other_store`] | serve backup files to the local Qdrant through the control port |
 //! | [`foreign_data`] | finds data that disaster recovery did not create |
 //! | [`aliases_and_quotas`] | restores aliases and quotas |
@@ -34,11 +36,14 @@ mod accept_loss;
 mod aliases_and_quotas;
 mod announced_reach;
 mod batch;
+mod close_names;
 mod coalesce;
 mod collection;
 mod compare;
 mod context;
 mod disaster_recovery;
+mod download_ahead;
+pub(crate) mod downloader;
 mod driver;
 mod fold;
 mod foreign_data;
@@ -65,6 +70,7 @@ pub(crate) mod tests;
 mod undo_backup;
 pub(crate) mod upload;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -77,8 +83,10 @@ use tokio::time::Instant;
 use self::context::{RecordAtStepStart, RestoreContext};
 use self::driver::Restore;
 use self::lost_shards::AutomaticRestores;
+use self::request::RestoreRequests;
 use self::retry::TRANSIENT_RETRY_PERIOD;
 use self::sources::RestoreSources;
+use self::upload::QueuedRestores;
 use crate::backup::commit_watch::RaftCommitWatch;
 use crate::backup::wait_log::WaitReasonLog;
 use crate::config::{Config, RepairMode};
@@ -109,6 +117,7 @@ pub(crate) struct Restorer {
     /// Since when the end of the latest job cannot be recorded.
     unrecorded_since: Option<Instant>,
     lost_shards: AutomaticRestores,
+    uploads: QueuedRestores,
     idle: RaftCommitWatch,
 }
 
@@ -129,7 +138,9 @@ impl Restorer {
         shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
+        let requests = RestoreRequests::new(config, client.clone(), source_stores.clone());
         Self {
+            uploads: QueuedRestores::new(config, requests),
             context: RestoreContext {
                 client,
                 backup_store: source_stores.own_store().clone(),
@@ -165,13 +176,11 @@ impl Restorer {
             .borrow()
             .as_ref()
             .map(|leader| leader.may_be_restoring);
-        let has_lost_shards = self.lost_shards.is_due(&self.context);
+        let is_due = self.lost_shards.is_due(&self.context) || self.uploads.is_due(&self.context);
         let job = match restoring {
             None => return Ok(Step::Idle),
             Some(true) => None,
-            Some(false)
-                if !has_lost_shards && self.idle.is_unchanged(&self.context.shared_state) =>
-            {
+            Some(false) if !is_due && self.idle.is_unchanged(&self.context.shared_state) => {
                 return Ok(Step::Idle);
             }
             Some(false) => {
@@ -197,12 +206,18 @@ impl Restorer {
                 if let Some(job) = &job {
                     self.lost_shards.observe(job);
                 }
+                self.uploads
+                    .take_over(&self.context, baseline.term, self.job_running)
+                    .await;
+                self.mention_waiting_uploads(job.as_ref().filter(|_| self.job_running));
                 if !self.job_running {
+                    let context = self.context.clone();
                     let has_begun = self.rest_after(job).await?
-                        && self
+                        && (self
                             .lost_shards
-                            .begin(&self.context, &baseline, self.mode)
-                            .await?;
+                            .begin(&context, &baseline, self.mode)
+                            .await?
+                            || self.uploads.begin(&context).await?);
                     return Ok(if has_begun {
                         Step::Progressed
                     } else {
@@ -241,6 +256,22 @@ impl Restorer {
             },
         }
         Ok(Step::Progressed)
+    }
+
+    fn mention_waiting_uploads(&self, running: Option<&RestoreJob>) {
+        const MOST_NAMED: usize = 5;
+        let mut waiting = self.context.uploads().unfinished();
+        waiting.retain(|upload| running.is_some_and(|job| job.token != upload.token));
+        let names = BTreeSet::from_iter(waiting.iter().map(|it| &it.collection));
+        let shown = rollback::list(names.iter().copied().take(MOST_NAMED));
+        self.context.set_activity_prefix(match names.len() {
+            0 => None,
+            1..=MOST_NAMED => Some(format!("Snapshots wait for {shown}")),
+            count => Some(format!(
+                "Snapshots wait for {shown} and {} more",
+                count - MOST_NAMED
+            )),
+        });
     }
 
     /// Stops polling until the next commit, once the end of the latest job is recorded. Returns whether it is.

@@ -37,7 +37,7 @@ impl Restore<'_, RestoreJob> {
         for (_, old) in &deleted {
             self.wait_for_late_deletion(old).await?;
         }
-        let in_use = self.names_in_use().await?;
+        let in_use = self.context.names_in_use().await?;
         deleted.retain(|(_, old)| !in_use.contains(*old));
         let manifest = match deleted.is_empty() {
             true => None,

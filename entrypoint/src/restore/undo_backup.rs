@@ -1,22 +1,31 @@
 //! Backs up the collections that a manual restore replaces, through an ordinary request to the backup scheduler.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use planner::backup::create::resume::MAX_BACKUP_DURATION;
 use planner::backup::folder::RecordRead;
 use planner::names::CollectionName;
+use planner::operations::Work;
+use planner::records::backup::Requester;
 use planner::records::backup::ids::BackupId;
-use planner::records::{Operation, RestoreJob, UndoBackup};
-use planner::restore::undo;
+use planner::records::{Operation, OperationPhase, RestoreJob, RestoreKind, UndoBackup};
 use planner::restore::wait_reason::WaitReason;
+use planner::restore::{preparation, undo};
 use tokio::time::Instant;
 
 use super::STALL_TIMEOUT;
+use super::context::HURRY;
 use super::driver::Restore;
 use super::outcome::{StepResult, transient};
+use super::upload::UNDO_BACKUP_KEEP;
 use crate::backup::request;
 use crate::clock::now_utc;
+use crate::config::RepairMode;
 use crate::events;
-use crate::runtime::operation_records;
+use crate::runtime::{operation_records, operations};
+
+pub(super) const HURRIED_POLL: Duration = Duration::from_millis(200);
 
 /// The result of one attempt: a backup that has all collections, or the reason why there is none.
 type Attempt = Result<BackupId, String>;
@@ -31,15 +40,53 @@ impl Restore<'_, RestoreJob> {
             if names.is_empty() {
                 return self.record_undo_backup(None, &names).await;
             }
-            match self.back_up(&names, attempt).await? {
+            let ended = self.back_up(&names, Requester::of_undo_backup(&self.record, attempt));
+            match self.attempt(&ended.await?, &names).await? {
                 Ok(backup) => return self.record_undo_backup(Some(backup), &names).await,
                 Err(why) => failure = why,
             }
         }
-        self.abort(format!(
-            "cannot back up what the restore would delete: {failure}; repeat the request, or add --no-backup"
-        ))
-        .await
+        self.abort(self.without_backup(&failure)).await
+    }
+
+    /// Backs the collections up while they are open, until that leaves little for the undo backup. Returns the reason if it
+    /// keeps failing, as the undo backup then would.
+    pub(super) async fn back_up_ahead(&self) -> StepResult<Result<(), String>> {
+        let mut result = Ok(());
+        for attempt in 1..=undo::MAX_ATTEMPTS {
+            let view = self.context.read_cluster(&self.store_and_generation);
+            let names = undo::collections_to_back_up(view.await?, &self.record)?;
+            if names.is_empty() {
+                return Ok(Ok(()));
+            }
+            let requester = Requester::ahead_of_undo_backup(&self.record, attempt);
+            let ended = self.back_up(&names, requester).await?;
+            result = self.attempt(&ended, &names).await?.map(drop);
+            let now = now_utc().context("system time is out of range")?;
+            if result.is_ok() && preparation::leaves_a_short_increment(&ended, now) {
+                break;
+            }
+        }
+        Ok(result.map_err(|why| self.without_backup(&why)))
+    }
+
+    fn without_backup(&self, why: &str) -> String {
+        let advice = match self.record.kind() {
+            RestoreKind::Upload => "upload it again, or under another name",
+            _ => "repeat the request, or add --no-backup",
+        };
+        format!("cannot back up what the restore would delete: {why}; {advice}")
+    }
+
+    /// Ends a long wait once the job is cancelled or paused.
+    pub(super) async fn ensure_may_go_on(&self) -> StepResult<()> {
+        self.ensure_same_term_and_record().await?;
+        let admitted = operations::admit(
+            &self.context.client,
+            Work::Restore,
+            Some(RepairMode::Execute),
+        );
+        admitted.await.map_err(|error| transient(&error))
     }
 
     /// Withdraws the request for an undo backup that has not started.
@@ -58,6 +105,13 @@ impl Restore<'_, RestoreJob> {
         backup: Option<BackupId>,
         names: &[CollectionName],
     ) -> StepResult<()> {
+        if let Some(backup) = backup.filter(|_| self.record.kind() == RestoreKind::Upload) {
+            let (store, expiry) = (
+                self.context.source_stores.own_store(),
+                backup.time().plus(UNDO_BACKUP_KEEP),
+            );
+            store.write_expiry(backup, Some(expiry)).await?;
+        }
         let after = RestoreJob {
             undo_backup: backup.map(UndoBackup::Made),
             ..self.record.clone()
@@ -74,14 +128,26 @@ impl Restore<'_, RestoreJob> {
         Ok(())
     }
 
-    /// Requests a backup unless this attempt already has its record, and waits until that ends.
-    async fn back_up(&self, names: &[CollectionName], attempt: u32) -> StepResult<Attempt> {
+    /// Requests a backup unless this attempt already has its record, and returns that once it has ended.
+    async fn back_up(
+        &self,
+        names: &[CollectionName],
+        requester: Requester,
+    ) -> StepResult<Operation> {
         let (context, began) = (self.context, Instant::now());
         let now = now_utc().context("system time is out of range")?;
-        let requested = Operation::from(undo::backup_request(&self.record, names, attempt, now));
+        let requested = Operation::from(undo::backup_request(&self.record, names, requester, now));
+        let failed = |outcome| Operation {
+            phase: OperationPhase::Failed,
+            outcome,
+            ..requested.clone()
+        };
+        let is_closed =
+            self.record.keeps_names && names.iter().any(|it| self.record.closed.contains(it));
+        context.hurry_backups();
         // The scheduler may have to finish another backup first.
         while began.elapsed() < 2 * MAX_BACKUP_DURATION {
-            self.ensure_same_term_and_record().await?;
+            self.ensure_may_go_on().await?;
             let waits = context
                 .shared_state
                 .borrow()
@@ -95,29 +161,32 @@ impl Restore<'_, RestoreJob> {
                     let queued = operation_records::write(&context.client, requested.clone()).await;
                     queued.map_err(|error| transient(&error))?;
                 }
-                Some(record) if record.has_ended() => return self.attempt(record, names).await,
+                Some(record) if record.has_ended() => return Ok(record),
                 // Clients cannot write meanwhile, so do not queue behind a long backup.
                 Some(Operation { backup: None, .. })
-                    if self.record.keeps_names && began.elapsed() > STALL_TIMEOUT =>
+                    if is_closed && began.elapsed() > STALL_TIMEOUT =>
                 {
                     let why = format!("the backup did not start in time ({waits})");
                     self.withdraw_undo_backup(&why).await?;
-                    return Ok(Err(why));
+                    return Ok(failed(why));
                 }
                 Some(_) => {}
             }
             let activity = format!("Backing up the collections to replace; {waits}");
             context.publish_activity(activity.trim_end_matches("; "));
-            context.wait_for_next_reconcile().await?;
+            match began.elapsed() < HURRY {
+                true => tokio::time::sleep(HURRIED_POLL).await,
+                false => context.wait_for_next_reconcile().await?,
+            }
         }
-        Ok(Err("the backup did not finish in time".to_owned()))
+        Ok(failed("the backup did not finish in time".to_owned()))
     }
 
     /// A backup that has failed for another collection is good enough.
-    async fn attempt(&self, ended: Operation, names: &[CollectionName]) -> StepResult<Attempt> {
+    async fn attempt(&self, ended: &Operation, names: &[CollectionName]) -> StepResult<Attempt> {
         let store = self.context.source_stores.own_store();
         let Some(backup) = ended.backup else {
-            return Ok(Err(ended.outcome));
+            return Ok(Err(ended.outcome.clone()));
         };
         if let Some(why) = store.deletion_reason(backup).await? {
             return Ok(Err(format!("backup {backup} was abandoned: {why}")));

@@ -8,3 +8,4 @@ pub(crate) mod operations;
 pub(crate) mod pause;
 pub(crate) mod signals;
 pub(crate) mod status;
+pub(crate) mod uploads;

@@ -4,8 +4,7 @@
 //! setters of `SharedState`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::cluster::view::ClusterView;
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 
 use super::cluster::ClusterAtPlanning;
 use super::operations::Turn;
+use super::uploads::Uploads;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InterJobSignals {
@@ -31,6 +31,8 @@ pub(crate) struct InterJobSignals {
     pub comparisons: ComparisonResultQueue,
     /// Shared with the control port, and never reset.
     pub turn: Turn,
+    /// Likewise.
+    pub uploads: Uploads,
 }
 
 impl InterJobSignals {
@@ -61,6 +63,8 @@ pub(crate) struct BackupSignals {
     pub is_running: bool,
     /// The controller must postpone optional moves, because a backup is being planned or is running.
     pub postpones_optional_moves: bool,
+    /// The last iteration has found no backup to begin or to follow.
+    pub is_idle: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -69,35 +73,12 @@ pub(crate) struct RestoreSignals {
     pub loading_collections: BTreeSet<CollectionName>,
     /// A large collection has yet to be restored. Otherwise the controller does not rebalance during disaster recovery.
     pub allows_rebalancing: bool,
-    pub failed_upload: FailedUpload,
+    /// Clients wait for an undo backup, or soon will. Until this time the scheduler polls often.
+    pub hurries_backups_until: Option<Instant>,
     /// The backup that the restore of lost shards has pinned last. The scheduler raises its alarm.
     pub last_pinned: Option<BackupId>,
     /// When the last lost shard was restored. No backup since the loss is complete, so one follows at once.
     pub shards_restored_at: Option<Utc>,
-}
-
-/// The latest failure of an upload that no client may have heard of.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FailedUpload(Arc<Mutex<Option<(Instant, String)>>>);
-
-impl FailedUpload {
-    /// Nothing is left to mend, so the alarm ends by itself.
-    const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
-
-    pub(crate) fn raise(&self, why: String) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), why));
-    }
-
-    pub(crate) fn alarm(&self) -> Option<String> {
-        let latest = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        latest
-            .filter(|(at, _)| at.elapsed() < Self::SHOWN_FOR)
-            .map(|(_, why)| why)
-    }
 }
 
 #[derive(Clone, Debug, Default)]

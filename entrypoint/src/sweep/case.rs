@@ -45,6 +45,8 @@ pub(super) enum Operation {
     ReplaceFromOtherStore,
     /// Of a snapshot with these shards.
     Upload(&'static [u32]),
+    /// Several at once, one of which is repeated.
+    Uploads,
     /// On an operator's request.
     LostShard,
     /// Of several collections, one with shard keys, and without a request.
@@ -178,6 +180,7 @@ impl Case<'_> {
         }
         let upload = match self.operation {
             Operation::Upload(shards) => cluster.prepare_upload(shards).await?,
+            Operation::Uploads => cluster.prepare_upload(&[0, 1]).await?,
             _ => Value::Null,
         };
         if shipping.is_some() {
@@ -244,8 +247,11 @@ impl Case<'_> {
                 None
             }
             Operation::Upload(_) => {
-                let answer = cluster.upload(upload).await?;
-                self.told.lock().unwrap().upload = answer;
+                self.upload(cluster, &upload).await?;
+                None
+            }
+            Operation::Uploads => {
+                self.upload_several(cluster, &upload).await?;
                 None
             }
             Operation::Backup => {
@@ -328,7 +334,7 @@ impl Case<'_> {
             Fault::Pause => self.pause(cluster, OUTAGE).await,
             Fault::PauseAndCancel => {
                 self.pause(cluster, DAY).await;
-                if !self.cancel(cluster).await {
+                if !self.cancel(cluster).await || self.operation == Operation::Uploads {
                     self.ask(cluster, 3, Method::DELETE, "/v1/pause", Value::Null)
                         .await;
                 }

@@ -1,6 +1,8 @@
 //! What must hold after an operation, whatever its fault was.
 
 use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use planner::backup::folder::RecordRead;
@@ -10,6 +12,7 @@ use planner::records::{self, OperationKind, OperationPhase, RestoreJob};
 use planner::restore::lost_shards::losses;
 
 use super::case::{COPY, Case, Fault, HANG, OUTAGE, Operation, SECOND_COPY};
+use super::check_uploads;
 use super::cluster::Cluster;
 use super::data::Version::{self, BackedUp, Live, Logged, Restored};
 use super::data::{ALIAS, NOTES, OTHER};
@@ -27,8 +30,10 @@ pub(super) struct Told {
     pub backups: Vec<BackupRequestRecord>,
     pub is_cancelled: bool,
     pub has_final_backup: bool,
-    /// The status of the answer to an upload.
-    pub upload: Option<u16>,
+    /// The collections of the accepted uploads.
+    pub uploads: BTreeSet<String>,
+    /// The status of the last outcome that a client of an upload has heard.
+    pub outcome: Option<u16>,
     /// A write to the lost shard was acknowledged.
     pub is_marked: bool,
 }
@@ -40,6 +45,7 @@ fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Versio
         Operation::Backup
         | Operation::FinalBackup
         | Operation::Upload(_)
+        | Operation::Uploads
         | Operation::WholeLoss => [live, live, live, None],
         Operation::DisasterRecovery => [Some(Logged), Some(Logged), Some(BackedUp), None],
         Operation::RestoreAs => [live, live, live, restored],
@@ -69,6 +75,7 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
         case.told.lock().unwrap().clone(),
         cluster.network.jobs.lock().unwrap().clone(),
     );
+    let written = Vec::from_iter(written.into_iter().map(|(_, job)| job));
     let records = Cluster::operations(cluster.leader().context("there is no leader")?);
     let end_of = |id: &Token| {
         let record = records.iter().find(|it| it.id == *id && it.has_ended());
@@ -107,25 +114,11 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
         })
     };
     ensure!(
-        !(told.is_cancelled && has_finished(false)),
+        !(told.is_cancelled && has_finished(false)) || case.operation == Operation::Uploads,
         "a cancelled restore has finished"
     );
-    if let Operation::Upload(shards) = case.operation {
-        let (served, has_finished) = (cluster.uploaded_shards().await?, has_finished(false));
-        ensure!(
-            served == if has_finished { shards } else { &[] },
-            "the shards {served:?} serve the upload"
-        );
-        ensure!(
-            told.upload.is_none_or(|code| (code == 200) == has_finished),
-            "the upload was answered with {:?}",
-            told.upload
-        );
-        ensure!(
-            has_finished || case.fault.is_some(),
-            "the upload fails without a fault"
-        );
-    }
+    check_uploads::serving_cluster(cluster, case, &records).await?;
+    ensure_names_were_closed_briefly(cluster, case)?;
     if case.operation == Operation::WholeLoss {
         // A shard's only replica may be lost again.
         let has_all_tasks = cluster.living().count() == cluster.tasks.len();
@@ -203,23 +196,13 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
 /// The checks for the generation after all tasks were stopped or lost.
 pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
     let store_has_all = case.told.lock().unwrap().has_final_backup || case.ships_log();
-    // It is newer than the prepared store, so only a later backup or the log has it.
-    let all = cluster.tasks[0].client.collections().await?;
     let was_deleted = |name| {
         let deletion = format!("DELETE /collections/{name}");
         case.script.time_of(&deletion).is_some()
     };
     // With a log that has ended before it, no fold takes an undo backup.
     let has_undo_backup = |name| was_deleted(name) && !case.has_log();
-    if let Operation::Upload(shards) = case.operation
-        && (store_has_all || has_undo_backup(HALVES) || all.iter().any(|it| it == HALVES))
-    {
-        let served = cluster.uploaded_shards().await?;
-        ensure!(
-            served.is_empty() || served == shards,
-            "after the recovery, the shards {served:?} serve the upload"
-        );
-    }
+    check_uploads::recovered_cluster(cluster, case, store_has_all, has_undo_backup(HALVES)).await?;
     for (name, before, after) in names(case.operation) {
         let served = cluster.version_of(name).await?;
         let is_replaced = before.is_some() && name != ALIAS && has_undo_backup(name);
@@ -238,6 +221,43 @@ pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Res
                 "what {name} served is in no backup"
             );
         }
+    }
+    Ok(())
+}
+
+/// Clients wait from the closing of a name that a restore keeps until that restore ends.
+fn ensure_names_were_closed_briefly(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
+    let is_undisturbed = matches!(
+        case.fault,
+        None | Some((Fault::SecondBackup | Fault::SecondRestore, _))
+    );
+    let longest = match is_undisturbed {
+        true => Duration::from_secs(8),
+        false => 3 * OUTAGE,
+    };
+    let (jobs, downloads) = (&cluster.network.jobs, &cluster.network.downloads);
+    let jobs = jobs.lock().unwrap_or_else(PoisonError::into_inner);
+    let downloads = downloads.lock().unwrap_or_else(PoisonError::into_inner);
+    let closes = |job: &RestoreJob| {
+        job.keeps_names && job.replaced_collections().any(|it| job.closed.contains(it))
+    };
+    for (closed, job) in jobs.iter().filter(|(_, it)| closes(it)) {
+        // A deposed leader's late record ends when the next leader puts its own back.
+        let is_open = |it: &RestoreJob| it.token != job.token || it.has_ended();
+        let mut ends = jobs.iter().filter(|(at, it)| at >= closed && is_open(it));
+        let opened = ends.next().context("a name stays closed")?.0;
+        ensure!(
+            opened - *closed <= longest,
+            "a name was closed for over {longest:?}"
+        );
+        // The shards that an upload lacks come from its undo backup.
+        let keeps_shards = case.operation == Operation::Upload(&[0]);
+        ensure!(
+            !is_undisturbed
+                || keeps_shards
+                || !downloads.iter().any(|at| closed < at && *at < opened),
+            "a shard was downloaded behind a closed name"
+        );
     }
     Ok(())
 }

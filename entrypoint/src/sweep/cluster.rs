@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use axum::http::{Method, Request};
 use planner::ids::{GenerationId, PeerId};
 use planner::records::{
-    CLUSTER_IDENTITY_KEY, DataLabel, OPERATION_KEY_PREFIX, Operation, RESTORE_JOB_METADATA_KEY,
-    RESTORE_PROGRESS_KEY, RestoreJob,
+    CLUSTER_IDENTITY_KEY, DataLabel, OPERATION_KEY_PREFIX, Operation, QueuedUpload,
+    RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY, RestoreJob,
 };
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::NodeClosedToClients;
@@ -27,6 +27,7 @@ use super::task::{CONFIG, TIMEOUT, Task, start_qdrant, task_id};
 use crate::backup::final_backup::FinalBackup;
 use crate::qdrant::probe_commit;
 use crate::qdrant::standins::{REST, address, peer_uri};
+use crate::store::{DirectoryStore, Prefix, Store as _};
 
 pub(super) const STORE_ID: &str = "store";
 const TASKS: [u8; 3] = [1, 2, 3];
@@ -40,6 +41,7 @@ pub(super) struct Cluster {
     pub network: Arc<Network>,
     pub tasks: Vec<Task>,
     pub generation: GenerationId,
+    store: PathBuf,
 }
 
 impl Drop for Cluster {
@@ -99,6 +101,7 @@ impl Cluster {
             network,
             tasks,
             generation,
+            store: root.join("store"),
         });
         let mut identity = cluster.label();
         identity["complete"] = true.into();
@@ -169,6 +172,16 @@ impl Cluster {
         })
     }
 
+    /// The records in the store.
+    pub(super) fn uploads(&self) -> Vec<QueuedUpload> {
+        let store = DirectoryStore::new(&self.store);
+        let keys = store.list(&Prefix::new("uploads").unwrap()).unwrap();
+        let records = keys.iter().filter_map(|key| store.read(key).unwrap());
+        records
+            .map(|it| serde_json::from_slice(&it).unwrap())
+            .collect()
+    }
+
     fn is_idle(&self) -> bool {
         let is_restoring = |task| {
             let is_recorded =
@@ -180,6 +193,7 @@ impl Cluster {
             && self.network.late_requests.load(Ordering::Relaxed) == 0
             && !self.is_backing_up()
             && !self.living().any(is_restoring)
+            && self.uploads().iter().all(|it| it.end.is_some())
     }
 
     /// Waits until no operation runs or is queued.

@@ -11,6 +11,8 @@
 //! * every accepted request has ended, and its record says how;
 //! * each name is open, and serves the data that the record implies, whole on every replica;
 //! * a backup has whatever was deleted;
+//! * a name that a restore keeps was closed only briefly, and without a fault not for any download;
+//! * no upload was restored twice, and each accepted one outlasts a stop;
 //! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
 //!
 //! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
@@ -19,6 +21,7 @@
 
 mod case;
 mod check;
+mod check_uploads;
 mod cluster;
 mod data;
 mod log;
@@ -117,6 +120,7 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
     let changes_a_name = [
         " DELETE /collections/notes",
         " PUT /collections/notes",
+        " PUT /collections/notes/placed",
         "/aliases",
     ]
     .iter()
@@ -251,6 +255,11 @@ fn a_restore_from_another_store_that_leaves_an_alias() {
 #[test]
 fn an_upload_of_a_collection() {
     sweep(Operation::Upload(&[0, 1]));
+}
+
+#[test]
+fn several_uploads_and_their_repeats() {
+    sweep(Operation::Uploads);
 }
 
 #[test]

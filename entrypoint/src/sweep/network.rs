@@ -40,8 +40,12 @@ pub(super) struct Network {
     pub killed: OnceLock<(u8, Instant)>,
     /// The number of requests that a frozen Qdrant has received and not answered yet.
     pub late_requests: AtomicUsize,
-    /// Every record of a manual restore that was written.
-    pub jobs: Mutex<Vec<RestoreJob>>,
+    /// Every record of a manual restore that was written, and when.
+    pub jobs: Mutex<Vec<(Instant, RestoreJob)>>,
+    /// When Qdrants have downloaded files of backups.
+    pub downloads: Mutex<Vec<Instant>>,
+    /// The points and the stream of each shard of the snapshot that clients upload.
+    pub uploaded: Mutex<BTreeMap<u32, (usize, Bytes)>>,
     servers: Mutex<BTreeMap<(u8, u16), Router>>,
 }
 
@@ -149,6 +153,9 @@ impl Network {
         let Some(server) = self.servers.lock().unwrap().get(&to).cloned() else {
             return unavailable();
         };
+        if request.uri().path().contains("/sets/") {
+            self.downloads.lock().unwrap().push(Instant::now());
+        }
         let is_job = request.uri().path().ends_with(RESTORE_JOB_METADATA_KEY);
         let job = (is_job && request.method() == Method::PUT).then(|| request.body().clone());
         let client = SocketAddr::new(address(9), 1);
@@ -157,13 +164,13 @@ impl Network {
         if let Some(job) = job.filter(|_| response.status().is_success()) {
             let job: RestoreJob = serde_json::from_slice(&job).unwrap();
             self.script.note(format!("the job is {:?}", job.state));
-            self.jobs.lock().unwrap().push(job);
+            self.jobs.lock().unwrap().push((Instant::now(), job));
         }
         response
     }
 }
 
-/// A test write changes nothing that an operation depends on, and neither does asking a task for its loads.
+/// A test write changes nothing that an operation depends on, and neither does a download, or asking a task for its loads.
 fn is_change(request: &Request<Bytes>) -> bool {
     let path = request.uri().path();
     match *request.method() {
@@ -171,7 +178,7 @@ fn is_change(request: &Request<Bytes>) -> bool {
         Method::POST => ["/aliases", "/restores", "/backups"]
             .iter()
             .any(|it| path.ends_with(it)),
-        _ => !path.ends_with("entrypoint.probe"),
+        _ => !path.ends_with("entrypoint.probe") && !path.ends_with("/downloaded-snapshots"),
     }
 }
 

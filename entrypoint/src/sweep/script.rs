@@ -24,6 +24,13 @@ impl Call {
     fn place(&self) -> (usize, bool) {
         (self.changes_before, self.is_change)
     }
+
+    /// Packs are read ahead on other threads, on either side of a change. A later read stands for one that came early.
+    fn stands_for(&self, target: &Self) -> bool {
+        let may_be_later = self.text.ends_with("Read restic/data");
+        self == target
+            || (may_be_later && self.text == target.text && self.place() > target.place())
+    }
 }
 
 impl fmt::Display for Call {
@@ -106,7 +113,7 @@ impl Script {
         state.changes += usize::from(is_change);
         let target = state.target.take_if(|(target, effect)| match effect {
             Effect::HoldAtItsPlace => call.place() >= target.place(),
-            _ => call == *target,
+            _ => call.stands_for(target),
         });
         let is_repeat = state.repeats.pop_if(|text| *text == call.text).is_some();
         if let Some((call, Effect::FailRepeatedly)) = &target {

@@ -13,6 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::network::{CONTROL, Network, Sender};
 use super::script::{Effect, Script};
+use super::upload;
 use crate::api::change_log::ChangeLog;
 use crate::api::control_port::{self, MonitoringState, SubsystemHandles};
 use crate::backup::current_assignment::CurrentAssignment;
@@ -75,7 +76,11 @@ pub(super) async fn start_qdrant(
     let is_running = move || own.runs(number);
     let peer = Peer::start(&env, network.wire(Sender::Qdrant(number)), is_running);
     let peer = peer.await.unwrap();
-    network.serve(number, REST, peer.rest.clone());
+    network.serve(
+        number,
+        REST,
+        peer.rest.clone().merge(upload::routes(network)),
+    );
     network.serve(number, P2P, peer.p2p.clone());
     peer
 }
@@ -88,8 +93,12 @@ fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> 
             .rsplit_once('/')
             .filter(|_| path.starts_with("restic/") || path.starts_with("log/"));
         let shown = folders.map_or(path, |(folder, _)| folder.get(..11).unwrap_or(folder));
-        let is_change =
-            folders.is_none() && matches!(op, Op::Create | Op::PublishBlob | Op::Remove);
+        // The token of an upload is random too.
+        let is_upload = path.starts_with("uploads/");
+        let shown = if is_upload { "uploads/ID" } else { shown };
+        let is_change = folders.is_none()
+            && matches!(op, Op::Create | Op::PublishBlob | Op::Remove)
+            || (is_upload && op == Op::Put);
         match script.on_call(format!("{task} to the store {op:?} {shown}"), is_change)? {
             Effect::Fail | Effect::FailRepeatedly => Some(Fault::ErrorBefore),
             Effect::LoseAnswer => Some(Fault::ErrorAfter),

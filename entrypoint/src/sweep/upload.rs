@@ -1,111 +1,195 @@
 //! Plays Qdrant's part in an upload, over a collection with two shards, and checks that collection afterwards.
 
-use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use axum::Router;
+use axum::extract::Path;
 use axum::http::{Method, Request};
+use axum::routing::get;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::case::Case;
 use super::cluster::{Cluster, until};
-use super::network::{CONTROL, Sender};
+use super::network::{CONTROL, Network, Sender};
 use crate::qdrant::UPLOADS_ROUTE;
 use crate::qdrant::standins::{REST, address};
 
 pub(super) const HALVES: &str = "halves";
+/// The new collections of uploads whose client does not wait.
+pub(super) const MIGRATED: [&str; 2] = ["first", "last"];
+/// When the dashboard's load balancer gives up. A restore takes longer.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The follower that faults hang and kill.
 const RECEIVER: u8 = 3;
-const FOLDER: &str = "upload-a1";
 const POINTS: u64 = 6;
 const TIMEOUT: Duration = Duration::from_secs(400);
 
+/// Qdrant's route for the shards of a snapshot that it is handing over.
+pub(super) fn routes(network: &Arc<Network>) -> Router {
+    let network = Arc::clone(network);
+    let shard = async move |Path((_, shard)): Path<(String, u32)>| {
+        let (points, stream) = network.uploaded.lock().unwrap()[&shard].clone();
+        ([("x-points", points.to_string())], stream)
+    };
+    Router::new().route("/uploaded-snapshots/{id}/shards/{shard}", get(shard))
+}
+
+impl Case<'_> {
+    /// Returns the receipt if the file is accepted.
+    async fn offer(&self, cluster: &Cluster, task: u8, file: &Value) -> Result<Option<Value>> {
+        let answer = cluster.tell(task, json!({"file": file})).await?;
+        let Some((200, receipt)) = answer else {
+            return Ok(None);
+        };
+        let name = file["collection"].as_str().unwrap().to_owned();
+        self.told.lock().unwrap().uploads.insert(name);
+        Ok(Some(receipt))
+    }
+
+    /// Returns the status of the outcome, if there is one.
+    async fn hear(
+        &self,
+        cluster: &Cluster,
+        task: u8,
+        receipt: Value,
+        is_browser: bool,
+    ) -> Result<Option<u16>> {
+        let question = json!({"outcome": {"receipt": receipt, "is_browser": is_browser}});
+        let code = cluster.tell(task, question).await?.map(|(code, _)| code);
+        self.told.lock().unwrap().outcome = code;
+        Ok(code)
+    }
+
+    pub(super) async fn upload(&self, cluster: &Cluster, file: &Value) -> Result<()> {
+        if let Some(receipt) = self.offer(cluster, RECEIVER, file).await? {
+            self.hear(cluster, RECEIVER, receipt, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Two uploads that do not wait, and between them one from the dashboard. That repeats a request three times after any
+    /// error, and its balancer takes the tasks in turn.
+    pub(super) async fn upload_several(&self, cluster: &Cluster, file: &Value) -> Result<()> {
+        let [first, last] = MIGRATED.map(|name| {
+            let mut file = file.clone();
+            (file["collection"], file["waits"]) = (name.into(), false.into());
+            file
+        });
+        self.offer(cluster, RECEIVER, &first).await?;
+        let mut last = Some(last);
+        for task in [RECEIVER, 2, RECEIVER, 2] {
+            let receipt = self.offer(cluster, task, file).await?;
+            if let Some(last) = last.take() {
+                self.offer(cluster, 2, &last).await?;
+            }
+            let Some(receipt) = receipt else { continue };
+            // Qdrant stops asking when its client leaves, but a request on this network would go on.
+            let has_ended = || {
+                let records = Cluster::operations(&cluster.tasks[usize::from(task - 1)]);
+                records
+                    .iter()
+                    .any(|it| it.id.0 == receipt["queued"]["token"])
+            };
+            let end = until("the end of the upload", IDLE_TIMEOUT / 10, has_ended);
+            if tokio::time::timeout(IDLE_TIMEOUT, end).await.is_ok()
+                && self.hear(cluster, task, receipt, true).await? == Some(200)
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Cluster {
-    async fn write_halves(&self, version: &str) -> Result<Value> {
+    async fn write_halves(&self, name: &str, version: &str) -> Result<Value> {
         let point = |id| json!({"id": id, "vector": [1.0], "payload": {"version": version}});
         let body = json!({"points": Vec::from_iter((0..POINTS).map(point))});
         self.qdrant(
             2,
             Method::PUT,
-            &format!("/collections/{HALVES}/points?wait=true"),
+            &format!("/collections/{name}/points?wait=true"),
             body,
         )
         .await
     }
 
-    async fn payloads(&self, task: u8, shard: u32) -> Result<Vec<Value>> {
-        let points = self.points_of(task, HALVES, shard).await?;
+    async fn payloads(&self, task: u8, name: &str, shard: u32) -> Result<Vec<Value>> {
+        let points = self.points_of(task, name, shard).await?;
         Ok(points
             .iter()
             .map(|it| it["payload"]["version"].clone())
             .collect())
     }
 
-    /// Creates the collection, leaves a snapshot of `shards` with the receiver, and then overwrites every point. Returns
-    /// what Qdrant would tell its entrypoint.
+    /// Creates the collection, leaves a snapshot of `shards` with every task, and then overwrites every point. Returns what
+    /// Qdrant would tell its entrypoint.
     pub(super) async fn prepare_upload(&self, shards: &[u32]) -> Result<Value> {
         let path = format!("/collections/{HALVES}");
         let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 2, "replication_factor": 3});
         self.qdrant(1, Method::PUT, &path, config).await?;
-        self.write_halves("uploaded").await?;
-        let folder = self.tasks[usize::from(RECEIVER - 1)]
-            .storage
-            .join("tmp")
-            .join(FOLDER);
-        fs::create_dir_all(&folder)?;
-        let mut file = json!({"collection": HALVES, "folder": FOLDER});
+        self.write_halves(HALVES, "uploaded").await?;
         for shard in shards {
             let url = format!("http://{}:{REST}{path}/shards/{shard}/snapshot", address(1));
             let wire = self.network.wire(Sender::Client);
             let answer = wire
                 .send(Request::get(url).body(Bytes::new())?, TIMEOUT)
                 .await?;
-            fs::write(
-                folder.join(format!("{shard}.tar")),
-                answer.whole(usize::MAX).await?.unwrap(),
-            )?;
-            file["points"][shard.to_string()] = self.payloads(1, *shard).await?.len().into();
+            let stream = answer.whole(usize::MAX).await?.unwrap();
+            let points = self.payloads(1, HALVES, *shard).await?.len();
+            self.network
+                .uploaded
+                .lock()
+                .unwrap()
+                .insert(*shard, (points, stream.into()));
         }
+        let mut file = json!({
+            "id": "a1", "collection": HALVES, "fingerprint": "f", "shards": shards, "waits": true, "age_ms": 0,
+            "caller": {"address": "192.0.2.1:1", "headers": []},
+        });
         if shards.len() > 1 {
             let info = self.qdrant(1, Method::GET, &path, Value::Null).await?;
             file["settings"] = json!({"config": info["config"], "indexes": {}, "shard_keys": {}});
         }
-        self.write_halves("live").await?;
-        Ok(json!({"file": file}))
+        self.write_halves(HALVES, "live").await?;
+        Ok(file)
     }
 
-    /// Returns the status of the answer, or `None` if the receiver is killed first.
-    pub(super) async fn upload(&self, body: Value) -> Result<Option<u16>> {
-        let request = Request::post(format!(
-            "http://{}:{CONTROL}{UPLOADS_ROUTE}",
-            address(RECEIVER)
-        ));
+    /// Tells a task what its Qdrant would. Returns the status and the body, or `None` if the task is killed first.
+    async fn tell(&self, task: u8, message: Value) -> Result<Option<(u16, Value)>> {
+        let request = Request::post(format!("http://{}:{CONTROL}{UPLOADS_ROUTE}", address(task)));
         let request = request
             .header("content-type", "application/json")
-            .body(body.to_string().into())?;
+            .body(message.to_string().into())?;
         let wire = self.network.wire(Sender::Client);
-        let is_dead = || self.network.dead_for(RECEIVER).is_some();
+        let is_dead = || self.network.dead_for(task).is_some();
         let answer = tokio::select! {
             biased;
             answer = wire.send(request, TIMEOUT) => answer?,
             dead = until("the upload's answer", Duration::from_secs(1), is_dead) => return dead.map(|()| None),
         };
-        let (code, text) = (answer.code(), answer.whole(usize::MAX).await?.unwrap());
-        self.network.script.note(format!(
-            "the upload gets {code} {}",
-            String::from_utf8_lossy(&text).trim()
-        ));
-        Ok(Some(code))
+        let (code, body) = (answer.code(), answer.whole(usize::MAX).await?.unwrap());
+        let text = String::from_utf8_lossy(&body);
+        self.network
+            .script
+            .note(format!("an upload gets {code} {}", text.trim()));
+        Ok(Some((
+            code,
+            serde_json::from_str(&text).unwrap_or_default(),
+        )))
     }
 
     /// The shards that serve the uploaded data. Fails unless all others serve the live data, whole and open.
-    pub(super) async fn uploaded_shards(&self) -> Result<Vec<u32>> {
+    pub(super) async fn uploaded_shards(&self, name: &str) -> Result<Vec<u32>> {
         let (mut uploaded, mut points) = (Vec::new(), 0);
         for shard in 0..2 {
-            let own = self.payloads(2, shard).await?;
+            let own = self.payloads(2, name, shard).await?;
             for task in self.living() {
                 ensure!(
-                    self.payloads(task.number, shard).await? == own,
+                    self.payloads(task.number, name, shard).await? == own,
                     "the replicas of shard {shard} differ"
                 );
             }
@@ -116,7 +200,7 @@ impl Cluster {
             uploaded.extend((own[0] == "uploaded").then_some(shard));
             points += own.len() as u64;
         }
-        ensure!(points == POINTS, "{HALVES} has {points} points");
-        self.write_halves("checked").await.map(|_| uploaded)
+        ensure!(points == POINTS, "{name} has {points} points");
+        self.write_halves(name, "checked").await.map(|_| uploaded)
     }
 }

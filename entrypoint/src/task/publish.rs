@@ -57,13 +57,7 @@ impl Task {
         }
         let alarm = self.qdrant.tls_or_api_key_alarm();
         alarms.extend(alarm.map(|text| ActiveAlarm::new(AlarmName::KeyRefused, text)));
-        let failed_upload = self
-            .shared_state
-            .borrow()
-            .signals
-            .restore
-            .failed_upload
-            .alarm();
+        let failed_upload = self.shared_state.borrow().signals.uploads.alarm();
         let status = &self.shared_state.borrow().status;
         alarms.extend(status.controller.alarms.iter().cloned());
         for (name, alarm) in [

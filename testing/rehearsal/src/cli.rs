@@ -25,7 +25,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering`, `bench-snapshot`, `bench-log` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering`, `bench-snapshot`, `bench-upload`, `bench-log` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -106,13 +106,13 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-snapshot`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
+    /// Points of `bench-backup`, `bench-restore`, `bench-snapshot`, `bench-upload`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: Option<u64>,
     /// Vector dimensions of those points
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
-    /// Bytes of payload in each point of `bench-snapshot`
+    /// Bytes of payload in each point of `bench-snapshot` and `bench-upload`
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
     pub payload: u32,
     /// Runs of a benchmark, each with its baseline
@@ -215,6 +215,9 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-snapshot" => {
             return bench::snapshot::main(&plan, tasks, runs, amount, args.payload as usize).await;
+        }
+        "bench-upload" => {
+            return bench::upload::main(&plan, tasks, runs, amount, args.payload as usize).await;
         }
         "bench-log" => return bench::write_log::main(&plan, tasks, runs, amount).await,
         "bench-verification" => return bench::verification::main(&plan, runs, amount).await,

@@ -70,6 +70,8 @@ pub(crate) struct Inner {
     pub clocks: HashSet<(String, u32)>,
     /// The names of the collections that are being recovered from a snapshot, one entry per recovery.
     pub recoveries: Vec<String>,
+    /// The snapshots that were downloaded ahead of their recovery, by their location.
+    pub downloads: HashMap<String, axum::body::Bytes>,
     unpatched: bool,
     soft: (Role, u64),
     disk: Disk,
@@ -135,6 +137,7 @@ impl Node {
             fences: Fences::default(),
             clocks: HashSet::new(),
             recoveries: Vec::new(),
+            downloads: HashMap::new(),
             unpatched: settings.unpatched,
             disk,
             saved_log,

@@ -261,6 +261,12 @@ impl RestoreJob {
         )
     }
 
+    /// Whether the job restores a collection under this name, or in its place.
+    pub fn involves(&self, name: &CollectionName) -> bool {
+        let mut all = self.collections.iter();
+        all.any(|(own, it)| own == name || it.existing_name() == name)
+    }
+
     /// The existing collection that is deleted before `name` is restored, if there is one.
     pub fn gives_up_its_name_for(&self, name: &CollectionName) -> Option<&CollectionName> {
         let collection = self.collections.get(name)?;

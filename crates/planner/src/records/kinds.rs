@@ -15,7 +15,9 @@ pub const FOLDED: &str = "log";
 pub const UPLOADED: &str = "upload";
 /// Begins the token of a backup that a restore requests. Other tokens are hexadecimal.
 const UNDO_TOKEN_PREFIX: &str = "undo";
-/// Begins the owner of an upload's restore, which ends with the id of its backup.
+/// Follows that in the token of a backup that comes before the undo backup.
+const AHEAD: &str = "ahead";
+/// Begins the owner of an upload's restore. The id of its backup follows, and then who has sent it.
 const UPLOAD_OWNER_PREFIX: &str = "upload-";
 /// Begins the reason of a job that an operator has ended.
 const CANCELLED_BY: &str = "cancelled by";
@@ -28,6 +30,8 @@ pub enum BackupKind {
     Ordinary,
     /// Taken by a restore, of the collections that it replaces.
     Undo,
+    /// Taken before that, so that the undo backup has little left to read.
+    AheadOfUndo,
     /// A snapshot from a client.
     Upload,
     /// Folded from earlier backups and the write log after a total loss.
@@ -40,14 +44,14 @@ impl BackupKind {
     pub fn is_folded(self) -> bool {
         match self {
             Self::RecoveryFold | Self::RestoreFold => true,
-            Self::Ordinary | Self::Undo | Self::Upload => false,
+            Self::Ordinary | Self::Undo | Self::AheadOfUndo | Self::Upload => false,
         }
     }
 
     /// Whether it serves one restore, and so is not the cluster's latest state.
     pub fn is_made_by_a_restore(self) -> bool {
         match self {
-            Self::Undo | Self::Upload | Self::RestoreFold => true,
+            Self::Undo | Self::AheadOfUndo | Self::Upload | Self::RestoreFold => true,
             Self::Ordinary | Self::RecoveryFold => false,
         }
     }
@@ -57,6 +61,7 @@ impl BackupKind {
         match self {
             Self::Ordinary => None,
             Self::Undo => Some("before a restore"),
+            Self::AheadOfUndo => Some("temporary"),
             Self::Upload => Some("uploaded"),
             Self::RecoveryFold | Self::RestoreFold => Some("from the write log"),
         }
@@ -69,6 +74,7 @@ impl BackupManifest {
             (UPLOADED, _) => BackupKind::Upload,
             (FOLDED, BackupTrigger::Manual) => BackupKind::RestoreFold,
             (FOLDED, BackupTrigger::Scheduled | BackupTrigger::Final) => BackupKind::RecoveryFold,
+            _ if self.requester.iter().any(Requester::is_ahead_of_undo) => BackupKind::AheadOfUndo,
             _ if self.requester.iter().any(Requester::is_restore) => BackupKind::Undo,
             _ => BackupKind::Ordinary,
         }
@@ -91,18 +97,31 @@ impl Requester {
         }
     }
 
+    /// The same for a backup ahead of that. Earlier releases take it for an undo backup that no job waits for.
+    pub fn ahead_of_undo_backup(job: &RestoreJob, attempt: u32) -> Self {
+        Self {
+            request_token: Token(format!("{UNDO_TOKEN_PREFIX}{AHEAD}{attempt}{}", job.token)),
+            name: job.requested_by.clone(),
+        }
+    }
+
     /// The requester of an upload's backup, whose name is also the owner of its restore. By its token, earlier releases
     /// take it for an undo backup, which they never choose by default.
-    pub fn of_upload(backup: BackupId, unique: &str) -> Self {
+    pub fn of_upload(backup: BackupId, unique: &str, sender: &str) -> Self {
         Self {
             request_token: Token(format!("{UNDO_TOKEN_PREFIX}{unique}")),
-            name: format!("{UPLOAD_OWNER_PREFIX}{backup}"),
+            name: format!("{UPLOAD_OWNER_PREFIX}{backup} ({sender})"),
         }
     }
 
     /// Whether a restore requested the backup, for the collections that it replaces.
     pub fn is_restore(&self) -> bool {
         self.request_token.0.starts_with(UNDO_TOKEN_PREFIX)
+    }
+
+    fn is_ahead_of_undo(&self) -> bool {
+        let rest = self.request_token.0.strip_prefix(UNDO_TOKEN_PREFIX);
+        rest.is_some_and(|it| it.starts_with(AHEAD))
     }
 }
 
@@ -136,11 +155,6 @@ impl<'a> Interruption<'a> {
         format!("{CANCELLED_BY} {operator}")
     }
 
-    /// Whether an error of Qdrant passes on the message of a cancelled job.
-    pub fn is_cancellation_in(error: &str) -> bool {
-        error.contains(CANCELLED_BY)
-    }
-
     pub fn message(self) -> &'a str {
         match self {
             Self::Cancelled(message) | Self::Error(message) => message,
@@ -163,6 +177,7 @@ pub enum RestorePhase<'a> {
 impl RestoreJob {
     pub fn kind(&self) -> RestoreKind {
         let upload = self.requested_by.strip_prefix(UPLOAD_OWNER_PREFIX);
+        let upload = upload.and_then(|rest| rest.split(' ').next());
         match (self.until, &self.lost_shards) {
             (Some(until), _) => RestoreKind::PointInTime(until),
             (None, Some(_)) => RestoreKind::LostShards,

@@ -176,7 +176,9 @@ fn later_sources(
     let mut sources = BTreeMap::new();
     for backup in backups.iter().filter(|it| it.id > chosen) {
         let was_served = |it: &&BackupContents| match it.kind {
-            BackupKind::Ordinary | BackupKind::Undo => !it.covers_all_collections,
+            BackupKind::Ordinary | BackupKind::Undo | BackupKind::AheadOfUndo => {
+                !it.covers_all_collections
+            }
             BackupKind::Upload | BackupKind::RecoveryFold | BackupKind::RestoreFold => false,
         };
         let contents = backup.contents().filter(was_served);

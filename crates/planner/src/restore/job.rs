@@ -31,7 +31,7 @@ pub enum JobStep {
     Fold(Utc),
     /// Restore shards into their live collections ([`super::lost_shards`]).
     RestoreLostShards,
-    /// Verify the backup, then close the collections that give up their names.
+    /// [Prepare](super::preparation) the rest, then close the collections that give up their names.
     CloseReplacedCollections,
     /// Make the undo backup.
     BackUpReplacedCollections,

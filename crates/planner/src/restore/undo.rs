@@ -47,21 +47,26 @@ pub fn collections_to_back_up(
     Ok(intact.cloned().collect())
 }
 
-/// Whether `token` is that of one of the job's attempts.
+/// Whether `token` is that of one of the job's attempts, also of those ahead.
 pub fn is_request_of(job: &RestoreJob, token: &Token) -> bool {
-    (1..=MAX_ATTEMPTS)
-        .any(|attempt| Requester::of_undo_backup(job, attempt).request_token == *token)
+    let requesters = (1..=MAX_ATTEMPTS).flat_map(|attempt| {
+        [
+            Requester::of_undo_backup(job, attempt),
+            Requester::ahead_of_undo_backup(job, attempt),
+        ]
+    });
+    requesters.map(|it| it.request_token).any(|it| it == *token)
 }
 
 /// The request for one attempt.
 pub fn backup_request(
     job: &RestoreJob,
     names: &[CollectionName],
-    attempt: u32,
+    requester: Requester,
     now: Utc,
 ) -> BackupRequest {
     BackupRequest {
-        requester: Requester::of_undo_backup(job, attempt),
+        requester,
         scope: match names {
             [name] => BackupScope::OneCollection(name.clone()),
             _ => BackupScope::AllCollections,

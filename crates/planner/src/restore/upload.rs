@@ -11,13 +11,15 @@ use super::fold::point_in_time_id;
 use super::request::Refusal;
 use crate::backup::catalog::CatalogedBackup;
 use crate::backup::schedule::Interval;
-use crate::names::ShardId;
+use crate::names::{CollectionName, ShardId};
 use crate::obstacle::Obstacle;
 use crate::records::backup::check_manifest::validated_shard_ids;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
-use crate::records::{Interruption, RestoreJob, RestoreKind, RestorePhase};
+use crate::records::{
+    ExistingCollection, Interruption, JobCollection, RestoreJob, RestoreKind, RestorePhase,
+};
 use crate::time::Utc;
 
 /// Qdrant's parameter `priority`.
@@ -40,6 +42,21 @@ pub struct UploadPlan {
     pub missing: Vec<MissingShardOrCollection>,
     /// Whether the file has all that its kind can have.
     pub is_whole: bool,
+}
+
+impl UploadPlan {
+    /// What must still hold when its turn comes. `exists` says whether it was planned for a live collection.
+    pub fn existing_collection(
+        &self,
+        priority: Option<Priority>,
+        exists: bool,
+    ) -> ExistingCollection {
+        match (exists, priority) {
+            (true, _) if !self.missing.is_empty() => ExistingCollection::Required,
+            (false, Some(Priority::Replica)) => ExistingCollection::Forbidden,
+            _ => ExistingCollection::Optional,
+        }
+    }
 }
 
 fn shards(description: &CollectionDescription) -> Result<BTreeSet<ShardId>, Refusal> {
@@ -208,6 +225,16 @@ pub fn backup_id(
     let times = backups.iter().map(|it| it.id.time());
     let latest = times.fold(now.minus(Duration::from_secs(3600)), Utc::max);
     point_in_time_id(backups, interval, latest.min(now))
+}
+
+/// The collection of a running `job` that has closed `name`. The cluster may lack it, or have only a part of it.
+pub fn closed_target<'a>(
+    job: &'a RestoreJob,
+    name: &CollectionName,
+) -> Option<(&'a CollectionName, &'a JobCollection)> {
+    let mut targets = job.collections.iter().filter(|_| job.closed.contains(name));
+    targets
+        .find(|(own, it)| *own == name || it.aliases.contains(name) || it.existing_name() == name)
 }
 
 /// Why this job has failed, if that needs an alarm because it is an upload's and no operator has asked for it.

@@ -29,7 +29,8 @@ fn a_backup_has_the_kind_that_its_writer_meant() {
         name: "undo".to_owned(),
     };
     let undo = Requester::of_undo_backup(&job_of("on call"), 1);
-    let upload = Requester::of_upload(backup_id(SLOT), "a1");
+    let ahead = Requester::ahead_of_undo_backup(&job_of("on call"), 1);
+    let upload = Requester::of_upload(backup_id(SLOT), "a1", "API key");
     assert_eq!(
         [&undo, &upload].map(|it| it.request_token.0.as_str()),
         ["undo1a1", "undoa1"]
@@ -38,6 +39,7 @@ fn a_backup_has_the_kind_that_its_writer_meant() {
         ("task", Scheduled, None, BackupKind::Ordinary),
         ("task", Manual, Some(&operator), BackupKind::Ordinary),
         ("task", Manual, Some(&undo), BackupKind::Undo),
+        ("task", Manual, Some(&ahead), BackupKind::AheadOfUndo),
         (UPLOADED, Manual, Some(&upload), BackupKind::Upload),
         (FOLDED, Final, None, BackupKind::RecoveryFold),
         (FOLDED, Manual, Some(&operator), BackupKind::RestoreFold),
@@ -52,7 +54,7 @@ fn a_backup_has_the_kind_that_its_writer_meant() {
 #[test]
 fn neither_an_owner_nor_a_collection_passes_for_an_upload_or_a_cancellation() {
     assert_eq!(job_of("upload-team").kind(), RestoreKind::Backup);
-    let upload = job_of(&Requester::of_upload(backup_id(SLOT), "a1").name);
+    let upload = job_of(&Requester::of_upload(backup_id(SLOT), "a1", "API key").name);
     let ended = |job: RestoreJob| {
         let RestorePhase::RollingBack(why) = job.phase() else {
             panic!("{job:?}")

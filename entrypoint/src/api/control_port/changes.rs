@@ -26,6 +26,8 @@ const WRITE_WAIT: Duration = Duration::from_secs(1);
 /// How many characters of a name and of a description are recorded.
 const LONGEST_NAME: usize = 200;
 const LONGEST_DESCRIPTION: usize = 2000;
+/// The owner of an upload has its credential, and at most 200 bytes.
+const LONGEST_CREDENTIAL: usize = 28;
 
 /// Names the operator on routes that have no body.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -81,6 +83,12 @@ impl Caller {
             task: status.task.clone(),
             store: status.store_id.clone(),
         }
+    }
+
+    /// Its credential and its address.
+    pub(super) fn describe(&self) -> String {
+        let credential = truncated_line(&self.credential.to_string(), LONGEST_CREDENTIAL);
+        format!("{credential}, from {}", self.from)
     }
 
     /// Logs a change that was made, and adds it to the change log. A store outage does not fail the request.

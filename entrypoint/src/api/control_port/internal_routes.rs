@@ -7,17 +7,14 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use planner::ids::PeerId;
-use planner::records::Interruption;
 use serde::Deserialize;
 
 use super::Shared;
-use crate::events;
-use crate::log::error_chain;
 use crate::repair::content::digest;
 use crate::repair::local_sizes::{self, SizesRequest};
+use crate::restore::downloader::DownloadRequest;
 use crate::restore::loader::LoadRequest;
 use crate::restore::serve_other_store;
-use crate::restore::upload::{UploadedFile, Uploader};
 
 /// The query parameters of `/v1/hello`.
 #[derive(Debug, Deserialize)]
@@ -80,46 +77,22 @@ pub(super) async fn replica_loads(
     }
 }
 
-/// What the local Qdrant says about a client's snapshot.
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Upload {
-    File(UploadedFile),
-    /// It has failed after its client had gone. Holds the reason.
-    Unheard(String),
-}
-
-pub(super) async fn upload(State(shared): State<Shared>, Json(upload): Json<Upload>) -> Response {
-    let failed = shared
-        .shared_state
-        .borrow()
-        .signals
-        .restore
-        .failed_upload
-        .clone();
-    let file = match upload {
-        Upload::File(file) => file,
-        Upload::Unheard(why) => {
-            if !Interruption::is_cancellation_in(&why) {
-                tracing::warn!(event = events::RESTORE_FAILED, "{why}");
-                failed.raise(why);
-            }
-            return StatusCode::OK.into_response();
-        }
-    };
-    let (handles, status) = (&shared.backups, shared.shared_state.borrow().status.clone());
-    let uploader = Uploader {
-        config: &handles.monitoring.config,
-        storage: handles.monitoring.storage_dir.clone(),
-        status,
-        qdrant: &shared.qdrant,
-        prober: &handles.monitoring.prober,
-        requests: &handles.restore_requests,
-        store: handles.restore_sources.own_store(),
-    };
-    match uploader.restore(file).await {
-        Ok(is_whole) => Json(is_whole).into_response(),
-        Err(error) => (error.http_status(), format!("{}\n", error_chain(&error))).into_response(),
+pub(super) async fn replica_downloads(
+    State(shared): State<Shared>,
+    Json(request): Json<DownloadRequest>,
+) -> Response {
+    if let Some(refusal) = refuse_other_peer(&shared, request.recipient) {
+        return refusal;
+    }
+    match shared
+        .backups
+        .replica_loader
+        .downloader
+        .handle(request)
+        .await
+    {
+        Ok(downloads) => Json(downloads).into_response(),
+        Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
     }
 }
 

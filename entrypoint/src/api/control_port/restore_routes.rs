@@ -8,23 +8,22 @@ use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use planner::alarms::AlarmName;
-use planner::cluster::liveness::Liveness;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NameTakeover, RestoreJob};
 use planner::restore::decision::RestoreChoice;
-use planner::restore::lost_shards;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
-use super::{Caller, Shared, to_leader};
+use super::{Caller, Shared, to_leader, upload_routes};
 use crate::events;
 use crate::log::error_chain;
 use crate::restore::request::{
-    AcceptedRequest, CancelRestore, CollectionToDelete, LocalView, RequestError, RestoreReport,
-    RestoreRequest, RestoreResponse, RestoredBytes, describe_source, parse_time,
+    AcceptedRequest, CancelRestore, Cancelled, CollectionToDelete, LocalView, RequestError,
+    RestoreReport, RestoreRequest, RestoreResponse, RestoredBytes, describe_source, owner,
+    parse_time,
 };
 
 /// The body of `POST /v1/restores`. The fields are the flags of `entrypoint restore`.
@@ -156,36 +155,9 @@ pub(super) async fn start(
         allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
     };
-    let turn = to_leader::turn(&shared);
-    let here = {
-        let status = &shared.shared_state.borrow().status;
-        let peers = status
-            .observations
-            .peers
-            .iter()
-            .flat_map(|peers| peers.iter());
-        let unreachable = peers
-            .clone()
-            .filter(|(_, peer)| peer.liveness != Liveness::Alive);
-        let peers = peers.map(|(_, peer)| peer);
-        let restores_shards = lost_shards::is_supported(peers.clone());
-        let others = peers.filter(|peer| peer.is_eligible_for_replicas());
-        let tasks = others.map(|peer| &peer.details).chain([&status.details]);
-        let reports = status.observations.other_node_reports.values();
-        let reports = reports.map(|it| (it.peer_id, it.details.log_due));
-        let log_due = reports.chain([(status.peer_id, status.details.log_due)]);
-        LocalView {
-            log_due: log_due.filter_map(|(peer, due)| peer.zip(due)).collect(),
-            disks: tasks.map(|task| task.resources.disk()).collect(),
-            unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
-            restores_shards,
-            store_id: status.store_id.clone(),
-            oldest_qdrant_version: status.oldest_qdrant_version.clone(),
-            member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
-            support: status.restore_support,
-            client_gone: caller.gone.clone(),
-            turn,
-        }
+    let here = LocalView {
+        client_gone: caller.gone.clone(),
+        ..LocalView::of(&shared.shared_state.borrow())
     };
     let (requests, membership) = (&shared.backups.restore_requests, Membership::of(&shared));
     let expected_lost = body.expected_lost.as_ref();
@@ -260,7 +232,7 @@ fn describe_job(job: &RestoreJob) -> String {
 
 /// Cancels the running manual restore, which deletes what it has created and brings back what it has deleted.
 #[utoipa::path(delete, path = "/v1/restores", operation_id = "cancel_restore", request_body = CancelRestore, responses(
-    (status = 202, description = "The job, which is being rolled back", body = Object),
+    (status = 202, description = "The job, which is being rolled back, or the records of the `uploads` that were waiting, beside that `job`", body = Object),
     (status = 404, description = "No manual restore is running"),
     (status = 409, description = "The restore is past the point at which it can be undone"),
     (status = 503, description = "The cluster metadata is unavailable"),
@@ -273,25 +245,50 @@ pub(super) async fn cancel(
     if let Some(answer) = to_leader::answer(&shared, &caller).await {
         return answer;
     }
-    let (membership, turn) = (Membership::of(&shared), to_leader::turn(&shared));
-    let is_stuck = shared.shared_state.borrow().status.restore.alarm.is_some();
-    match shared
-        .backups
-        .restore_requests
-        .cancel(&by.requester, is_stuck, &turn)
-        .await
-    {
-        Ok(job) => {
-            tracing::info!(
-                event = events::RESTORE_ASKED,
-                "Restore cancelled by {}",
-                by.requester
-            );
-            let what = format!("cancelled the restore from backup {}", job.backup);
-            caller.record_change(&by.requester, &what).await;
-            (StatusCode::ACCEPTED, Json(job)).into_response()
-        }
+    let membership = Membership::of(&shared);
+    match cancel_on_leader(&shared, &caller, by).await {
+        Ok(cancelled) => (StatusCode::ACCEPTED, Json(cancelled)).into_response(),
         Err(error) => refused(&membership, &error),
+    }
+}
+
+/// The waiting uploads come first, or the next of them would begin.
+async fn cancel_on_leader(
+    shared: &Shared,
+    caller: &Caller,
+    mut request: CancelRestore,
+) -> Result<Cancelled, RequestError> {
+    let (by, mut uploads) = (owner(&request.requester)?, Vec::new());
+    let record = async |what: String| {
+        tracing::info!(event = events::RESTORE_ASKED, "Restore cancelled by {by}");
+        caller.record_change(&by, &what).await;
+    };
+    if let Some(name) = &mut request.collection {
+        let queue = upload_routes::queue(shared);
+        *name = (queue.collection_named(name).await).map_err(RequestError::unavailable)?;
+        uploads = (queue.cancel(name, &by).await).map_err(RequestError::unavailable)?;
+    }
+    if !uploads.is_empty() {
+        let owners = Vec::from_iter(uploads.iter().map(|it| it.requested_by.as_str()));
+        record(format!("cancelled {}", owners.join(", "))).await;
+    }
+    let is_stuck = shared.shared_state.borrow().status.restore.alarm.is_some();
+    let (requests, turn) = (&shared.backups.restore_requests, to_leader::turn(shared));
+    let job = requests.cancel(&request, is_stuck, &turn).await;
+    if let Ok(job) = &job {
+        record(format!("cancelled the restore from backup {}", job.backup)).await;
+    }
+    match job.map(Box::new) {
+        job if uploads.is_empty() => job.map(Cancelled::Running),
+        Ok(job) => Ok(Cancelled::Waiting {
+            uploads,
+            job: Some(job),
+        }),
+        Err(RequestError::NotFound(_)) => Ok(Cancelled::Waiting { uploads, job: None }),
+        Err(why) => Err(RequestError::Conflict(format!(
+            "only the uploads that were waiting are cancelled: {}",
+            error_chain(&why)
+        ))),
     }
 }
 
@@ -319,7 +316,11 @@ pub(super) async fn progress(
             Some(job) => requests.requested_time(job).await?,
             None => None,
         };
-        Ok((requests.operations(job).await?, until, records))
+        let uploads = match is_leader(&shared) {
+            true => shared.shared_state.borrow().signals.uploads.unfinished(),
+            false => Vec::new(),
+        };
+        Ok((requests.operations(job, &uploads).await?, until, records))
     };
     let (operations, until, records) = match read.await {
         Ok(read) => read,

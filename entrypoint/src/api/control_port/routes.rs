@@ -10,13 +10,14 @@ use super::guard::{self, RoutePolicy};
 use super::{
     Shared, access, catalog_routes, changes, collection_routes, diagnosis_routes, health_routes,
     internal_routes, manual_backup_routes, node_routes, openapi, overview_routes, pause_routes,
-    quarantine_routes, rescue_routes, restore_routes, saved_points_routes,
+    quarantine_routes, rescue_routes, restore_routes, saved_points_routes, upload_routes,
 };
 use crate::api::grpc_health;
 use crate::qdrant::UPLOADS_ROUTE;
 use crate::repair::content::digest;
 use crate::repair::local_sizes;
 use crate::restore::loader;
+use crate::restore::{downloader, upload};
 use crate::restore::{serve_file, serve_other_store};
 
 pub(super) struct Route {
@@ -82,7 +83,9 @@ pub(super) fn all() -> Vec<Route> {
         post(digest::ROUTE, BetweenTasks, internal_routes::digests),
         post(local_sizes::ROUTE, BetweenTasks, internal_routes::replica_sizes),
         post(loader::ROUTE, BetweenTasks, internal_routes::replica_loads),
-        post(UPLOADS_ROUTE, BetweenTasks, internal_routes::upload),
+        post(downloader::ROUTE, BetweenTasks, internal_routes::replica_downloads),
+        post(UPLOADS_ROUTE, BetweenTasks, upload_routes::from_qdrant),
+        post(upload::QUEUE_ROUTE, BetweenTasks, upload_routes::on_leader),
         post(rescue_routes::INTERNAL_ROUTE, BetweenTasks, rescue_routes::remedies),
         post(node_routes::LEADER_ROUTE, BetweenTasks, node_routes::on_leader),
         post(node_routes::TASK_ROUTE, BetweenTasks, node_routes::on_task),

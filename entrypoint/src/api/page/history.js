@@ -46,8 +46,8 @@ function drawChanges() {
       el('span', null, el('b', null, el('bdi', null, owner || 'unnamed')), ' ', el('bdi', null, what)),
       el('span', { class: 'soft' }, `${credential}, from ${from}`),
     );
-  // An upload outlasts the request that began it, so its outcome must be found here.
-  const restores = (state.restores?.operations ?? []).filter(({ kind, ended_at }) => kind.restore && ended_at);
+  // An upload outlasts the request that began it, so its wait and its outcome must be found here.
+  const restores = (state.restores?.operations ?? []).filter(({ kind, phase }) => kind.restore && phase !== 'running');
   /** @param {OperationRecord} record */
   const restoreItem = ({ kind, phase, outcome, requested_by, ended_at }) =>
     el(

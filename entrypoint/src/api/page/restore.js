@@ -50,7 +50,7 @@ function restoreSubject({ by, set, pieces, lost_shards }, until) {
   const names = Object.entries(pieces)
     .map(([name, { from, then }]) => (then === 'nothing' && name !== from ? `${from} into ${name}` : from))
     .join(', ');
-  if (by === `upload-${set}`) return `${names} from an uploaded snapshot.`;
+  if (by.startsWith(`upload-${set}`)) return `${names} from an uploaded snapshot.`;
   if (lost_shards) return `the lost shards of ${names}, requested by ${by}.`;
   return `${names} ${until ? `to ${utcText(until)}` : `from backup ${set}`}, requested by ${by}.`;
 }

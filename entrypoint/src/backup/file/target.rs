@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ::repository::{Writer, Written};
 use planner::records::backup::ids::Sha256;
 use qdrant_api::KnownFiles;
 
-use crate::backup::increment::{IncrementalUpload, LocalShard};
+use crate::backup::increment::{IncrementalUpload, LocalShard, SHARD};
 use crate::backup::repository::BackupRepository;
 use crate::store::restic::to_store_error;
 use crate::store::{BlobWriter, Key, Store, StoreError};
@@ -14,6 +15,8 @@ pub(in crate::backup) enum WriteDestination {
     /// A plain file in the backup's directory.
     PlainFile(Arc<dyn Store>),
     Repository(Arc<BackupRepository>, LocalShard),
+    /// The repository, for a shard on which no increment will build.
+    Import(Arc<BackupRepository>),
 }
 
 /// The result of storing a shard.
@@ -28,9 +31,22 @@ pub struct StoredShard {
     pub bytes_added_to_store: u64,
 }
 
+impl StoredShard {
+    fn in_repository(written: Written, bytes_from_qdrant: u64) -> Self {
+        Self {
+            full_snapshot_bytes: written.size,
+            sha256: None,
+            restic_tree: Some(written.tree),
+            bytes_from_qdrant,
+            bytes_added_to_store: written.added,
+        }
+    }
+}
+
 pub(super) enum OpenShardWrite {
     PlainFile(Box<dyn BlobWriter>),
     Repository(Arc<BackupRepository>, Box<IncrementalUpload>),
+    Import(Box<Writer>),
 }
 
 impl WriteDestination {
@@ -44,6 +60,10 @@ impl WriteDestination {
                 let shard = Box::new(restic.begin_shard_upload(local)?);
                 Ok(OpenShardWrite::Repository(Arc::clone(restic), shard))
             }
+            Self::Import(restic) => {
+                let writer = restic.open_or_create()?.write().map_err(to_store_error)?;
+                Ok(OpenShardWrite::Import(Box::new(writer)))
+            }
         }
     }
 }
@@ -51,7 +71,7 @@ impl WriteDestination {
 impl OpenShardWrite {
     pub(super) fn omittable_segment_files(&self) -> Option<KnownFiles> {
         match self {
-            Self::PlainFile(_) => None,
+            Self::PlainFile(_) | Self::Import(_) => None,
             Self::Repository(_, shard) => Some(shard.omittable_segment_files()),
         }
     }
@@ -60,6 +80,7 @@ impl OpenShardWrite {
         match self {
             Self::PlainFile(writer) => writer.write(bytes),
             Self::Repository(_, shard) => shard.write(bytes).map_err(to_store_error),
+            Self::Import(writer) => writer.push(bytes).map_err(to_store_error),
         }
     }
 
@@ -74,15 +95,12 @@ impl OpenShardWrite {
             }),
             Self::Repository(restic, shard) => {
                 let bytes_from_qdrant = shard.bytes_from_qdrant();
-                restic
-                    .finish_shard_upload(*shard)
-                    .map(|written| StoredShard {
-                        full_snapshot_bytes: written.size,
-                        sha256: None,
-                        restic_tree: Some(written.tree),
-                        bytes_from_qdrant,
-                        bytes_added_to_store: written.added,
-                    })
+                let written = restic.finish_shard_upload(*shard)?;
+                Ok(StoredShard::in_repository(written, bytes_from_qdrant))
+            }
+            Self::Import(writer) => {
+                let written = writer.finish(SHARD).map_err(to_store_error)?;
+                Ok(StoredShard::in_repository(written, written.size))
             }
         }
     }

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use planner::backup::catalog::BackupContents;
 use planner::backup::folder::{RecordRead, catalog_entry};
+use planner::backup::prune::manual::implied_expiry;
 use planner::ids::StoreId;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
@@ -121,7 +122,7 @@ impl Inventory {
             qdrant: manifest.provenance.qdrant_version,
             bytes: contents.bytes,
             manual: manifest.trigger == BackupTrigger::Manual,
-            expires: self.store.expiry(backup).await?,
+            expires: (self.store.expiry(backup).await?).or(implied_expiry(backup, Some(&contents))),
             pin,
             collections: collections.collect(),
         })

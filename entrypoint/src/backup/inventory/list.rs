@@ -3,6 +3,7 @@
 
 use anyhow::Result;
 use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::prune::manual::implied_expiry;
 use planner::backup::prune::retention::{RetentionDecision, decide_retention};
 use planner::ids::StoreId;
 use planner::records::BackupKind;
@@ -72,10 +73,9 @@ impl Inventory {
         let expiries = self.store.expiries().await?;
         let backups = catalog.backups().iter().map(|backup| {
             let mut listed = listed(backup, decisions.get(&backup.id));
-            if let Some(at) = expiries
-                .get(&backup.id)
-                .filter(|_| listed.kept_by_retention)
-            {
+            let implied = implied_expiry(backup.id, backup.contents());
+            let expiry = expiries.get(&backup.id).copied().or(implied);
+            if let Some(at) = expiry.filter(|_| listed.kept_by_retention) {
                 listed.labels.retention += &format!(", expires {at}");
             }
             listed

@@ -181,7 +181,8 @@ impl BackupScheduler {
     /// visible in Qdrant. The hold ends with this iteration unless a backup is running by then.
     async fn hold_replicas(&self) {
         self.shared_state.send_modify(|shared_state| {
-            shared_state.signals.backup.postpones_optional_moves = true
+            let signals = &mut shared_state.signals.backup;
+            (signals.postpones_optional_moves, signals.is_idle) = (true, false);
         });
         let mut statuses = self.shared_state.subscribe();
         let planned = statuses.borrow().signals.controller.planned_at;

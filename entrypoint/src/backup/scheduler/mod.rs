@@ -51,6 +51,8 @@ use crate::runtime::status::{self, BackupStatus, BackupSummary, SharedState};
 /// The bounds of the interval at which the scheduler checks the clock or a running backup.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// That interval while clients wait for an undo backup.
+const HURRIED_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay between attempts to write the repository's key file for a new backup password.
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
@@ -85,6 +87,8 @@ pub(crate) struct BackupScheduler {
     pruner: Pruner,
     repository_pruning: RepositoryPruning,
     running_backup: Option<RunningBackup>,
+    /// The last iteration has found no backup to begin or to follow.
+    is_idle: bool,
     /// Replicas that could not be read for the last backup.
     failed: FailedReplicas,
     /// The scheduled backup that lost a source replica, and when it was last seen running.
@@ -163,6 +167,7 @@ impl BackupScheduler {
             state: None,
             pruner,
             running_backup: None,
+            is_idle: false,
             failed: FailedReplicas::new(),
             to_repeat: None,
             wait_reason: WaitReasonLog::default(),
@@ -180,14 +185,27 @@ impl BackupScheduler {
 
     /// Polls often enough to start a scheduled backup within its tolerance.
     fn next(&self) -> NextStep {
-        NextStep::AfterDelay(
-            (self.settings.retention.backup_interval.max_start_delay() / 8)
-                .clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
-        )
+        let longest = match self.is_hurried() {
+            true => HURRIED_POLL_INTERVAL,
+            false => MAX_POLL_INTERVAL,
+        };
+        let usual = self.settings.retention.backup_interval.max_start_delay() / 8;
+        NextStep::AfterDelay(usual.clamp(MIN_POLL_INTERVAL, longest))
+    }
+
+    fn is_hurried(&self) -> bool {
+        let until = self
+            .shared_state
+            .borrow()
+            .signals
+            .restore
+            .hurries_backups_until;
+        until.is_some_and(|it| Instant::now() < it)
     }
 
     /// Runs one iteration. An error explains what the scheduler is waiting for.
     async fn iterate(&mut self, now: Utc, state: &mut SchedulerState) -> Result<()> {
+        self.is_idle = false;
         if self
             .leadership
             .borrow()
@@ -205,7 +223,7 @@ impl BackupScheduler {
         // Before any backup is deleted, always check whether an operator has paused the controller.
         let prunes = self.pruner.has_deletion_backlog() || !state.catalog.is_fresh(Instant::now());
         let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
-        if !state.idle.is_unchanged(&self.shared_state) || prunes {
+        if !state.idle.is_unchanged(&self.shared_state) || prunes || self.is_hurried() {
             paused = operations::is_refused(&self.client, Work::Backup).await?;
             let turn = self.shared_state.borrow().signals.turn.clone();
             let _turn = turn.take().await;
@@ -297,7 +315,9 @@ impl BackupScheduler {
             hold_reason,
             backup_read_error: unreadable.as_deref(),
         };
-        let is_catalog_stale = match candidates.next_step() {
+        let step = candidates.next_step();
+        self.is_idle = matches!(step, SchedulerStep::Idle | SchedulerStep::Wait(_));
+        let is_catalog_stale = match step {
             SchedulerStep::Idle => false,
             SchedulerStep::Wait(why) => bail!("{why}"),
             SchedulerStep::ReloadCatalog => {
@@ -433,6 +453,7 @@ impl BackupScheduler {
         let alarm = alarms.reduce(|one, other| format!("{one}; and {other}"));
         let signals = BackupSignals {
             is_running: self.running_backup.is_some(),
+            is_idle: self.is_idle,
             // A backup waits this long for its uploads. One that is stuck on the store must not block moves forever.
             postpones_optional_moves: self.running_backup.as_ref().is_some_and(|running_backup| {
                 running_backup.started_or_adopted_at.elapsed() < MAX_BACKUP_DURATION / 2

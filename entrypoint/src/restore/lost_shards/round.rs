@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 
 use super::step::CALLS_AT_ONCE;
 use crate::restore::driver::Restore;
-use crate::restore::loader::LoadReplicaCommand;
+use crate::restore::loader::{BackupFile, LoadReplicaCommand};
 use crate::restore::outcome::StepResult;
 use crate::restore::retry::retry_briefly;
 use crate::restore::serve_file;
@@ -127,14 +127,16 @@ impl Restore<'_, RestoreJob> {
             controller_term: self.record_at_step_start.term,
             collection: entry.name.clone(),
             shard: file.shard,
-            file_url_path: serve_file::url_path(
-                loss.backup,
-                entry.directory_index,
-                file.shard,
-                file.source_peer,
-            ),
-            sha256: None,
-            bytes: file.bytes,
+            file: BackupFile {
+                url_path: serve_file::url_path(
+                    loss.backup,
+                    entry.directory_index,
+                    file.shard,
+                    file.source_peer,
+                ),
+                sha256: None,
+                bytes: file.bytes,
+            },
             lost_in: Some(round.clone()),
         };
         let loaded = self

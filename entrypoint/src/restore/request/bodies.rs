@@ -1,5 +1,6 @@
 //! The request and response bodies of `/v1/restores`.
 
+use planner::names::CollectionName;
 use planner::records::{Operation, RestoreJob, RestoreProgress};
 use planner::restore::decision::{OperatorRestoreDecision, RestoreChoice};
 use planner::time::Utc;
@@ -16,6 +17,22 @@ pub struct CancelRestore {
     /// The operator who cancels the restore.
     #[serde(rename = "owner")]
     pub requester: String,
+    /// Cancel only a restore of this collection, and also the uploads that wait for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub collection: Option<CollectionName>,
+}
+
+/// The response of `DELETE /v1/restores`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Cancelled {
+    /// The uploads that were waiting, and the restore of their collection if that was running.
+    Waiting {
+        uploads: Vec<Operation>,
+        job: Option<Box<RestoreJob>>,
+    },
+    Running(Box<RestoreJob>),
 }
 
 /// The record that an accepted request wrote, or would write in a dry run.
@@ -108,7 +125,7 @@ pub(crate) struct RestoreReport {
     /// Whether the leader answered. If not, the records may be stale and the other fields are empty.
     #[serde(default)]
     pub from_leader: bool,
-    /// The requested backups and restores that have not ended, and the last twenty that have, newest first.
+    /// The requested backups and restores that have not ended, with the uploads that wait, and the last twenty that have, newest first.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
     pub operations: Vec<Operation>,

@@ -29,6 +29,11 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+    pub(crate) fn unavailable(why: anyhow::Error) -> Self {
+        Self::StateUnreadable(format!("{why:#}"))
+    }
+
     pub(crate) fn http_status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,

@@ -6,6 +6,7 @@
 mod bodies;
 mod error;
 mod least_loss;
+mod local_view;
 mod loss;
 mod operator_decision;
 mod source_backup;
@@ -14,19 +15,18 @@ mod until;
 mod wording;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use planner::backup::folder::RecordRead;
 use planner::backup::schedule::Interval;
-use planner::ids::{PeerId, StoreId, TaskId, Token};
+use planner::ids::Token;
 use planner::names::CollectionName;
-use planner::observed::Observed;
 use planner::operations::Work;
-use planner::records::Usage;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
-use planner::records::write_log::Millis;
-use planner::records::{Operation, RESTORE_JOB_METADATA_KEY, RestoreJob, SourceStore};
+use planner::records::{
+    Operation, QueuedUpload, RESTORE_JOB_METADATA_KEY, RestoreJob, SourceStore,
+};
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
 use planner::restore::protection::{RestoreSupport, with_protections};
@@ -38,12 +38,12 @@ use planner::restore::request::{
 use planner::restore::rollback::{CancelRefusal, with_job_cancelled};
 use planner::time::Utc;
 use qdrant_api::{Client, Cluster};
-use tokio_util::sync::CancellationToken;
 
-pub use self::bodies::{AcceptedRequest, CancelRestore, RestoreRecords};
+pub use self::bodies::{AcceptedRequest, CancelRestore, Cancelled, RestoreRecords};
 pub(crate) use self::bodies::{RestoreReport, RestoredBytes};
 pub use self::error::RequestError;
 use self::error::{bad, conflict};
+pub use self::local_view::LocalView;
 pub(crate) use self::loss::{CollectionToDelete, RestoreResponse};
 pub(crate) use self::typed_time::parse_time;
 pub(crate) use self::wording::describe_source;
@@ -63,29 +63,6 @@ const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from th
 
 /// The maximum length of the requester's name (`owner`), in bytes.
 const MAX_OWNER_BYTES: usize = 200;
-
-/// This task's view of the cluster.
-#[derive(Clone, Debug)]
-pub struct LocalView {
-    /// The store's identity, once it has been read.
-    pub store_id: Option<StoreId>,
-    /// The oldest Qdrant version among the members.
-    pub oldest_qdrant_version: Observed<String>,
-    /// A member task whose version is too old to restore from another cluster's store, if there is one.
-    pub member_too_old_for_other_store: Option<TaskId>,
-    pub support: RestoreSupport,
-    /// The disk of each task that can hold a replica; `None` for one that is not measured.
-    pub disks: Vec<Option<Usage>>,
-    /// The peers whose Qdrant does not respond.
-    pub unreachable_peers: BTreeSet<PeerId>,
-    /// For each peer that responds, the time that the write log must reach to have its writes.
-    pub log_due: BTreeMap<PeerId, Millis>,
-    /// Every member can restore lost shards.
-    pub restores_shards: bool,
-    /// Cancelled once the client, or its load balancer, no longer waits for the answer.
-    pub client_gone: CancellationToken,
-    pub turn: Turn,
-}
 
 /// The backup that a manual restore reads.
 struct Source {
@@ -154,15 +131,17 @@ impl RestoreRequests {
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<RestoreResponse, RequestError> {
         let log_due = here.log_due.clone();
-        let (accepted, collections) = self.accept(&request, here, expected_lost).await?;
+        let token = Token(uuid::Uuid::new_v4().simple().to_string());
+        let (accepted, collections) = self.accept(&request, token, here, expected_lost).await?;
         self.response(accepted, &collections, &request, &log_due)
             .await
     }
 
     /// Also returns the collections in a manual restore's backup.
-    async fn accept(
+    pub(super) async fn accept(
         &self,
         request: &RestoreRequest,
+        token: Token,
         here: LocalView,
         expected_lost: Option<&BTreeSet<CollectionName>>,
     ) -> Result<(AcceptedRequest, Vec<ManifestCollection>), RequestError> {
@@ -199,7 +178,7 @@ impl RestoreRequests {
         }
         self.admit(request, Work::BeginRestore).await?;
         let planned = self
-            .plan(request, &here, (requested_by, requested_at))
+            .plan(request, &here, token, (requested_by, requested_at))
             .await?;
         let job = &planned.job;
         loss::ensure_losses_expected(job.replaced_collections(), expected_lost)?;
@@ -231,10 +210,10 @@ impl RestoreRequests {
         &self,
         request: &RestoreRequest,
         here: &LocalView,
+        token: Token,
         owner: (String, Utc),
     ) -> Result<PlannedRestore, RequestError> {
         let existing = self.existing(here.support).await?;
-        let token = Token(uuid::Uuid::new_v4().simple().to_string());
         if let Some(planned) = self
             .plan_lost_shards(request, here, &existing, (&token, &owner))
             .await?
@@ -315,20 +294,31 @@ impl RestoreRequests {
         })
     }
 
-    /// Cancels the running manual restore.
+    /// Cancels the running manual restore. If a `collection` is named, it must be one of its own.
     ///
     /// # Errors
     /// No manual restore is running, it cannot be undone any more, or the result of the write is unknown.
     pub(crate) async fn cancel(
         &self,
-        by: &str,
+        CancelRestore {
+            requester,
+            collection,
+        }: &CancelRestore,
         is_stuck: bool,
         turn: &Turn,
     ) -> Result<RestoreJob, RequestError> {
-        let by = owner(by)?;
+        let by = owner(requester)?;
         let mut turn = turn.take().await;
         self.catch_up().await?;
-        let job = self.job().await?.ok_or(CancelRefusal::HasEnded);
+        let job = self.job().await?;
+        if let Some(name) = collection
+            && !job.as_ref().is_some_and(|job| job.involves(name))
+        {
+            return Err(RequestError::NotFound(format!(
+                "no restore of {name} is running or waiting"
+            )));
+        }
+        let job = job.ok_or(CancelRefusal::HasEnded);
         match job.and_then(|job| with_job_cancelled(&job, &by, is_stuck)) {
             Ok(job) => {
                 self.write(&mut turn, &job).await?;
@@ -369,14 +359,19 @@ impl RestoreRequests {
         Ok(announced.and_then(|it| it.until))
     }
 
-    /// The requested backups and restores that have a record, and `job`, newest first.
+    /// The requested backups and restores that have a record, `job`, and the other `uploads`, newest first.
     pub(crate) async fn operations(
         &self,
         job: Option<&RestoreJob>,
+        uploads: &[QueuedUpload],
     ) -> Result<Vec<Operation>, RequestError> {
         let mut all = operation_records::read_all(&self.qdrant).await?.readable;
-        let unrecorded = job.filter(|job| all.iter().all(|it| it.id != job.token));
-        all.extend(unrecorded.map(Operation::from));
+        let waiting = uploads.iter().rev().map(Operation::from);
+        for operation in job.map(Operation::from).into_iter().chain(waiting) {
+            if all.iter().all(|it| it.id != operation.id) {
+                all.push(operation);
+            }
+        }
         all.sort_by_key(|it| Reverse(it.requested_at));
         Ok(all)
     }
@@ -469,7 +464,7 @@ fn validate(request: &RestoreRequest) -> Result<String, RequestError> {
     Ok(requested_by)
 }
 
-fn owner(name: &str) -> Result<String, RequestError> {
+pub(crate) fn owner(name: &str) -> Result<String, RequestError> {
     match name.trim() {
         "" => bad("a manual restore needs an owner"),
         name if name.len() > MAX_OWNER_BYTES => {

@@ -13,6 +13,7 @@ pub(crate) mod raw;
 pub(crate) mod repair;
 pub(crate) mod rollout;
 pub(crate) mod snapshot;
+pub(crate) mod upload;
 pub(crate) mod verification;
 pub(crate) mod write_log;
 

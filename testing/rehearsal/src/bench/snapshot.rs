@@ -2,12 +2,11 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::process::Command;
-use tokio_util::sync::CancellationToken;
 
 use super::backup::Amount;
 use super::{Pair, broken};
@@ -16,20 +15,14 @@ use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{API_KEY, Plan, World};
 
-const SHARDS: usize = 2;
-const REPLICAS: usize = 3;
-const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const SHARDS: usize = 2;
+pub(super) const REPLICAS: usize = 3;
 
 /// Each shard with the hosts of its replicas.
 type Holders = Vec<(u64, Vec<String>)>;
 
-pub(crate) async fn main(
-    plan: &Plan,
-    tasks: usize,
-    runs: usize,
-    amount: Amount,
-    payload: usize,
-) -> Result<ExitCode> {
+/// A cluster with the timing of production, which makes no backup by itself.
+pub(super) async fn start(plan: &Plan, tasks: usize) -> Result<World> {
     let mut setup = Setup::new(tasks);
     let own = [
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
@@ -52,6 +45,17 @@ pub(crate) async fn main(
     world.ecs.scale(tasks);
     world.rest(tasks).await.map_err(broken)?;
     world.observer.stop();
+    Ok(world)
+}
+
+pub(crate) async fn main(
+    plan: &Plan,
+    tasks: usize,
+    runs: usize,
+    amount: Amount,
+    payload: usize,
+) -> Result<ExitCode> {
+    let world = start(plan, tasks).await?;
     let running = world.ecs.running();
     let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
     let receiver = running.first().context("no task runs")?;
@@ -98,44 +102,11 @@ pub(crate) async fn main(
     let [take, take_by_hand, upload, upload_by_hand] = seconds;
     Pair::of(take, take_by_hand).print("snapshot, against streaming each shard to a synced file");
     Pair::of(upload, upload_by_hand).print("upload, against uploading each shard to each replica");
-    let is_over = CancellationToken::new();
-    let replace = async {
-        let _ends_the_requests = is_over.clone().drop_guard();
-        timed(upload_file()).await
-    };
-    let (took, reads, writes) = tokio::join!(
-        replace,
-        seconds_refused(&is_over, async || direct
-            .get(&host, "/collections/c/points/0")
-            .await
-            .is_err()),
-        seconds_refused(&is_over, async || direct
-            .write(&host, "c", 0, weight)
-            .await
-            .is_err()),
-    );
-    println!(
-        "one upload over the live collection: {:.1} s; reads fail for {reads:.1} s, writes for {writes:.1} s",
-        took?
-    );
     world.end().await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Repeats a request until the upload `is_over`, and adds up the time in which it `fails`.
-async fn seconds_refused(is_over: &CancellationToken, fails: impl AsyncFn() -> bool) -> f64 {
-    let mut refused = Duration::ZERO;
-    while !is_over.is_cancelled() {
-        let began = Instant::now();
-        let (has_failed, ()) = tokio::join!(fails(), tokio::time::sleep(REQUEST_INTERVAL));
-        if has_failed {
-            refused += began.elapsed();
-        }
-    }
-    refused.as_secs_f64()
-}
-
-async fn timed(work: impl Future<Output = Result<()>>) -> Result<f64> {
+pub(super) async fn timed(work: impl Future<Output = Result<()>>) -> Result<f64> {
     let began = Instant::now();
     work.await?;
     Ok(began.elapsed().as_secs_f64())
@@ -182,7 +153,7 @@ async fn upload_shards(direct: &Direct, hosts: &[String], folder: &Path) -> Resu
     Ok(())
 }
 
-async fn curl(arguments: &[&str]) -> Result<()> {
+pub(super) async fn curl(arguments: &[&str]) -> Result<()> {
     let mut curl = Command::new("curl");
     curl.args([
         "--silent",

@@ -1,5 +1,7 @@
 //! Checks the way of a snapshot from Qdrant's API through the entrypoint's restore. The sweep adds the faults.
 
+mod queue;
+
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::ops::Range;
@@ -8,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use planner::alarms::AlarmName;
 use serde_json::json;
 
+use self::queue::{cancelled, repeated, stopped};
 use super::lose_everything::quiet_setup;
 use super::prelude::*;
 use super::restore_in_use::WEIGHT;
@@ -17,11 +20,14 @@ use crate::observe::logs::Tails;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "uploads",
-    about: "uploaded snapshots that are bad, that lack shards, or that have other shard keys",
+    about: "uploaded snapshots that are bad, that lack shards, that have other shard keys, that wait, or that are repeated",
     cases: &[
         case!("bad", single, bad),
         case!("parts", setup, parts),
         case!("shard-keys", setup, shard_keys),
+        case!("stopped", daily, stopped),
+        case!("cancelled", daily, cancelled),
+        case!("repeated", six, repeated),
     ],
 };
 
@@ -46,6 +52,21 @@ fn single(single: &mut Setup) {
     single.allowed.alarms.push(AlarmName::RestoreFails);
 }
 
+fn daily(daily: &mut Setup) {
+    setup(daily);
+    (daily.size, daily.at_least) = (1, 1);
+    daily
+        .allowed
+        .events
+        .extend(["restore.undone", "set.not_lent", "set.given_up"]);
+    daily.allowed.alarms.push(AlarmName::NoTaskWanted);
+}
+
+fn six(six: &mut Setup) {
+    setup(six);
+    (six.size, six.at_least) = (6, 6);
+}
+
 /// The file with each entry's data replaced by what `change` returns for its path; `None` drops the entry.
 fn edited(file: &[u8], change: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
     let mut edited = tar::Builder::new(Vec::new());
@@ -67,7 +88,9 @@ fn edited(file: &[u8], change: impl Fn(&str, Vec<u8>) -> Option<Vec<u8>>) -> Res
 async fn begin(world: &World) -> Result<(Direct, String, Vec<u8>), Failure> {
     form(world).await?;
     let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
-    direct.create(&host, NAME, WEIGHT, 2, world.size()).await?;
+    direct
+        .create(&host, NAME, WEIGHT, 2, world.size().min(3))
+        .await?;
     direct
         .upsert(&host, NAME, IN_FILE, WEIGHT, "wait=true")
         .await?;
@@ -144,7 +167,18 @@ async fn bad(world: &World) -> Result<(), Failure> {
             "it has",
         ));
     }
-    direct.upload(&host, PATH, "wait=false", &corrupt).await?;
+    expect_error(
+        direct.upload(&host, PATH, "wait=false", &corrupt).await,
+        "does not load",
+    )?;
+    let missing = json!({"location": "file:///nowhere.snapshot"});
+    direct
+        .put(
+            &host,
+            &format!("{PATH}/snapshots/recover?wait=false"),
+            &missing,
+        )
+        .await?;
     world
         .aim("restore_fails", timing::REST, || has_alarm().then_some(()))
         .await?;

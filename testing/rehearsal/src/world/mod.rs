@@ -15,6 +15,7 @@ pub(crate) mod repair;
 pub(crate) mod restores;
 pub(crate) mod rollout;
 pub(crate) mod tried;
+pub(crate) mod uploads;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

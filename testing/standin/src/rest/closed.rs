@@ -88,7 +88,7 @@ pub(super) async fn guard(
         return next.run(request).await;
     };
     let used = match route {
-        "" if request.method() != Method::GET => return next.run(request).await,
+        "" | "/placed" if request.method() != Method::GET => return next.run(request).await,
         "/points" if request.method() == Method::PUT => Use::WritePoints,
         "/points/delete" => Use::WritePoints,
         _ if route.starts_with("/points") => Use::ReadPoints,

@@ -129,6 +129,35 @@ pub(super) async fn create(
     Query(timeout): Query<Timeout>,
     Json(request): Json<Value>,
 ) -> Response {
+    create_on(api, name, timeout, request, None).await
+}
+
+#[derive(Deserialize)]
+pub(super) struct Placed {
+    collection: Value,
+    placement: Vec<Vec<u64>>,
+}
+
+/// The patch `cluster-snapshots` (`entrypoint_routes.rs`).
+pub(super) async fn create_placed(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Query(timeout): Query<Timeout>,
+    Json(Placed {
+        collection,
+        placement,
+    }): Json<Placed>,
+) -> Response {
+    create_on(api, name, timeout, collection, Some(placement)).await
+}
+
+async fn create_on(
+    api: Api,
+    name: String,
+    timeout: Timeout,
+    request: Value,
+    placement: Option<Vec<Vec<u64>>>,
+) -> Response {
     timed(async {
         let timeout = timeout.get()?;
         api.node
@@ -175,10 +204,20 @@ pub(super) async fn create(
         if let Some(params) = params.as_object_mut() {
             config::as_given(&request, params)?;
         }
-        let shards = match custom {
+        let shards = match placement {
+            Some(placement) => {
+                let is_placed =
+                    |it: &Vec<u64>| !it.is_empty() && it.iter().all(|peer| peers.contains(peer));
+                if placement.len() as u64 != shard_number || !placement.iter().all(is_placed) {
+                    return Err(ApiError::service(
+                        "The placement must name known peers for each shard",
+                    ));
+                }
+                (0..).zip(placement).collect()
+            }
             // With custom sharding, shards are created with their shard key.
-            true => BTreeMap::new(),
-            false => distribute(&peers, shard_number, factor),
+            None if custom => BTreeMap::new(),
+            None => distribute(&peers, shard_number, factor),
         };
         let op = Op::CreateCollection {
             name: name.clone(),

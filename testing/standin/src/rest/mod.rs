@@ -103,6 +103,14 @@ pub(crate) fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
             get(keys::list).put(keys::create),
         )
         .route("/collections/{name}/shards/delete", post(keys::delete))
+        .route(
+            "/collections/{name}/placed",
+            put(collections::create_placed),
+        )
+        .route(
+            "/downloaded-snapshots",
+            put(snapshots::download_ahead).delete(snapshots::discard_downloads),
+        )
         .route("/collections/{name}/exists", get(collections::exists))
         .route("/collections/{name}/aliases", get(aliases::of))
         .route("/collections/{name}/index", put(indexes::create))

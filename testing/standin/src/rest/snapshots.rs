@@ -117,9 +117,15 @@ pub(super) async fn recover(
             let exists = collection.shards.contains_key(&shard_id);
             exists.then_some(()).ok_or_else(|| no_shard(shard_id))
         })?;
-        let bytes = match request.location.contains("://") {
-            true => fetch(&api, &request).await?,
-            false => named(&api, &name, shard_id, &request.location)?,
+        let takes_download = request.priority == Some(Priority::NoSync);
+        let downloaded = takes_download.then(|| {
+            api.node
+                .change(|inner| inner.downloads.remove(&request.location))
+        });
+        let bytes = match downloaded.flatten() {
+            Some(bytes) => bytes,
+            None if request.location.contains("://") => fetch(&api, &request).await?,
+            None => named(&api, &name, shard_id, &request.location)?,
         };
         verify(&bytes, request.checksum.as_deref())?;
         let (points, index, ticks) = snapshot::unpack(&bytes)?;
@@ -136,6 +142,24 @@ pub(super) async fn recover(
         Ok(true)
     })
     .await
+}
+
+/// The patch `cluster-snapshots` (`entrypoint_routes.rs`).
+pub(super) async fn download_ahead(State(api): State<Api>, Json(request): Json<Value>) -> Response {
+    timed(async {
+        let request: Recover = body(request)?;
+        let bytes = fetch(&api, &request).await?;
+        verify(&bytes, request.checksum.as_deref())?;
+        api.node
+            .change(|inner| inner.downloads.insert(request.location, bytes));
+        Ok(true)
+    })
+    .await
+}
+
+pub(super) async fn discard_downloads(State(api): State<Api>) -> Response {
+    api.node.change(|inner| inner.downloads.clear());
+    timed(async { Ok(true) }).await
 }
 
 /// Downloads a collection snapshot and then rejects it, because the stand-in has no format for those. Telemetry counts

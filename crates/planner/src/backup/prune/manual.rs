@@ -2,7 +2,9 @@
 
 use derive_more::Display;
 
-use crate::backup::catalog::CatalogedBackup;
+use crate::backup::catalog::{BackupContents, CatalogedBackup};
+use crate::records::BackupKind;
+use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
 /// Why a backup cannot be deleted on request.
@@ -37,6 +39,11 @@ pub fn may_delete_on_request(
         Some(_) if is_restore_running => Err(DeletionRefusal::RestoreRunning),
         Some(_) => Ok(()),
     }
+}
+
+/// The expiry of a backup that has no record of one. That ahead of an undo backup has served its purpose at once.
+pub fn implied_expiry(backup: BackupId, contents: Option<&BackupContents>) -> Option<Utc> {
+    (contents?.kind == BackupKind::AheadOfUndo).then(|| backup.time())
 }
 
 /// Whether an expiry at `expires` has passed. As in retention, no clock decides: a scheduled or final backup with all

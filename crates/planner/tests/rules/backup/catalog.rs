@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
-use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionDirectoryIndex;

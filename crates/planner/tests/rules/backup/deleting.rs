@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
-use planner::backup::prune::manual::{DeletionRefusal, has_expired, may_delete_on_request};
+use planner::backup::prune::manual::{
+    DeletionRefusal, has_expired, implied_expiry, may_delete_on_request,
+};
+use planner::records::BackupKind;
 use planner::records::backup::BackupTrigger;
 
 use crate::backup::sample::{SLOT, contents, seen};
@@ -63,4 +66,22 @@ fn an_expiry_waits_for_a_later_automatic_backup() {
         spoil(&mut later);
         assert!(!has_expired(due, &[later]));
     }
+}
+
+#[test]
+fn only_the_backup_ahead_of_an_undo_backup_expires_without_a_record() {
+    let mut backup = seen(SLOT, &["notes"]);
+    for kind in [BackupKind::Ordinary, BackupKind::Undo, BackupKind::Upload] {
+        contents(&mut backup).kind = kind;
+        assert_eq!(
+            implied_expiry(backup.id, backup.contents()),
+            None,
+            "{kind:?}"
+        );
+    }
+    contents(&mut backup).kind = BackupKind::AheadOfUndo;
+    assert_eq!(
+        implied_expiry(backup.id, backup.contents()),
+        Some(backup.id.time())
+    );
 }

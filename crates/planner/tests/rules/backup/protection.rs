@@ -7,7 +7,7 @@ use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
 use planner::records::BackupKind;
 use planner::records::backup::BackupTrigger;
-use planner::records::backup::{BackupManifest, BackupScope};
+use planner::records::backup::{BackupManifest, BackupScope, Requester};
 use planner::records::{FORMAT, JobCollectionState, RestoreJob, RestoreJobState, UndoBackup};
 use planner::restore::job::{
     CollectionDeletionRefusal, JobStep, deleted_by_client, may_replace_collection, next_job_step,
@@ -233,7 +233,12 @@ fn only_a_collection_that_is_known_to_be_broken_is_replaced_without_a_backup() {
     let (job, mut view) = (replacing(false), sample::cluster());
     let needed = undo::collections_to_back_up(view.clone(), &job).unwrap();
     assert_eq!(needed, [name("notes")]);
-    let request = undo::backup_request(&job, &needed, 1, job.requested_at);
+    let request = undo::backup_request(
+        &job,
+        &needed,
+        Requester::of_undo_backup(&job, 1),
+        job.requested_at,
+    );
     assert_eq!(request.scope, BackupScope::OneCollection(name("notes")));
     assert!(request.requester.is_restore());
     let mut backup = backup_of("notes", &[]);

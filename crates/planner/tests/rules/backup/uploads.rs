@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::names::ShardId;
-use planner::records::UPLOADED;
 use planner::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
+use planner::records::{ExistingCollection, UPLOADED};
 use planner::restore::request::RestoreRequest;
 use planner::restore::upload::Priority::{Replica, Snapshot};
 use planner::restore::upload::{
@@ -110,6 +110,25 @@ fn only_a_priority_keeps_the_shard_keys_that_the_file_lacks() {
         let refusal = plan_collection(&file, &all, Some(Snapshot), Some(&live)).unwrap_err();
         assert!(refusal.message().contains("key 30"), "{refusal:?}");
     }
+}
+
+#[test]
+fn a_waiting_upload_remembers_whether_its_plan_needs_the_collection() {
+    let file = description(2, &[]);
+    let needs = |shards, priority, live: Option<&CollectionDescription>| {
+        let plan = plan_collection(&file, &held(shards), Some(priority), live).unwrap();
+        plan.existing_collection(Some(priority), live.is_some())
+    };
+    assert_eq!(
+        needs(&[0, 1], Snapshot, Some(&file)),
+        ExistingCollection::Optional
+    );
+    assert_eq!(needs(&[1], Snapshot, None), ExistingCollection::Optional);
+    assert_eq!(
+        needs(&[1], Snapshot, Some(&file)),
+        ExistingCollection::Required
+    );
+    assert_eq!(needs(&[0, 1], Replica, None), ExistingCollection::Forbidden);
 }
 
 /// An upload of the first of two shards.

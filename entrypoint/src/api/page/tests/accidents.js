@@ -131,12 +131,14 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
 }
 
 async function anUploadIsShownWhileItRunsAndAfterwards() {
-  reportRestores({ job: { ...job('e', 'name', 'running'), by: `upload-${SET}` } });
+  reportRestores({ job: { ...job('e', 'name', 'running'), by: `upload-${SET} (API key, from ::1)` } });
   await see('Restoring notes from an uploaded snapshot.');
   const unseen = { id: 'f', kind: { restore: ['tags'] }, phase: 'failed', outcome: EVIL, ended_at: BEFORE };
-  reportRestores({ operations: [unseen] });
+  const waiting = { id: 'g', kind: { restore: ['news'] }, phase: 'waiting', outcome: 'Its turn', ended_at: null };
+  reportRestores({ operations: [waiting, unseen] });
   await expand('Changes');
   await see(`tags failed: ${EVIL}`);
+  await see('news waiting: Its turn');
 }
 
 async function aClusterThatDoesNotRespondIsNotHealthy() {

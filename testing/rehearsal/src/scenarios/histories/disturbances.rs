@@ -2,6 +2,8 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use anyhow::{Context as _, ensure};
+use futures::future::try_join_all;
 use jiff::Timestamp;
 use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
@@ -18,8 +20,9 @@ use crate::histories::model::point::{Payload, Point};
 use crate::histories::model::request::{Change, Edit, Keys, Request, Selector, Write, Writes};
 use crate::histories::step::{Replica, Step};
 use crate::histories::wire::client::{self, Error};
+use crate::lock;
 use crate::scenarios::prelude::*;
-use crate::world::backups;
+use crate::world::{backups, uploads};
 
 /// How long a step waits for the first bytes of a stream.
 const OPENING: Duration = Duration::from_secs(2);
@@ -207,7 +210,32 @@ async fn upload(
             path = format!("{path}/shards/{shard}");
             direct.download(&host, &format!("{path}/snapshot")).await?
         };
-        direct.upload(&host, &path, "", &file).await
+        // Meanwhile another task gets a repeat, and the snapshot of another collection.
+        let second = application
+            .world
+            .ecs
+            .running()
+            .pop()
+            .context("no task runs")?
+            .address
+            .to_string();
+        let targets = Vec::from_iter(lock(&application.history).model().points.keys().cloned());
+        let mut others = Vec::new();
+        if let Some(other) = targets.iter().find(|it| is_whole && it.collection != *name) {
+            let other_file = direct.snapshot(&second, &other.collection).await?;
+            others.push((format!("/collections/{}", other.collection), other_file));
+        }
+        let before = uploads::all(application.world)?;
+        let own = [(&host, &path, &file), (&second, &path, &file)].into_iter();
+        let all = own.chain(others.iter().map(|(path, file)| (&second, path, file)));
+        try_join_all(all.map(|(host, path, file)| direct.upload(host, path, "", file))).await?;
+        let mut new = uploads::all(application.world)?;
+        new.retain(|it| before.iter().all(|earlier| earlier.token != it.token));
+        ensure!(
+            new.len() == 1 + others.len(),
+            "the requests have become the restores {new:?}"
+        );
+        Ok(())
     };
     let failed = |why: anyhow::Error| {
         Error::Failed(format!("upload a snapshot of {name}"), format!("{why:#}"))

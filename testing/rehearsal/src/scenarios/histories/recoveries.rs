@@ -25,7 +25,7 @@ use crate::histories::timeline::{PastState, Timeline};
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
 use crate::scenarios::write_log::times_logged;
-use crate::world::backups;
+use crate::world::{backups, uploads};
 
 const EXISTED: &str = "a recovery gives the newest state that was held";
 const AT_THAT_TIME: &str = "a restore gives what a client saw at that time";
@@ -225,6 +225,12 @@ impl Recoveries {
         let remains = end_and_start(application, ending, self.partition.take()).await?;
         tally.uploads += usize::from(upload.is_some());
         self.mend_store(world);
+        // An accepted upload outlasts the cluster.
+        for upload in uploads::until_all_have_ended(world).await? {
+            if let Some(why) = upload.end.and_then(|it| it.failure) {
+                return Err(Failure::new("an accepted upload is restored", why));
+            }
+        }
         let mut held = Held::new(ended, remains, &[&self.outages, crashes].concat());
         // Without a write log, the store holds only what its newest backup has.
         held.in_store = backed_up.unwrap_or(held.in_store);
@@ -234,7 +240,7 @@ impl Recoveries {
         delete_copy(application).await?;
         let (layout, mut model) = (application.settled_layout().await?, Model::default());
         // A cluster that starts empty has no backup to pin. Its alarm says that everything is lost.
-        if layout.collections.is_empty() && total_loss_alarms(world) > earlier_alarms {
+        if total_loss_alarms(world) > earlier_alarms {
             loss.in_general = loss.in_general.min(held.in_store);
         }
         let failure = |why| Failure::new(EXISTED, format!("{why}\n  {held:?}; {}", loss.text));

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::peers::{cluster, place};
@@ -192,11 +193,35 @@ async fn a_recovery_answers_once_its_new_replica_is_listed(lab: Lab) {
     assert_eq!(peers[1].replicas().await.unwrap()[&(0, 2)], "Active");
 }
 
+/// Fetches the shards of a file as the entrypoint does. Returns the number of their points, or any other message.
+async fn as_entrypoint(qdrant: &str, message: Value) -> Result<Value, (StatusCode, String)> {
+    let Some(shards) = message["file"]["shards"].as_array() else {
+        return Ok(message);
+    };
+    let (client, mut points) = (reqwest::Client::builder().no_proxy().build().unwrap(), 0);
+    for shard in shards {
+        let id = message["file"]["id"].as_str().unwrap();
+        let stream = client.get(format!("{qdrant}/uploaded-snapshots/{id}/shards/{shard}"));
+        let stream = stream.send().await.unwrap();
+        if stream.status() != 200 {
+            return Err((stream.status(), stream.text().await.unwrap()));
+        }
+        points += stream.headers()["x-points"]
+            .to_str()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap();
+        assert!(stream.bytes().await.unwrap().ends_with(&[0; 1024]));
+    }
+    Ok(points.into())
+}
+
 async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
     let (sender, mut handed) = tokio::sync::mpsc::unbounded_channel();
+    let qdrant = format!("http://{}:6333", lab.node(1).ip);
     let entrypoint = axum::routing::post(async move |axum::Json(body): axum::Json<Value>| {
-        sender.send(body).unwrap();
-        "false"
+        let answer = as_entrypoint(&qdrant, body).await;
+        answer.map(|told| sender.send(told).map(|()| "false").unwrap())
     });
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
@@ -216,15 +241,8 @@ async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
         assert_eq!(upload(&node, "c", "", bad).await.status, 400);
     }
     assert!(handed.is_empty() && !node.spec.dir.join("snapshots/c/a.snapshot").exists());
-    upload(&node, "c", "?wait=false", &corrupt).await;
-    let unheard = tokio::time::timeout(s(60), handed.recv())
-        .await
-        .unwrap()
-        .unwrap();
-    assert!(
-        unheard["unheard"].to_string().contains("does not load"),
-        "{unheard}"
-    );
+    let refusal = upload(&node, "c", "?wait=false", &corrupt).await;
+    assert!(refusal.error().contains("does not load"), "{refusal:?}");
 
     // The client leaves while the file is being downloaded.
     let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -255,13 +273,54 @@ async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
         answer.body["warning"].to_string().contains("lacks shards"),
         "{answer:?}"
     );
-    let told = handed.try_recv().unwrap();
-    let points = told["file"]["points"].as_object().unwrap().values();
-    assert_eq!(
-        points.map(|it| it.as_u64().unwrap()).sum::<u64>(),
-        IN_SNAPSHOT.end
-    );
+    assert_eq!(handed.try_recv().unwrap(), IN_SNAPSHOT.end);
+    assert!(node.bytes("/collections/c/snapshots/a.snapshot").await == (200, file));
     assert_eq!(ids(&node, "c").await, (0..LATER.end).collect());
+}
+
+async fn a_shard_that_was_downloaded_ahead_loads_without_its_source(lab: Lab) {
+    // The routes exist only beside an entrypoint, which this test never makes it call.
+    let node = lab
+        .node(1)
+        .env(
+            "QDRANT_UPLOADS_URL",
+            &format!("http://{}:6336/", lab.node(1).ip),
+        )
+        .start();
+    node.leads_itself().await;
+    node.create(1, 1, 30).await;
+    node.write(IN_SNAPSHOT).await;
+    let location = format!(
+        "http://{}:6333/collections/c/shards/0/snapshot",
+        node.spec.ip
+    );
+    let from = json!({"location": location, "priority": "no_sync"});
+    let discarded = json!({"location": format!("{location}?discarded"), "priority": "no_sync"});
+    node.put("/downloaded-snapshots", discarded.clone())
+        .await
+        .result();
+    node.delete("/downloaded-snapshots").await.result();
+    node.put("/downloaded-snapshots", from.clone())
+        .await
+        .result();
+    node.delete("/collections/c").await.result();
+
+    let peer = node.get("/cluster").await.result()["peer_id"].clone();
+    let placed = |peer| json!({"collection": {"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 1}, "placement": [[peer]]});
+    assert_ne!(
+        node.put("/collections/d/placed", placed(json!(7)))
+            .await
+            .status,
+        200
+    );
+    node.put("/collections/d/placed", placed(peer))
+        .await
+        .result();
+    let recover = "/collections/d/shards/0/snapshots/recover";
+    assert_eq!(node.put(recover, discarded).await.status, 400);
+    node.put(recover, from.clone()).await.result();
+    assert_eq!(ids(&node, "d").await, IN_SNAPSHOT.collect());
+    assert_eq!(node.put(recover, from).await.status, 400);
 }
 
 async fn shard_keys_survive_the_way_to_a_single_qdrant_and_back(lab: Lab) {
@@ -311,5 +370,6 @@ super::proofs!("cluster-snapshots": [
     without_an_entrypoint_a_whole_snapshot_comes_back_whole,
     a_recovery_answers_once_its_new_replica_is_listed,
     only_a_file_that_loads_reaches_the_entrypoint,
+    a_shard_that_was_downloaded_ahead_loads_without_its_source,
     shard_keys_survive_the_way_to_a_single_qdrant_and_back,
 ]);

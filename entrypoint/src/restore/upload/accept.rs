@@ -1,0 +1,274 @@
+//! Accepts a snapshot that a client has given to the local Qdrant: stores it as a backup, and has the leader queue its
+//! restore. From then on, that no longer needs this task.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use planner::ids::{TaskId, Token};
+use planner::names::{CollectionName, ShardId};
+use planner::operations::Work;
+use planner::records::backup::{BackupProvenance, CollectionDescription};
+use planner::records::{ExistingCollection, FORMAT, QueuedUpload, RestoreJob, UPLOADED};
+use planner::restore::upload::{Priority, UploadPlan, closed_target, plan_collection, plan_shard};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::leader::{LeaderLink, QueueRequest, Reply};
+use super::outcome::Receipt;
+use crate::backup::BackupStore;
+use crate::backup::describe_collection::{Settings, describe_one};
+use crate::backup::import::{DoesNotLoad, Import};
+use crate::config::Config;
+use crate::qdrant::metadata;
+use crate::restore::fold::KEEP;
+use crate::restore::request::{AcceptedRequest, RequestError, RestoreRequest, RestoreResponse};
+use crate::runtime::operations;
+use crate::runtime::status::Status;
+
+/// A snapshot that Qdrant has unpacked (`patches/0027-cluster-snapshots`).
+#[derive(Deserialize)]
+pub(crate) struct UploadedFile {
+    /// By this, Qdrant serves its shards until it gets the receipt.
+    id: String,
+    /// A name or an alias.
+    collection: CollectionName,
+    fingerprint: String,
+    /// Those that the file holds.
+    shards: BTreeSet<ShardId>,
+    /// `None` for the snapshot of one shard.
+    settings: Option<Settings>,
+    priority: Option<Priority>,
+    /// Whether the client waits for the end of the restore.
+    waits: bool,
+    /// How long ago its request began.
+    age_ms: u64,
+    #[serde(rename = "caller")]
+    pub sender: Sender,
+}
+
+/// Qdrant's client. It has no `Debug`, because of its credential.
+#[derive(Deserialize)]
+pub(crate) struct Sender {
+    pub address: Option<SocketAddr>,
+    /// Those that hold its credential, or name it behind a proxy.
+    pub headers: Vec<(String, String)>,
+}
+
+pub(crate) struct Receiver<'a> {
+    pub config: &'a Config,
+    pub status: Status,
+    pub leader: LeaderLink,
+    pub store: &'a BackupStore,
+    /// Describes the client.
+    pub sender: String,
+}
+
+impl Receiver<'_> {
+    /// Also returns whether this request has queued an upload, and is no repeat.
+    pub(crate) async fn accept(&self, file: UploadedFile) -> Result<(Receipt, bool), RequestError> {
+        let (qdrant, arrived) = (&self.leader.qdrant, Instant::now());
+        let content = format!(
+            "{} {:?} {:?} {}",
+            file.fingerprint, file.shards, file.priority, file.collection
+        );
+        let offer = |new: Option<&QueuedUpload>| QueueRequest::Offer {
+            content: content.clone(),
+            age: Duration::from_millis(file.age_ms) + arrived.elapsed(),
+            waits: file.waits,
+            new: new.cloned().map(Box::new),
+        };
+        if let Reply::Upload(Some(first)) = self.leader.ask(|| offer(None)).await? {
+            return Ok((receipt(first, file.waits)?, false));
+        }
+        operations::admit(qdrant, Work::Upload, Some(self.config.repair_mode)).await?;
+        let (name, live) = self.live_collection(&file.collection).await?;
+        let plan = plan(file.settings, &file.shards, file.priority, live.as_ref())?;
+        let is_whole = plan.is_whole;
+        let existing = plan.existing_collection(file.priority, live.is_some());
+        if plan.sources.is_empty()
+            && live.is_some_and(|it| it.shard_keys == plan.description.shard_keys)
+        {
+            return Ok((Receipt::Unchanged { is_whole }, false));
+        }
+        let import = Import {
+            name: &name,
+            qdrant,
+            id: &file.id,
+            sender: &self.sender,
+            plan,
+            provenance: self.provenance().await?,
+        };
+        let stored = import
+            .write(self.store, self.config.backup_interval())
+            .await;
+        let manifest = stored.map_err(|why| match why.downcast_ref::<DoesNotLoad>() {
+            Some(refusal) => RequestError::Invalid(refusal.to_string()),
+            None => RequestError::unavailable(why),
+        })?;
+        let expiry = self
+            .store
+            .write_expiry(manifest.backup, Some(manifest.ended.plus(KEEP)));
+        expiry.await.map_err(RequestError::unavailable)?;
+        let upload = QueuedUpload {
+            format: FORMAT,
+            token: Token(uuid::Uuid::new_v4().simple().to_string()),
+            number: 0,
+            backup: manifest.backup,
+            collection: name,
+            content: content.clone(),
+            requested_by: manifest.requester.into_iter().map(|it| it.name).collect(),
+            requested_at: manifest.ended,
+            existing,
+            is_whole,
+            is_answered: !file.waits,
+            end: None,
+        };
+        match self.leader.ask(|| offer(Some(&upload))).await? {
+            // A repeat can be stored while the first still is. Its backup only expires.
+            Reply::Upload(Some(queued)) => {
+                let is_new = queued.token == upload.token;
+                Ok((receipt(queued, file.waits)?, is_new))
+            }
+            Reply::Upload(None) => Err(RequestError::StateUnreadable(
+                "the leader has not queued the upload".to_owned(),
+            )),
+            Reply::NoQueue => Ok((self.request_of_older_leader(upload).await?, true)),
+        }
+    }
+
+    /// The collection that `name` means. If a restore has closed it, that is as the restore will leave it.
+    async fn live_collection(
+        &self,
+        name: &CollectionName,
+    ) -> Result<(CollectionName, Option<CollectionDescription>), RequestError> {
+        let qdrant = &self.leader.qdrant;
+        let before = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
+        let live = self.open_collection(name).await;
+        let after = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
+        let Some((job, (own_name, target))) = after
+            .iter()
+            .chain(&before)
+            .find_map(|job| Some((job, closed_target(job, name)?)))
+        else {
+            return live;
+        };
+        if job.source_store.is_some() || job.folds() {
+            let why =
+                format!("{name} is being restored; upload the snapshot again when that has ended");
+            return Err(RequestError::StateUnreadable(why));
+        }
+        let manifest = self.store.require_manifest(job.backup).await;
+        let mut entries = manifest
+            .map_err(RequestError::unavailable)?
+            .collections
+            .into_iter();
+        let description = entries
+            .find(|it| it.name == target.name_in_backup)
+            .and_then(|it| it.description);
+        Ok((own_name.clone(), description))
+    }
+
+    async fn open_collection(
+        &self,
+        name: &CollectionName,
+    ) -> Result<(CollectionName, Option<CollectionDescription>), RequestError> {
+        let qdrant = &self.leader.qdrant;
+        let alias = qdrant
+            .aliases()
+            .await?
+            .into_iter()
+            .find(|it| it.alias_name == name.0);
+        let name = alias.map_or_else(|| name.clone(), |it| CollectionName(it.collection_name));
+        if !qdrant.collections().await?.contains(&name.0) {
+            return Ok((name, None));
+        }
+        let live = describe_one(qdrant, &name, &[]).await;
+        Ok((name, Some(live.map_err(RequestError::unavailable)?)))
+    }
+
+    async fn provenance(&self) -> Result<BackupProvenance, RequestError> {
+        let (Some(store_id), Some(generation)) =
+            (self.status.store_id.clone(), self.status.generation.clone())
+        else {
+            return Err(RequestError::StateUnreadable(
+                "this task has not joined the cluster yet".to_owned(),
+            ));
+        };
+        Ok(BackupProvenance {
+            store_id,
+            generation,
+            qdrant_version: self.leader.qdrant.version().await?,
+            image_version: env!("CARGO_PKG_VERSION").to_owned(),
+            controller: TaskId(UPLOADED.to_owned()),
+        })
+    }
+
+    /// Without a queue, the restore begins now or is refused.
+    async fn request_of_older_leader(&self, upload: QueuedUpload) -> Result<Receipt, RequestError> {
+        #[derive(Serialize)]
+        struct Request {
+            #[serde(flatten)]
+            restore: RestoreRequest,
+            expected_lost: Option<[CollectionName; 0]>,
+        }
+        let request = Request {
+            restore: restore_request(&upload, self.config.backup_interval().is_some()),
+            expected_lost: (upload.existing == ExistingCollection::Forbidden).then_some([]),
+        };
+        let answer = self.leader.post("/v1/restores", &request).await;
+        let (code, body) = answer.map_err(RequestError::unavailable)?;
+        match (
+            code,
+            serde_json::from_str(&body).map(|it: RestoreResponse| it.accepted),
+        ) {
+            (202, Ok(AcceptedRequest::ManualRestore(RestoreJob { token, .. }))) => {
+                Ok(Receipt::Queued(Box::new(QueuedUpload { token, ..upload })))
+            }
+            (400 | 409, _) => Err(RequestError::Conflict(body)),
+            _ => Err(RequestError::StateUnreadable(body)),
+        }
+    }
+}
+
+/// Says in a failure that it is not this request's own. A client that does not wait hears it at once.
+fn receipt(mut upload: Box<QueuedUpload>, waits: bool) -> Result<Receipt, RequestError> {
+    if let Some(why) = upload.end.as_mut().and_then(|end| end.failure.as_mut()) {
+        *why = format!(
+            "an earlier upload of this file was not restored: {why}; upload it again for a new attempt"
+        );
+        if !waits {
+            return Err(RequestError::Conflict(why.clone()));
+        }
+    }
+    Ok(Receipt::Queued(upload))
+}
+
+pub(super) fn restore_request(upload: &QueuedUpload, has_backups: bool) -> RestoreRequest {
+    RestoreRequest {
+        requested_by: upload.requested_by.clone(),
+        backup: Some(upload.backup),
+        collection: Some(upload.collection.clone()),
+        replace_existing: true,
+        keep_name: true,
+        no_backup: !has_backups,
+        ..RestoreRequest::default()
+    }
+}
+
+fn plan(
+    settings: Option<Settings>,
+    shards: &BTreeSet<ShardId>,
+    priority: Option<Priority>,
+    live: Option<&CollectionDescription>,
+) -> Result<UploadPlan, RequestError> {
+    let Some(settings) = settings else {
+        let missing = || RequestError::NotFound("the collection no longer exists".to_owned());
+        let (live, shard) = live.zip(shards.first()).ok_or_else(missing)?;
+        return Ok(plan_shard(live, *shard)?);
+    };
+    let invalid =
+        |why| RequestError::Invalid(format!("the snapshot's settings are invalid: {why:#}"));
+    let file = settings.try_into().map_err(invalid)?;
+    Ok(plan_collection(&file, shards, priority, live)?)
+}

@@ -1,0 +1,27 @@
+//! Restores the snapshots that clients give to Qdrant. Each becomes a backup, and then waits for its turn as an ordinary
+//! restore that keeps the name.
+//!
+//! | module | runs on | responsibility |
+//! |---|---|---|
+//! | [`accept`] | the receiver | stores the file, and has it queued |
+//! | [`outcome`](mod@outcome) | the receiver | answers a client that waits |
+//! | [`leader`] | the receiver | calls the leader's queue |
+//! | [`queue`] | the leader | keeps the records, and recognizes repeats |
+//! | [`begin`] | the leader | begins the next restore |
+
+mod accept;
+mod begin;
+mod leader;
+mod outcome;
+mod queue;
+
+use std::time::Duration;
+
+pub(crate) use self::accept::{Receiver, Sender, UploadedFile};
+pub(super) use self::begin::QueuedRestores;
+pub(crate) use self::leader::{LeaderLink, QUEUE_ROUTE, QueueRequest};
+pub(crate) use self::outcome::{Receipt, outcome};
+pub(crate) use self::queue::UploadQueue;
+
+/// How long the undo backup of an upload is kept. No person has asked for it, so none would delete it.
+pub(super) const UNDO_BACKUP_KEEP: Duration = Duration::from_secs(30 * 86_400);
