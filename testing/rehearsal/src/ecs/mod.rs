@@ -405,6 +405,11 @@ impl Ecs {
             .find(|task| task.id == id || task.name() == id)
     }
 
+    /// Whether each task runs with a group id of its own.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.shared.definition.groups
+    }
+
     /// Tasks whose process is running.
     pub(crate) fn running(&self) -> Vec<Arc<Task>> {
         self.tasks()

@@ -147,7 +147,7 @@ fn one_replica(single: &mut Setup) {
 
 fn store_faults(store: &mut Setup) {
     one_replica(store);
-    store.breakable_store = true;
+    (store.breakable_store, store.breakable_network) = (true, true);
     store.allowed.events.push("set.not_lent");
     store.allowed.alarms.push(AlarmName::StoreFails);
 }

@@ -70,6 +70,18 @@ impl World {
         })
     }
 
+    /// Takes the store from a task that still reaches its peers, or gives it back.
+    ///
+    /// # Errors
+    /// When the store cannot tell the tasks apart, so that nothing would happen.
+    pub(crate) fn cut_off_from_store(&self, task: &Task, is_cut: bool) -> Result<(), Failure> {
+        if !self.ecs.has_groups() {
+            return Err(anyhow::anyhow!("the case must set `breakable_network`").into());
+        }
+        self.efs.cut_off(&[task.group()], is_cut);
+        Ok(())
+    }
+
     /// Resumes the tasks and heals the partition.
     pub(crate) fn bring_back(&self, absence: Absence) {
         let Absence {

@@ -104,9 +104,9 @@ async fn kill_holders(
     let other = others.find(|task| holders.iter().all(|it| it.number != task.number));
     if let Some(other) = other.filter(|_| !storeless.is_zero()) {
         world.fault(&[&other], format!("lacks the store for {storeless:?}"));
-        world.efs.cut_off(&[other.group()], true);
+        world.cut_off_from_store(&other, true)?;
         tokio::time::sleep(storeless).await;
-        world.efs.cut_off(&[other.group()], false);
+        world.cut_off_from_store(&other, false)?;
     }
     until_back(world).await
 }

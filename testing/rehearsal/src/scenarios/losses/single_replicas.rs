@@ -75,9 +75,9 @@ pub(super) async fn loader_without_store(world: &World) -> Result<(), Failure> {
     let [victim, loader] = followers(world)?;
     world.ecs.shut_all_zones();
     world.fault(&[&loader], "cannot reach the store");
-    world.efs.cut_off(&[loader.group()], true);
+    world.cut_off_from_store(&loader, true)?;
     lose(world, &[victim], &names).await?;
-    world.efs.cut_off(&[loader.group()], false);
+    world.cut_off_from_store(&loader, false)?;
     world.ecs.open_all_zones();
     settled(world).await
 }
