@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::leader::{LeaderLink, QueueRequest, Reply};
 use super::outcome::Receipt;
+use super::resolve_alias;
 use crate::backup::BackupStore;
 use crate::backup::describe_collection::{Settings, describe_one};
 use crate::backup::import::{DoesNotLoad, Import};
@@ -174,12 +175,7 @@ impl Receiver<'_> {
         name: &CollectionName,
     ) -> Result<(CollectionName, Option<CollectionDescription>), RequestError> {
         let qdrant = &self.leader.qdrant;
-        let alias = qdrant
-            .aliases()
-            .await?
-            .into_iter()
-            .find(|it| it.alias_name == name.0);
-        let name = alias.map_or_else(|| name.clone(), |it| CollectionName(it.collection_name));
+        let name = resolve_alias(qdrant, name).await?;
         if !qdrant.collections().await?.contains(&name.0) {
             return Ok((name, None));
         }

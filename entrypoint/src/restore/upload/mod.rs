@@ -17,6 +17,9 @@ mod queue;
 
 use std::time::Duration;
 
+use planner::names::CollectionName;
+use qdrant_api::Client;
+
 pub(crate) use self::accept::{Receiver, Sender, UploadedFile};
 pub(super) use self::begin::QueuedRestores;
 pub(crate) use self::leader::{LeaderLink, QUEUE_ROUTE, QueueRequest};
@@ -25,3 +28,13 @@ pub(crate) use self::queue::UploadQueue;
 
 /// How long the undo backup of an upload is kept. No person has asked for it, so none would delete it.
 pub(super) const UNDO_BACKUP_KEEP: Duration = Duration::from_secs(30 * 86_400);
+
+/// The collection of an alias. Any other name stays.
+async fn resolve_alias(
+    qdrant: &Client,
+    name: &CollectionName,
+) -> Result<CollectionName, qdrant_api::Error> {
+    let mut aliases = qdrant.aliases().await?.into_iter();
+    let alias = aliases.find(|it| it.alias_name == name.0);
+    Ok(alias.map_or_else(|| name.clone(), |it| CollectionName(it.collection_name)))
+}

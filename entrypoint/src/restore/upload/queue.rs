@@ -14,6 +14,7 @@ use qdrant_api::{Client, Cluster};
 use tokio::sync::OwnedMutexGuard;
 
 use super::leader::QueueRequest;
+use super::resolve_alias;
 use crate::backup::BackupStore;
 use crate::clock;
 use crate::qdrant::{metadata, probe_commit};
@@ -120,9 +121,7 @@ impl<'a> UploadQueue<'a> {
         if let Some((own_name, _)) = job.as_ref().and_then(|job| closed_target(job, name)) {
             return Ok(own_name.clone());
         }
-        let mut aliases = self.qdrant.aliases().await?.into_iter();
-        let alias = aliases.find(|it| it.alias_name == name.0);
-        Ok(alias.map_or_else(|| name.clone(), |it| CollectionName(it.collection_name)))
+        Ok(resolve_alias(self.qdrant, name).await?)
     }
 
     /// Ends the uploads for a collection whose restores have not begun, and returns their records.

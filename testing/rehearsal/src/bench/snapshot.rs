@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
@@ -11,12 +12,13 @@ use tokio::process::Command;
 use super::backup::Amount;
 use super::{Pair, broken};
 use crate::direct::{Direct, Weight};
+use crate::ecs::task::Task;
 use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{API_KEY, Plan, World};
 
-pub(super) const SHARDS: usize = 2;
-pub(super) const REPLICAS: usize = 3;
+const SHARDS: usize = 2;
+const REPLICAS: usize = 3;
 
 /// Each shard with the hosts of its replicas.
 type Holders = Vec<(u64, Vec<String>)>;
@@ -48,6 +50,37 @@ pub(super) async fn start(plan: &Plan, tasks: usize) -> Result<World> {
     Ok(world)
 }
 
+/// The cluster once it has the collection `c`.
+pub(super) struct Filled {
+    /// The task that gets the requests.
+    pub receiver: Arc<Task>,
+    pub hosts: Vec<String>,
+    pub weight: Weight,
+}
+
+pub(super) async fn fill(
+    world: &World,
+    direct: &Direct,
+    amount: Amount,
+    payload: usize,
+) -> Result<Filled> {
+    let running = world.ecs.running();
+    let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
+    let receiver = running.into_iter().next().context("no task runs")?;
+    let weight = Weight {
+        dimensions: amount.dimensions,
+        payload,
+    };
+    let host = receiver.address.to_string();
+    direct.create(&host, "c", weight, SHARDS, REPLICAS).await?;
+    direct.fill(&hosts, "c", 0..amount.points, weight).await?;
+    Ok(Filled {
+        receiver,
+        hosts,
+        weight,
+    })
+}
+
 pub(crate) async fn main(
     plan: &Plan,
     tasks: usize,
@@ -56,16 +89,13 @@ pub(crate) async fn main(
     payload: usize,
 ) -> Result<ExitCode> {
     let world = start(plan, tasks).await?;
-    let running = world.ecs.running();
-    let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
-    let receiver = running.first().context("no task runs")?;
-    let (host, direct) = (receiver.address.to_string(), Direct::new()?);
-    let weight = Weight {
-        dimensions: amount.dimensions,
-        payload,
-    };
-    direct.create(&host, "c", weight, SHARDS, REPLICAS).await?;
-    direct.fill(&hosts, "c", 0..amount.points, weight).await?;
+    let direct = Direct::new()?;
+    let Filled {
+        receiver,
+        hosts,
+        weight,
+    } = fill(&world, &direct, amount, payload).await?;
+    let host = receiver.address.to_string();
     let (folder, snapshots) = (tempfile::tempdir()?, receiver.disk.join("snapshots/c"));
     let file = folder.path().join("whole");
     let (form, url) = (

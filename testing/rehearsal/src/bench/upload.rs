@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::backup::Amount;
 use super::broken;
-use super::snapshot::{REPLICAS, SHARDS, curl, start, timed};
-use crate::direct::{Direct, Weight};
+use super::snapshot::{Filled, curl, fill, start, timed};
+use crate::direct::Direct;
 use crate::ecs::process;
 use crate::report::figures::Spread;
 use crate::world::{Plan, World, backups, restores};
@@ -27,18 +27,11 @@ pub(crate) async fn main(
     payload: usize,
 ) -> Result<ExitCode> {
     let world = start(plan, tasks).await?;
-    let (running, direct) = (world.ecs.running(), Direct::new()?);
-    let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
-    let receiver = running.first().context("no task runs")?;
-    let (host, weight) = (
-        receiver.address.to_string(),
-        Weight {
-            dimensions: amount.dimensions,
-            payload,
-        },
-    );
-    direct.create(&host, "c", weight, SHARDS, REPLICAS).await?;
-    direct.fill(&hosts, "c", 0..amount.points, weight).await?;
+    let direct = Direct::new()?;
+    let Filled {
+        receiver, weight, ..
+    } = fill(&world, &direct, amount, payload).await?;
+    let host = receiver.address.to_string();
     direct.until_status(&host, "c", "green").await?;
 
     let backup = cpu_seconds(&world, async {
