@@ -52,7 +52,7 @@ Parameters:
     AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
   Disk:
     Type: Number
-    Description: GiB of disk per task. Must hold its replicas, plus six times the largest shard for backup verification.
+    Description: GiB of disk per task. Must hold its replicas, plus as much again for repairs and backup tests.
     Default: 50
     MinValue: 21
     MaxValue: 200
@@ -350,6 +350,14 @@ Mappings:
     4x30: {Cpu: '4096', Memory: '30720'}
     8x60: {Cpu: '8192', Memory: '61440'}
     16x120: {Cpu: '16384', Memory: '122880'}
+  # A volume is as fast as its task can use, and never slower than what gp3 includes.
+  VolumeRates:
+    1x8: {MiBps: 125}
+    2x8: {MiBps: 125}
+    2x16: {MiBps: 125}
+    4x30: {MiBps: 125}
+    8x60: {MiBps: 250}
+    16x120: {MiBps: 500}
   # This MaximumPercent allows one extra task, so ECS starts a replacement before it stops an old task.
   Counts:
     '3': {Max: 134}
@@ -581,6 +589,7 @@ Resources:
               RoleArn: !GetAtt VolumeRole.Arn
               SizeInGiB: !Ref VolumeSize
               VolumeType: gp3
+              Throughput: !FindInMap [VolumeRates, !Ref Size, MiBps]
               Encrypted: true
               KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
         - !Ref AWS::NoValue

@@ -42,7 +42,7 @@ Parameters:
     AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
   Disk:
     Type: Number
-    Description: GiB of disk. Must hold the data, plus six times the largest shard for backup verification.
+    Description: GiB of disk. Must hold the data, plus as much again for the optimizer and backup tests.
     Default: 30
     MinValue: 21
     MaxValue: 200
