@@ -487,3 +487,14 @@ groups:
           description: "The work that the alarm message names is not being done: a backup, verification, pruning, canary run or comparison of replicas."
           action: "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task."
           runbook: docs/runbook.md#job_stalled
+      - alert: QdrantUpdateTooSlow
+        expr: "max by (name) (entrypoint_alarm{name=\"update_too_slow\"}) == 1"
+        for: 0m
+        labels:
+          severity: warning
+          alarm: update_too_slow
+        annotations:
+          summary: "At the disk rate of these tasks, a rolling update would take 80 % of CloudFormation's three hours or more."
+          description: "An update that takes longer is rolled back, and the rollback takes as long."
+          action: "Choose a larger `Size` now, while the update to it still ends in time."
+          runbook: docs/runbook.md#update_too_slow

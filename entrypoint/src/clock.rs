@@ -11,6 +11,15 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::now()
 }
 
+/// The size from which the time that `bytes` take is derived. A simulation lets each stand for many.
+pub(crate) fn timed_size(bytes: u64) -> u64 {
+    #[cfg(test)]
+    if simulated::now().is_some() {
+        return bytes.saturating_mul(simulated::WEIGHT.get());
+    }
+    bytes
+}
+
 /// The current second, or `None` if it is before 1970 or too late for a backup id.
 pub(crate) fn now_utc() -> Option<Utc> {
     Utc::from_unix(now().as_second().try_into().ok()?)
@@ -25,6 +34,7 @@ pub(crate) mod simulated {
 
     thread_local! {
         static START: Cell<Option<(Timestamp, Instant)>> = const { Cell::new(None) };
+        pub(super) static WEIGHT: Cell<u64> = const { Cell::new(1) };
     }
 
     /// Runs `work` on paused time, which begins at `start`. Whatever it has spawned ends with it.
@@ -35,8 +45,14 @@ pub(crate) mod simulated {
             START.set(Some((start, Instant::now())));
             let result = work.await;
             START.set(None);
+            WEIGHT.set(1);
             result
         })
+    }
+
+    /// Until [`run`] ends, each byte takes as long as this many.
+    pub(crate) fn set_weight(weight: u64) {
+        WEIGHT.set(weight);
     }
 
     /// `None` outside [`run`].

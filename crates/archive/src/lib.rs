@@ -21,6 +21,7 @@
 #![warn(unreachable_pub)]
 
 mod header;
+mod parts;
 mod refusal;
 mod shard;
 mod split;
@@ -33,6 +34,7 @@ pub mod write;
 
 use std::io::{self, Read};
 
+pub use parts::{Cutter, Piece};
 pub use refusal::{ArchiveDefect, DefectKind};
 pub use split::{EntryPart, Splitter};
 

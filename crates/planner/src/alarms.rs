@@ -247,6 +247,10 @@ alarms! {
         "A background job of the leader has crashed, or its work has been due for 30 minutes without progress.",
         "The work that the alarm message names is not being done: a backup, verification, pruning, canary run or comparison of replicas.",
         "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task.";
+    UpdateTooSlow = "update_too_slow", Warning,
+        "At the disk rate of these tasks, a rolling update would take 80 % of CloudFormation's three hours or more.",
+        "An update that takes longer is rolled back, and the rollback takes as long.",
+        "Choose a larger `Size` now, while the update to it still ends in time.";
 }
 
 impl AlarmName {

@@ -4,6 +4,7 @@
 //! alarm flap.
 
 pub mod scale_out;
+pub mod update_time;
 
 use core::time::Duration;
 use std::collections::VecDeque;

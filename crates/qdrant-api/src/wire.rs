@@ -16,6 +16,7 @@ use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::{ClientConfig, InvalidMessage, RootCertStore};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tower_service::Service;
 
@@ -75,7 +76,16 @@ pub trait Network: std::fmt::Debug + Send + Sync {
     fn answer(
         &self,
         request: Request<Bytes>,
-    ) -> Pin<Box<dyn Future<Output = Option<Response<Bytes>>> + Send>>;
+    ) -> Pin<Box<dyn Future<Output = Option<Response<Content>>> + Send>>;
+}
+
+/// The body of a [`Network`]'s response.
+#[derive(Debug)]
+pub enum Content {
+    /// It has arrived with the headers.
+    Whole(Bytes),
+    /// It arrives in pieces, and ends when their sender is dropped.
+    Pieces(mpsc::Receiver<Bytes>),
 }
 
 /// Why no complete response arrived.
@@ -204,7 +214,10 @@ impl Wire {
                 let response = until(end, network.answer(request))
                     .await?
                     .ok_or(Broken::Late)?;
-                response.map(|body| Body::Whole(Some(body)))
+                response.map(|content| match content {
+                    Content::Whole(body) => Body::Whole(Some(body)),
+                    Content::Pieces(pieces) => Body::Pieces(pieces),
+                })
             }
         };
         Ok(Answer { response, end })
@@ -229,6 +242,7 @@ pub struct Answer {
 enum Body {
     Streamed(Incoming),
     Whole(Option<Bytes>),
+    Pieces(mpsc::Receiver<Bytes>),
 }
 
 impl Answer {
@@ -268,6 +282,7 @@ impl Answer {
         let body = match self.response.body_mut() {
             Body::Streamed(body) => body,
             Body::Whole(body) => return Ok(body.take()),
+            Body::Pieces(pieces) => return until(self.end, pieces.recv()).await,
         };
         loop {
             let Some(frame) = until(self.end, body.frame()).await? else {

@@ -80,6 +80,14 @@ pub trait Files: Send + Sync + 'static {
     /// Any backend error, including that the file already exists.
     fn write(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<(), Fault>;
 
+    /// Like [`Files::write`] for a pack, but the backend may keep the buffer, and verify it by a checksum instead.
+    ///
+    /// # Errors
+    /// Same as [`Files::write`].
+    fn write_pack(&self, id: Id, bytes: Vec<u8>) -> Result<(), Fault> {
+        self.write(Kind::Pack, id, &bytes)
+    }
+
     /// Removes a file. Succeeds if it does not exist.
     ///
     /// # Errors

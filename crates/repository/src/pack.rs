@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::key::{Key, OVERHEAD, hash};
-use super::{Error, Files, Id, Kind};
+use super::{Error, Files, Id};
 
 /// A pack is buffered in memory until it reaches this size.
 const TARGET_SIZE: usize = 8 * 1024 * 1024;
@@ -108,7 +108,7 @@ impl Pack {
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(&to_u32(header.len()).to_le_bytes());
         let id = hash(&bytes);
-        files.write(Kind::Pack, id, &bytes)?;
+        files.write_pack(id, bytes)?;
         Ok(Packed {
             id,
             blobs,

@@ -9,8 +9,9 @@ use super::key::hash;
 use super::pack::{Of, Pack, Packed};
 use super::{Error, Id, Repository};
 
-/// The maximum number of concurrent uploads. Each holds a pack in memory, in addition to the one being filled.
-const UPLOADS: usize = 4;
+/// The maximum number of concurrent uploads. Each holds a pack in memory, in addition to the one being filled. At S3's
+/// 85 MB/s a connection, six carry about as much as one thread can encrypt.
+const UPLOADS: usize = 6;
 /// The initial and maximum number of packs between index checkpoints. The number doubles after each checkpoint, so an
 /// upload that fails early keeps some progress and a long upload writes few index files.
 const CHECKPOINT_PACKS: (usize, usize) = (4, 256);

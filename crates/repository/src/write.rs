@@ -19,8 +19,10 @@ const MAX_CHUNK: u32 = 4 * 1024 * 1024;
 /// uploaded data, and a prune marks the rest after the grace period.
 pub struct Writer {
     repository: Arc<Repository>,
-    /// Buffered bytes that have not been chunked yet.
+    /// Buffered bytes.
     rest: Vec<u8>,
+    /// How many bytes at the start of `rest` have been chunked. Removing them after each chunk would move most bytes thrice.
+    chunked: usize,
     size: u64,
     content: Vec<Id>,
     /// The start of the current span, as an index into `content` and as a byte offset.
@@ -56,6 +58,7 @@ impl Repository {
         Ok(Writer {
             repository: Arc::clone(self),
             rest: Vec::new(),
+            chunked: 0,
             size: 0,
             content: Vec::new(),
             span: (0, 0),
@@ -74,7 +77,7 @@ impl Writer {
         self.rest.extend_from_slice(bytes);
         // Cut a chunk only when the buffer holds at least the maximum chunk size, so that chunk boundaries do not
         // depend on the sizes of the writes.
-        while self.rest.len() >= MAX_CHUNK as usize {
+        while self.rest.len() - self.chunked >= MAX_CHUNK as usize {
             self.cut()?;
         }
         Ok(())
@@ -85,7 +88,7 @@ impl Writer {
     /// # Errors
     /// Same as [`Writer::push`].
     pub fn end_span(&mut self) -> Result<Span, Error> {
-        while !self.rest.is_empty() {
+        while self.chunked < self.rest.len() {
             self.cut()?;
         }
         let (first, offset) = std::mem::replace(&mut self.span, (self.content.len(), self.size));
@@ -135,14 +138,25 @@ impl Writer {
     }
 
     fn cut(&mut self) -> Result<(), Error> {
-        let chunker = FastCDC::new(&self.rest, MIN_CHUNK, AVERAGE_CHUNK, MAX_CHUNK);
-        let (_, length) = chunker.cut(0, self.rest.len());
-        let chunk = self.rest.drain(..length.clamp(1, self.rest.len()));
-        let id = self
-            .packer
-            .add(&self.repository, Of::Data, chunk.as_slice())?;
+        let rest = self.rest.get(self.chunked..).unwrap_or_default();
+        let (_, length) =
+            FastCDC::new(rest, MIN_CHUNK, AVERAGE_CHUNK, MAX_CHUNK).cut(0, rest.len());
+        let chunk = rest.get(..length.max(1)).unwrap_or(rest);
+        let id = self.packer.add(&self.repository, Of::Data, chunk)?;
+        self.chunked += chunk.len();
+        if 2 * self.chunked >= self.rest.len() {
+            self.rest.drain(..std::mem::take(&mut self.chunked));
+        }
         self.content.push(id);
         Ok(())
+    }
+
+    /// Gives the file up, but makes its finished spans durable, so that the next writer can reuse them.
+    ///
+    /// # Errors
+    /// Any backend error. [`Writer::may_reuse`] then tells which spans are left.
+    pub fn abandon(self) -> Result<(), Error> {
+        self.packer.finish(&self.repository).map(drop)
     }
 
     /// Completes the file and stores it as `name` in a tree of its own. The file is durable when this returns.

@@ -1,4 +1,4 @@
-//! Blobs: large files in the store that hold backup data. They are streamed, hashed while written and never replaced.
+//! Blobs: large files in the store that hold backup data. They are streamed, and never replaced.
 //!
 //! This layer treats the contents as opaque and buffers a fixed amount in memory, whatever the size of the file.
 
@@ -26,7 +26,32 @@ pub trait BlobWriter: Send {
     /// # Errors
     /// [`StoreError::AlreadyExists`] if another writer published the key first. If [`StoreError::may_have_succeeded`], the blob
     /// may have been published: read it back and compare. After any other error, this writer has published nothing.
-    fn finish(self: Box<Self>) -> Result<StoredBlob, StoreError>;
+    fn finish(self: Box<Self>) -> Result<(), StoreError>;
+}
+
+/// A [`BlobWriter`] for a blob whose checksum is recorded.
+pub struct HashingWriter {
+    writer: Box<dyn BlobWriter>,
+    sum: StreamDigest,
+}
+
+impl HashingWriter {
+    pub fn new(writer: Box<dyn BlobWriter>) -> Self {
+        let sum = StreamDigest::default();
+        Self { writer, sum }
+    }
+
+    /// As [`BlobWriter::write`].
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.sum.add(bytes);
+        self.writer.write(bytes)
+    }
+
+    /// As [`BlobWriter::finish`].
+    pub fn finish(self) -> Result<StoredBlob, StoreError> {
+        self.writer.finish()?;
+        Ok(self.sum.finish())
+    }
 }
 
 /// A sequential reader for one blob.

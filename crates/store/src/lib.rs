@@ -36,7 +36,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 pub use blob::{
-    BlobReader, BlobWriter, ListedBlob, StoredBlob, StreamDigest, UnfinishedBlob,
+    BlobReader, BlobWriter, HashingWriter, ListedBlob, StoredBlob, StreamDigest, UnfinishedBlob,
     read_and_checksum, remove_unfinished_blobs, sha256,
 };
 pub use directory::DirectoryStore;
@@ -157,6 +157,14 @@ pub trait Store: Send + Sync {
     /// [`StoreError::AlreadyExists`] if the key exists, so that a long upload fails before it starts; otherwise see
     /// [`Store`]. Nothing is written on error.
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError>;
+
+    /// Creates a blob from memory, and confirms that the store has exactly these bytes.
+    ///
+    /// # Errors
+    /// As [`Store::begin`] and [`BlobWriter::finish`], or the stored bytes differ.
+    fn create_blob(&self, key: &Key, bytes: Vec<u8>) -> Result<(), StoreError> {
+        read_back::write_and_compare(self, key, &bytes)
+    }
 
     /// Opens `key` for sequential reading, or returns `None` if it definitely does not exist. As far as the OS allows,
     /// the data comes from the backend and not from this task's page cache.

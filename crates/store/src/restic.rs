@@ -5,14 +5,11 @@ use std::sync::Arc;
 
 use repository::{Error, Fault, Files, Id, Kind};
 
+use crate::read_back::{stream, write_and_compare};
 use crate::{Key, Prefix, Store, StoreError};
 
 /// The repository's directory in the store.
 pub const FOLDER: &str = "restic";
-
-/// The maximum size of one read, which is the largest NFS request (`rsize`). Without read-ahead each read is a round
-/// trip, so smaller reads would make reading a pack back the slowest part of its upload.
-const BUFFER: usize = 1024 * 1024;
 
 /// Converts a repository error, unwrapping the underlying store error if there is one.
 pub fn to_store_error(error: Error) -> StoreError {
@@ -45,44 +42,12 @@ impl StoreFiles {
         Ok(found)
     }
 
-    /// Passes a file's bytes to `each` without hashing them. Returns `false` if the file does not exist.
-    fn stream(&self, key: &Key, mut each: impl FnMut(&[u8])) -> Result<bool, StoreError> {
-        let Some(mut reader) = self.0.blob(key)? else {
-            return Ok(false);
-        };
-        // The buffer is never empty, so that the reader can detect data beyond the expected size.
-        let size = usize::try_from(reader.size()).unwrap_or(BUFFER);
-        let mut buffer = vec![0; size.clamp(1, BUFFER)];
-        loop {
-            match reader.read(&mut buffer)? {
-                0 => return Ok(true),
-                length => each(buffer.get(..length).unwrap_or_default()),
-            }
-        }
-    }
-
     fn load(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let mut content = Vec::new();
-        let exists = self.stream(key, |bytes| content.extend_from_slice(bytes))?;
-        Ok(exists.then_some(content))
-    }
-
-    /// Writes a file and verifies it by reading it back, because later backups depend on it.
-    fn create(&self, key: &Key, bytes: &[u8]) -> Result<(), StoreError> {
-        let mut writer = self.0.begin(key)?;
-        writer.write(bytes)?;
-        writer.finish()?;
-        let (mut unreadable, mut found) = (Some(bytes), 0);
-        let exists = self.stream(key, |read| {
-            unreadable = unreadable.and_then(|unreadable| unreadable.strip_prefix(read));
-            found += read.len() as u64;
+        let exists = stream(self.0.as_ref(), key, |bytes| {
+            content.extend_from_slice(bytes)
         })?;
-        let (path, size) = (key.to_string(), bytes.len() as u64);
-        match (exists, unreadable) {
-            (false, _) => Err(StoreError::MissingAfterCreate { path }),
-            (true, Some([])) => Ok(()),
-            (true, _) => Err(StoreError::BlobSizeMismatch { path, size, found }),
-        }
+        Ok(exists.then_some(content))
     }
 }
 
@@ -114,11 +79,15 @@ impl Files for StoreFiles {
     }
 
     fn write(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<(), Fault> {
-        let key = key(kind, id)?;
-        if kind == Kind::Pack {
-            self.0.reserve()?;
+        match kind {
+            Kind::Pack => self.write_pack(id, bytes.to_vec()),
+            _ => Ok(write_and_compare(self.0.as_ref(), &key(kind, id)?, bytes)?),
         }
-        Ok(self.create(&key, bytes)?)
+    }
+
+    fn write_pack(&self, id: Id, bytes: Vec<u8>) -> Result<(), Fault> {
+        self.0.reserve()?;
+        Ok(self.0.create_blob(&key(Kind::Pack, id)?, bytes)?)
     }
 
     fn ensure_lock(&self, id: Id, bytes: &[u8]) -> Result<(), Fault> {
@@ -130,7 +99,7 @@ impl Files for StoreFiles {
             }
             None => {}
         }
-        match self.create(&key, bytes) {
+        match write_and_compare(self.0.as_ref(), &key, bytes) {
             // Another task has just written the same bytes.
             Err(StoreError::AlreadyExists { .. }) => Ok(()),
             created => Ok(created?),
@@ -152,13 +121,13 @@ mod tests {
     fn files_are_read_in_whole_nfs_requests() {
         const MIB: usize = 1024 * 1024;
         let folder = tempfile::tempdir().unwrap();
-        let files = StoreFiles(Arc::new(DirectoryStore::new(folder.path())));
+        let store = DirectoryStore::new(folder.path());
         for expected in [vec![], vec![5], vec![MIB, MIB, 5]] {
             let size = expected.iter().sum();
             let key = Key::new(format!("file-{size}")).unwrap();
-            files.create(&key, &vec![7; size]).unwrap();
+            write_and_compare(&store, &key, &vec![7; size]).unwrap();
             let mut reads = Vec::new();
-            assert!(files.stream(&key, |read| reads.push(read.len())).unwrap());
+            assert!(stream(&store, &key, |read| reads.push(read.len())).unwrap());
             assert_eq!(reads, expected);
         }
     }

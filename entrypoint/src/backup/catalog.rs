@@ -328,7 +328,14 @@ impl BackupCatalog {
         if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
+        let run = |it: &CatalogedBackup| {
+            Some((
+                it.ended()?,
+                Duration::from_secs(it.contents()?.duration_seconds),
+            ))
+        };
         Observed::Known(request::StoredBackups {
+            runs: self.backups.iter().filter_map(run).collect(),
             latest_used_id: self.backups.iter().map(|seen| seen.id).max(),
             latest_end: self.latest_end(),
             by_request_token: self

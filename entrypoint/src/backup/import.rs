@@ -15,7 +15,6 @@ use planner::records::backup::{
 };
 use planner::restore::upload::{self, UploadPlan};
 use qdrant_api::{Client, ErrorKind};
-use tokio::time::Instant;
 
 use super::catalog::BackupCatalog;
 use super::cluster_settings::ClusterSettings;
@@ -27,10 +26,9 @@ use crate::store::{CreateOutcome, Key};
 const INDEX: CollectionDirectoryIndex = CollectionDirectoryIndex(0);
 /// No peer has this id, so the write log takes the files for the state of no replica.
 const PEER: PeerId = PeerId(0);
-/// How long a shard waits for this task's other uploads, which are written one file at a time.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How long Qdrant may take to load a shard, and how long its stream may then pause.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long Qdrant may take to load a shard, which shows no progress. Its own transfers get as long.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long the shard's stream may then pause.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Uploads that arrive together choose the same id, and only one of them gets it.
 const MAX_IDS: usize = 32;
@@ -128,10 +126,11 @@ async fn store_shard(
     qdrant: &Client,
     (upload, shard): (&str, ShardId),
 ) -> Result<(StoredShard, u64)> {
-    let (name, began) = (Key::new(format!("upload/{shard}"))?, Instant::now());
+    let name = Key::new(format!("upload/{shard}"))?;
     let mut file = loop {
         match store.begin_shard_import(name.clone()).await {
-            Err(FileError::TooManyOpenFiles { .. }) if began.elapsed() < TURN_TIMEOUT => {}
+            // Another upload has the turn. Each of its waits has a deadline.
+            Err(FileError::TooManyOpenFiles { .. }) => {}
             begun => break begun?,
         }
     };

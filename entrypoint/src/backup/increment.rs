@@ -1,4 +1,4 @@
-//! Builds a full shard snapshot in the restic repository from Qdrant's partial snapshot and the previous backup.
+//! Builds a full shard snapshot in the restic repository from Qdrant's partial snapshot and earlier backups.
 //!
 //! Each large segment file is stored in its own chunks, which the task remembers. For the next backup it sends Qdrant
 //! the list of files that it has. Qdrant omits the unchanged ones, and their existing chunks are referenced again, so
@@ -7,24 +7,22 @@
 //! A file counts as unchanged only if both its version in Qdrant and its metadata on disk match. The version alone is
 //! not enough: a replaced or restored replica has the same segments but restarts its version numbers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-use ::repository::{Error, Span, Writer, Written};
-use planner::records::backup::ids::Sha256;
+use ::repository::{Error, Writer, Written};
+use planner::time::Utc;
 use qdrant_api::{KnownFiles, SegmentManifest};
 
+use super::shard_memory::{FileName, LargeFile, LargeFiles, OnDisk, ShardMemory, WholeSnapshot};
 use crate::store::StreamDigest;
 use archive::{EntryPart, Splitter};
 
 /// Segment files below this size are fetched from Qdrant for every backup, and share chunks with other small files.
 const LARGE: u64 = 64 * 1024;
-/// After this time a shard is read in full again, so that a wrongly reused file does not persist.
-const TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
-/// After this time a shard is forgotten, even for a final backup, so that deleted shards use no memory.
-const REMEMBERED_FOR: Duration = TRUSTED_FOR.saturating_mul(2);
+const SEGMENTS: &str = "segments";
 /// The first file of each segment in a partial snapshot. Qdrant rejects a full snapshot that contains it.
 const MANIFEST: &str = "segment_manifest.json";
 /// In the archive, this file follows all the files listed in the segment's manifest.
@@ -37,53 +35,16 @@ pub(super) const SHARD: &str = "shard.snapshot";
 pub struct LocalShard {
     /// The shard's directory in Qdrant's storage.
     pub folder: PathBuf,
-    /// The upload belongs to a final backup, which has no time to read unchanged files.
-    pub is_final_backup: bool,
+    /// When the backup was planned.
+    pub planned_at: Utc,
+    /// Only a scheduled backup has the time to read unchanged files.
+    pub is_scheduled: bool,
 }
-
-/// The state that a task keeps from its last backup of a shard.
-#[derive(Clone)]
-pub(super) struct PreviousShardBackup {
-    last_full_read: Instant,
-    /// A later upload has begun, and has not succeeded.
-    is_superseded: bool,
-    contents: Contents,
-    /// The hash of all snapshot data outside `contents`, except the empty WAL, which differs in every snapshot.
-    rest: Sha256,
-    pub(super) written: Written,
-}
-
-impl PreviousShardBackup {
-    pub(super) fn is_obsolete(&self) -> bool {
-        self.last_full_read.elapsed() >= REMEMBERED_FOR
-    }
-
-    /// Returns the state for a regular backup to build on, or `None` if that backup must read the whole shard: once a
-    /// day, and after a failed upload. The state stays available to a final backup that interrupts the regular one.
-    pub(super) fn base_for_regular_backup(&mut self) -> Option<Self> {
-        let has_failed = std::mem::replace(&mut self.is_superseded, true);
-        (!has_failed && self.last_full_read.elapsed() < TRUSTED_FOR).then(|| self.clone())
-    }
-}
-
-/// A shard's large segment files, keyed by segment id and path within the segment.
-type Contents = BTreeMap<(String, String), LargeFile>;
-
-#[derive(Clone, PartialEq, Eq)]
-struct LargeFile {
-    version: u64,
-    on_disk: Option<OnDisk>,
-    /// The chunks that hold the file's whole archive entry.
-    span: Span,
-}
-
-/// Inode, size and ctime (seconds, nanoseconds).
-type OnDisk = (u64, u64, i64, i64);
 
 /// Stats a segment file. Returns `None` if that fails; the file is then fetched from Qdrant again.
-fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
+fn on_disk(shard: &Path, (segment, file): &FileName) -> Option<OnDisk> {
     let it = shard
-        .join("segments")
+        .join(SEGMENTS)
         .join(segment)
         .join(file)
         .metadata()
@@ -95,66 +56,70 @@ fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
 pub(super) struct IncrementalUpload {
     splitter: Splitter,
     composer: Composer,
-    before: Option<PreviousShardBackup>,
+    memory: ShardMemory,
 }
 
 struct Composer {
-    folder: PathBuf,
+    shard: LocalShard,
+    /// The replica's directory as of before the stream. While it is open, no other can get its inode.
+    segments: Option<File>,
     writer: Writer,
     /// The segment files that Qdrant is allowed to omit if unchanged, and that it has not sent yet.
-    offered: Contents,
+    offered: LargeFiles,
     /// The manifest of the segment that is being read.
     manifest: SegmentManifest,
     /// The files of the current segment that Qdrant has sent or whose chunks were reused.
     present: BTreeSet<PathBuf>,
     entry: Entry,
-    contents: Contents,
+    files: LargeFiles,
     rest: StreamDigest,
 }
 
 /// The kind of tar entry that is being read.
 enum Entry {
     Manifest(Vec<u8>),
-    Large((String, String), u64, Option<OnDisk>),
+    Large(FileName, u64, Option<OnDisk>),
     Small,
     Log,
 }
 
 impl IncrementalUpload {
-    /// `folder` is the shard's directory in Qdrant's storage.
+    /// Does not offer the remembered files that are `due` to be read again.
     pub(super) fn new(
         writer: Writer,
-        folder: PathBuf,
-        before: Option<PreviousShardBackup>,
+        shard: &LocalShard,
+        memory: ShardMemory,
+        due: &[FileName],
     ) -> Self {
-        let mut offered = before
-            .as_ref()
-            .map(|it| it.contents.clone())
-            .unwrap_or_default();
+        let mut offered = memory.files.clone();
+        for name in due {
+            offered.remove(name);
+        }
         offered.retain(|name, file| {
             file.on_disk.is_some()
-                && file.on_disk == on_disk(&folder, name)
+                && file.on_disk == on_disk(&shard.folder, name)
                 && writer.may_reuse(&file.span)
         });
         let composer = Composer {
-            folder,
+            shard: shard.clone(),
+            segments: File::open(shard.folder.join(SEGMENTS)).ok(),
             writer,
             offered,
             manifest: SegmentManifest::default(),
             present: BTreeSet::new(),
             entry: Entry::Small,
-            contents: Contents::new(),
+            files: LargeFiles::new(),
             rest: StreamDigest::default(),
         };
         Self {
             splitter: Splitter::default(),
             composer,
-            before,
+            memory,
         }
     }
 
     pub(super) fn shard_dir(&self) -> &Path {
-        &self.composer.folder
+        &self.composer.shard.folder
     }
 
     /// The files and versions that Qdrant may omit if they are unchanged.
@@ -176,39 +141,57 @@ impl IncrementalUpload {
         self.splitter.bytes_received()
     }
 
-    /// Completes the upload durably. Writes nothing if the shard is unchanged.
-    pub(super) fn finish(self) -> Result<PreviousShardBackup, Error> {
+    /// Completes the upload durably, and returns what to remember even if that fails. Writes nothing if the shard is
+    /// unchanged.
+    pub(super) fn finish(self) -> (ShardMemory, Result<Written, Error>) {
         let Composer {
             mut writer,
-            contents,
+            files,
             rest,
             ..
         } = self.composer;
-        let rest = rest.finish().sha256;
-        let written = match &self.before {
-            Some(before)
-                if (&before.contents, before.rest) == (&contents, rest)
-                    && writer.may_reuse_file(before.written.tree)? =>
-            {
-                Written {
-                    added: 0,
-                    ..before.written
-                }
-            }
+        let spans = files
+            .iter()
+            .map(|(name, it)| (name.clone(), it.span.clone()));
+        let (spans, rest) = (spans.collect(), rest.finish().sha256);
+        let mut memory = self.memory;
+        let same = (memory.snapshot.as_ref()).filter(|it| it.spans == spans && it.rest == rest);
+        let write = || match same {
+            Some(same) if writer.may_reuse_file(same.written.tree)? => Ok(Written {
+                added: 0,
+                ..same.written
+            }),
             _ => {
                 writer.push(self.splitter.end_blocks())?;
-                writer.finish(SHARD)?
+                writer.finish(SHARD)
             }
         };
-        Ok(PreviousShardBackup {
-            last_full_read: self
-                .before
-                .map_or_else(Instant::now, |it| it.last_full_read),
-            is_superseded: false,
-            contents,
-            rest,
-            written,
-        })
+        let written = write();
+        memory.files = files;
+        if let Ok(written) = written {
+            memory.snapshot = Some(WholeSnapshot {
+                spans,
+                rest,
+                written,
+            });
+        }
+        (memory, written)
+    }
+
+    /// Stores the files that have arrived, and returns what to remember even if that fails.
+    pub(super) fn abandon(self) -> (ShardMemory, Result<(), Error>) {
+        let Composer {
+            shard,
+            writer,
+            files,
+            ..
+        } = self.composer;
+        let mut memory = self.memory;
+        memory
+            .files
+            .retain(|name, it| it.on_disk == on_disk(&shard.folder, name));
+        memory.files.extend(files);
+        (memory, writer.abandon())
     }
 }
 
@@ -238,8 +221,9 @@ impl Composer {
                     version: *version,
                     on_disk: *on_disk,
                     span: self.writer.end_span()?,
+                    read_at: self.shard.planned_at,
                 };
-                self.contents.insert(name.clone(), file);
+                self.files.insert(name.clone(), file);
             }
             (EntryPart::End, Entry::Small | Entry::Log) => {}
         }
@@ -268,13 +252,21 @@ impl Composer {
                     .filter(|_| size >= LARGE)
                 {
                     self.writer.end_span()?;
-                    let on_disk = on_disk(&self.folder, &name);
+                    let on_disk = self.on_disk_in_streamed_replica(&name);
                     return Ok(Entry::Large(name, version, on_disk));
                 }
             }
         }
         self.rest.add(format!("{path} {size}").as_bytes());
         Ok(Entry::Small)
+    }
+
+    /// A slow store can hold up the stream's last bytes until another replica has files of the same names.
+    fn on_disk_in_streamed_replica(&self, name: &FileName) -> Option<OnDisk> {
+        let file = on_disk(&self.shard.folder, name)?;
+        let streamed = self.segments.as_ref()?.metadata().ok()?;
+        let now = self.shard.folder.join(SEGMENTS).metadata().ok()?;
+        (streamed.ino() == now.ino()).then_some(file)
     }
 
     /// Reuses the chunks of the files that the segment still has but that Qdrant omitted as unchanged.
@@ -286,7 +278,7 @@ impl Composer {
                 )));
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
-                let now = on_disk(&self.folder, &name);
+                let now = on_disk(&self.shard.folder, &name);
                 // Qdrant may modify or delete a segment's files once it has sent the segment, so compare only the
                 // inode.
                 let is_other_file = now
@@ -295,14 +287,14 @@ impl Composer {
                 // A lower file version alone does not prove a replacement: Qdrant loses some versions when it restarts.
                 if is_other_file || (version < file.version && now != file.on_disk) {
                     let line = format!(
-                        "{} of segment {segment} was replaced during the backup; the next backup reads the whole shard",
+                        "{} of segment {segment} was replaced during the backup; the next backup reads it again",
                         name.1
                     );
                     return Err(Error::Files(line.into()));
                 }
                 self.writer.reuse(&file.span)?;
                 self.present.insert(PathBuf::from(&name.1));
-                self.contents.insert(name, LargeFile { version, ..file });
+                self.files.insert(name, LargeFile { version, ..file });
             }
         }
         self.writer.end_span().map(drop)

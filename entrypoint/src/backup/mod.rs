@@ -24,6 +24,8 @@
 //! | [`prune`] | deletes expired backups |
 //! | `repository` | the restic repository in the store, which holds the shards if enabled |
 //! | `increment` | builds a full snapshot in the repository from a shard's changes |
+//! | `shard_memory` | which files of a replica are stored, and which are due to be read again |
+//! | `shard_stream` | reads a replica's snapshot, and decides how long to wait for it |
 //! | `repository_snapshots` | keeps one restic snapshot per backup; unreferenced data is pruned |
 //! | `sample_points` | samples points of a shard to compare with a test restore |
 //! | `upload_records` | the records of accepted uploads |
@@ -73,6 +75,8 @@ mod prune_repository;
 mod record_blobs;
 mod repository;
 mod repository_snapshots;
+mod shard_memory;
+mod shard_stream;
 mod suspect_packs;
 #[cfg(test)]
 pub(crate) mod tests;

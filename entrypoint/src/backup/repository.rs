@@ -12,7 +12,8 @@ use ::repository::{Error, Id, Kind, Patience, Pruned, Reader, Repository, Writte
 use planner::records::backup::ids::Sha256;
 use store::restic::{FOLDER, StoreFiles, key, to_store_error};
 
-use super::increment::{IncrementalUpload, LocalShard, PreviousShardBackup};
+use super::increment::{IncrementalUpload, LocalShard};
+use super::shard_memory::ShardMemory;
 use crate::events;
 use crate::log::error_chain;
 use crate::runtime::status::BackupBytes;
@@ -28,7 +29,7 @@ pub struct BackupRepository {
     /// Whether the repository is known to have a key file for `password`.
     password_added: AtomicBool,
     open: Mutex<Option<Arc<Repository>>>,
-    remembered: Mutex<HashMap<PathBuf, PreviousShardBackup>>,
+    remembered: Mutex<HashMap<PathBuf, ShardMemory>>,
     bytes: Mutex<BackupBytes>,
 }
 
@@ -162,19 +163,23 @@ impl BackupRepository {
         }
     }
 
-    /// Starts storing a shard. If this write does not succeed, the next backup of the same kind reads the whole shard.
+    /// Starts storing a shard.
     pub(super) fn begin_shard_upload(
         &self,
         shard: &LocalShard,
     ) -> Result<IncrementalUpload, StoreError> {
         let writer = self.open_or_create()?.write().map_err(to_store_error)?;
-        self.remembered().retain(|_, shard| !shard.is_obsolete());
-        let before = match shard.is_final_backup {
-            true => self.remembered().remove(&shard.folder),
-            false => (self.remembered().get_mut(&shard.folder))
-                .and_then(PreviousShardBackup::base_for_regular_backup),
+        let now = shard.planned_at;
+        let (memory, due) = {
+            let mut remembered = self.remembered();
+            remembered.retain(|_, shard| !shard.is_obsolete(now));
+            let memory = remembered.entry(shard.folder.clone());
+            let memory = memory.or_insert_with(|| ShardMemory::new(now));
+            memory.used_at = now;
+            let due = shard.is_scheduled.then(|| memory.take_due_files(now));
+            (memory.clone(), due.unwrap_or_default())
         };
-        Ok(IncrementalUpload::new(writer, shard.folder.clone(), before))
+        Ok(IncrementalUpload::new(writer, shard, memory, &due))
     }
 
     /// Makes the shard durable, and remembers its files for the next incremental backup.
@@ -184,18 +189,34 @@ impl BackupRepository {
     ) -> Result<Written, StoreError> {
         let folder = shard.shard_dir().to_owned();
         self.byte_counters().read_from_qdrant += shard.bytes_from_qdrant();
-        let shard = shard.finish().map_err(to_store_error)?;
-        let written = shard.written;
-        self.remembered().insert(folder, shard);
+        let (memory, written) = shard.finish();
+        self.remembered().insert(folder, memory);
+        let written = written.map_err(to_store_error)?;
         self.byte_counters().added_to_repository += written.added;
         Ok(written)
+    }
+
+    /// Remembers the files that an unfinished upload has stored.
+    pub(super) fn abandon_shard_upload(&self, shard: IncrementalUpload) {
+        let folder = shard.shard_dir().to_owned();
+        self.byte_counters().read_from_qdrant += shard.bytes_from_qdrant();
+        let (memory, stored) = shard.abandon();
+        if let Err(error) = stored {
+            // The upload reports its own failure.
+            tracing::debug!(
+                "The next backup reads some files of {} again: {}",
+                folder.display(),
+                error_chain(&error)
+            );
+        }
+        self.remembered().insert(folder, memory);
     }
 
     pub(super) fn byte_counters(&self) -> MutexGuard<'_, BackupBytes> {
         self.bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<PathBuf, PreviousShardBackup>> {
+    fn remembered(&self) -> MutexGuard<'_, HashMap<PathBuf, ShardMemory>> {
         self.remembered
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

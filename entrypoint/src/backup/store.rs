@@ -12,12 +12,14 @@ use ::repository::{Pruned, Repository};
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
+use planner::records::RunningUpload;
 use planner::records::backup::ManifestSnapshotEntry;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::layout::{self, BackupFolderEntry};
 use planner::records::backup::read::{Record, read};
 use planner::records::backup::refusal::{RecordFault, RejectedRecord};
 use serde::Serialize;
+use tokio::sync::watch;
 
 use super::file::{FileReader, FileWriter, Opener, WriteDestination};
 use super::increment::LocalShard;
@@ -65,7 +67,10 @@ pub struct BackupStore {
     niceness: i32,
     /// Whether reads run concurrently and may overtake writes.
     unordered: bool,
+    /// Whether files are read for a restore.
+    restores: bool,
     served: Arc<Served>,
+    upload: Arc<watch::Sender<Option<RunningUpload>>>,
 }
 
 #[derive(Default)]
@@ -86,6 +91,8 @@ struct Shared {
     /// An upload must not hold up an undo backup, for which clients wait.
     imported: Pool,
     read: Pool,
+    /// A restore must not wait behind a verification or a download, which can take hours.
+    restored: Pool,
     restic: Arc<BackupRepository>,
     /// The thread pool for operations on the whole restic repository.
     snapshots: Pool,
@@ -93,6 +100,14 @@ struct Shared {
     mending: Pool,
     pruning: Pool,
     write_log: Pool,
+}
+
+pub(super) struct UploadReport<'a>(&'a BackupStore);
+
+impl Drop for UploadReport<'_> {
+    fn drop(&mut self) {
+        self.0.upload.send_replace(None);
+    }
 }
 
 /// The contents of a backup's directory.
@@ -164,6 +179,7 @@ impl BackupStore {
             written: Pool::new("backup-write", 1),
             imported: Pool::new("upload-write", 1),
             read: Pool::new("backup-read", READ),
+            restored: Pool::new("restore-read", READ),
             snapshots: Pool::new("snapshots", 1),
             mending: Pool::new("mending", 1),
             pruning: Pool::new("prune", 1),
@@ -173,7 +189,9 @@ impl BackupStore {
             shared: Arc::new(shared),
             niceness: priority::BACKGROUND,
             unordered: false,
+            restores: false,
             served: Arc::default(),
+            upload: Arc::default(),
         }
     }
 
@@ -182,6 +200,14 @@ impl BackupStore {
     pub fn at_normal_cpu_priority(&self) -> Self {
         Self {
             niceness: priority::NORMAL,
+            ..self.clone()
+        }
+    }
+
+    /// A handle that reads files on the threads of restores.
+    pub(crate) fn for_restores(&self) -> Self {
+        Self {
+            restores: true,
             ..self.clone()
         }
     }
@@ -213,9 +239,10 @@ impl BackupStore {
             many_records,
             written,
             read,
+            restored,
             ..
         } = self.shared.as_ref();
-        [records, many_records, written, read]
+        [records, many_records, written, read, restored]
             .into_iter()
             .flat_map(Pool::hung_calls)
             .collect()
@@ -503,6 +530,7 @@ impl BackupStore {
         let Shared {
             store,
             read,
+            restored,
             files,
             restic,
             ..
@@ -518,7 +546,8 @@ impl BackupStore {
         });
         let files = tree.map_or(*files, |_| PACK.max(*files));
         let call = Call::new(Op::Read, key.as_str(), files).with_queue_timeout(longest);
-        FileReader::begin(read, call, source, key).await
+        let pool = if self.restores { restored } else { read };
+        FileReader::begin(pool, call, source, key).await
     }
 
     /// Runs an operation on the whole repository, with a longer timeout.
@@ -605,6 +634,17 @@ impl BackupStore {
 
     pub(crate) fn add_file_not_served(&self) {
         self.served.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The shard that this task is reading for a backup.
+    pub(crate) fn running_upload(&self) -> Option<RunningUpload> {
+        self.upload.borrow().clone()
+    }
+
+    /// Makes this the [`Self::running_upload`] until the result is dropped.
+    pub(super) fn report_upload(&self, upload: RunningUpload) -> UploadReport<'_> {
+        self.upload.send_replace(Some(upload));
+        UploadReport(self)
     }
 
     /// How many bytes this task has read from Qdrant and added to the restic repository for backups.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use planner::backup::folder::RecordRead;
 use planner::ids::{GenerationId, PeerId, TaskId};
-use planner::names::ShardId;
+use planner::names::{ShardId, ShardRef};
+use planner::records::RunningUpload;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupFolderEntry;
 use planner::records::backup::read::Record;
@@ -18,28 +19,23 @@ use planner::records::backup::{
     RESTIC_BACKUP_RECORD_FORMAT, Requester, ShardUploadOutcome, SourceNode, StoredShardSnapshot,
     UploadResultRecord,
 };
-use qdrant_api::{Client, ErrorKind, KnownFiles, ReplicaState, ShardStream};
+use qdrant_api::Client;
 use tokio::sync::watch as channel;
-use tokio::time::Instant;
 
 use super::file::StoredShard;
 use super::increment::LocalShard;
 use super::sample_points::Sampler;
+use super::shard_stream::{LocalReplica, ReplicaError};
 use super::{BackupStore, FileError};
 use crate::clock::now_utc;
 use crate::events;
 use crate::log::error_chain;
 use crate::qdrant::probe_commit;
 
-/// How long a snapshot stream may deliver no data. Qdrant pauses while it reads a segment from disk.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before a failed store operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a replica may refuse snapshots. A transfer by snapshot forwards writes only during its last seconds.
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(30);
-const FORWARDING_POLL: Duration = Duration::from_millis(500);
-/// The words of that refusal.
-const NOT_STREAMABLE: &str = "is not a local or queue proxy shard";
 
 /// A running backup, with the generation and peer id under which this task takes part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,14 +62,10 @@ pub(crate) struct BackupWorker {
 /// Why a shard could not be backed up.
 #[derive(Debug, thiserror::Error)]
 enum UploadError {
-    #[error("this node has no replica of the shard")]
-    NotHere,
-    #[error("this node's replica is {0}, not Active")]
-    NotActive(String),
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
     #[error("cannot read the shard from Qdrant")]
     Qdrant(#[from] qdrant_api::Error),
-    #[error("Qdrant's snapshot stream stalled for {0:?}")]
-    Stalled(Duration),
     #[error("cannot write the shard to the store")]
     File(#[from] FileError),
     #[error("system time is out of range")]
@@ -107,7 +99,7 @@ impl BackupWorker {
     }
 
     /// Uploads this task's shards for every backup that the leader announces, until the reconcile loop stops. If the
-    /// leader withdraws or replaces the backup, the running upload is canceled and its partial file is discarded.
+    /// leader withdraws or replaces the backup, the running upload is canceled.
     pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupAssignment>>) {
         loop {
             let call = calls.borrow_and_update().clone();
@@ -286,22 +278,28 @@ impl BackupWorker {
             // The replica acknowledges writes until this node has applied the entry that closes its collection.
             probe_commit(&self.client).await?;
         }
-        let before = self.replica_status(name, shard).await?;
+        let folder = self
+            .storage
+            .join("collections")
+            .join(name)
+            .join(shard.0.to_string());
+        let replica = LocalReplica {
+            client: &self.client,
+            collection: name,
+            shard,
+            folder: &folder,
+        };
+        let before = self.replica_status(replica).await?;
         let sampler = Sampler::new(self.client.clone(), name, shard);
         let sampler = sampler.with_shard_key(collection.description.as_ref());
         let sampled = sampler.sample_before_upload(before.count.points).await;
         let started = now_utc().ok_or(UploadError::Clock)?;
         // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
         // open.
-        let folder = self
-            .storage
-            .join("collections")
-            .join(name)
-            .join(shard.0.to_string());
-        let is_final_backup = plan.trigger == BackupTrigger::Final;
-        let repository = (plan.format == RESTIC_BACKUP_RECORD_FORMAT).then_some(LocalShard {
-            folder,
-            is_final_backup,
+        let repository = (plan.format == RESTIC_BACKUP_RECORD_FORMAT).then(|| LocalShard {
+            folder: folder.clone(),
+            planned_at: plan.planned_at,
+            is_scheduled: plan.trigger == BackupTrigger::Scheduled,
         });
         let file = self.backup_store.begin_shard_upload(
             plan.backup,
@@ -312,18 +310,22 @@ impl BackupWorker {
         );
         let mut file = file.await?;
         // A final backup has little time, and its next attempt chooses another replica.
-        let wait = match is_final_backup {
+        let wait = match plan.trigger == BackupTrigger::Final {
             true => Duration::ZERO,
             false => FORWARDING_TIMEOUT,
         };
         let known = file.omittable_segment_files();
-        let mut stream = self.open_stream(name, shard, known, wait).await?;
-        loop {
-            let chunk = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
-            match chunk.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
-                Some(chunk) => file.push(chunk).await?,
-                None => break,
-            }
+        let mut stream = replica.open_stream(known, wait).await?;
+        // Each wait from here on has its own deadline, so the leader needs none.
+        let _reported = self.backup_store.report_upload(RunningUpload {
+            backup: plan.backup,
+            shard: ShardRef {
+                collection: collection.name.clone(),
+                shard,
+            },
+        });
+        while let Some(piece) = replica.next_piece(&mut stream).await? {
+            file.push(piece).await?;
         }
         let StoredShard {
             full_snapshot_bytes,
@@ -343,7 +345,7 @@ impl BackupWorker {
             );
         }
         let ended = now_utc().ok_or(UploadError::Clock)?;
-        let after = self.replica_status(name, shard).await?;
+        let after = self.replica_status(replica).await?;
         let samples = sampler.unchanged_after_upload(sampled).await;
         Ok(StoredShardSnapshot {
             bytes: full_snapshot_bytes,
@@ -359,55 +361,18 @@ impl BackupWorker {
         })
     }
 
-    /// Opens the snapshot stream. Qdrant refuses that while the replica forwards writes to the target of a transfer,
-    /// which a repair may start at any time, so this waits up to `wait` for the forwarding to end.
-    async fn open_stream(
-        &self,
-        collection: &str,
-        shard: ShardId,
-        known: Option<&KnownFiles>,
-        wait: Duration,
-    ) -> Result<ShardStream, UploadError> {
-        let (client, deadline) = (&self.client, Instant::now() + wait);
-        loop {
-            let opened = match known {
-                Some(known) => (client.stream_shard_changes(collection, shard.0, known)).await,
-                None => client.stream_shard(collection, shard.0).await,
-            };
-            if !opened.as_ref().is_err_and(is_not_streamable) || Instant::now() >= deadline {
-                return Ok(opened?);
-            }
-            // A replica that has been dropped gets the same refusal.
-            self.active_replica(collection, shard).await?;
-            tokio::time::sleep(FORWARDING_POLL).await;
-        }
-    }
-
-    /// Reads the local replica. Fails unless it is Active.
-    async fn active_replica(
-        &self,
-        collection: &str,
-        shard: ShardId,
-    ) -> Result<qdrant_api::LocalShard, UploadError> {
-        let placement = self.client.collection_cluster(collection).await?;
-        let mut replicas = placement.local_shards.into_iter();
-        let own = replicas.find(|own| own.shard_id == shard.0);
-        let own = own.ok_or(UploadError::NotHere)?;
-        match &own.state {
-            ReplicaState::Active => Ok(own),
-            other => Err(UploadError::NotActive(format!("{other:?}"))),
-        }
-    }
-
     /// Reads the local replica's point count. Fails unless the replica is Active.
     async fn replica_status(
         &self,
-        collection: &str,
-        shard: ShardId,
+        replica: LocalReplica<'_>,
     ) -> Result<ReplicaStatus, UploadError> {
-        let own = self.active_replica(collection, shard).await?;
+        let own = replica.read_active().await?;
         let counted = match own.points_count <= MAX_POINTS_FOR_EXACT_COUNT {
-            true => self.client.count_local(collection, shard.0).await.ok(),
+            true => self
+                .client
+                .count_local(replica.collection, replica.shard.0)
+                .await
+                .ok(),
             false => None,
         };
         // Strict mode may reject exact counts or all reads. That must not prevent a backup, so fall back to the
@@ -421,70 +386,9 @@ impl BackupWorker {
     }
 }
 
-fn is_not_streamable(error: &qdrant_api::Error) -> bool {
-    matches!(error.kind(), ErrorKind::Status { code: 400, message } if message.contains(NOT_STREAMABLE))
-}
-
 fn log_not_uploading(backup: BackupId, why: &str) {
     tracing::warn!(
         event = events::BACKUP_NOT_TAKEN,
         "Backup {backup}: this node is not uploading its shards: {why}"
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use axum::http::StatusCode;
-    use axum::routing::get;
-    use axum::{Json, Router};
-    use serde_json::json;
-
-    use super::*;
-    use crate::backup::tests::{LONG, bench};
-    use crate::restore::tests::accepting_loss::qdrant;
-
-    /// Opens a shard's stream on a Qdrant that refuses the first two requests. Also returns the number of requests.
-    async fn open(shard: u32, refusal: &str, wait: Duration) -> (Result<(), UploadError>, usize) {
-        let qdrant = qdrant(&[("c", Some(1))]).await;
-        let requests = Arc::new(AtomicUsize::new(0));
-        let (counted, body) = (requests.clone(), json!({ "status": { "error": refusal } }));
-        let answer = get(async move || match counted.fetch_add(1, Ordering::SeqCst) {
-            0 | 1 => Err((StatusCode::BAD_REQUEST, Json(body))),
-            _ => Ok("a snapshot"),
-        });
-        let path = format!("/collections/c/shards/{shard}/snapshot");
-        qdrant.replace_routes(1, Router::new().route(&path, answer));
-        let bench = bench(LONG);
-        let (store, storage) = (bench.backup_store.clone(), bench.dir.path().into());
-        let worker = BackupWorker::new(store, qdrant.client.clone(), "task".into(), storage);
-        let opened = worker.open_stream("c", ShardId(shard), None, wait).await;
-        (opened.map(drop), requests.load(Ordering::SeqCst))
-    }
-
-    const FORWARDS: &str = "Wrong input: Shard 0 is not a local or queue proxy shard";
-
-    #[tokio::test]
-    async fn an_upload_waits_until_its_replica_has_stopped_forwarding_writes() {
-        let opened = open(0, FORWARDS, LONG).await;
-        assert!(matches!(opened, (Ok(()), 3)), "{opened:?}");
-    }
-
-    #[tokio::test]
-    async fn an_upload_does_not_wait_beyond_its_limit_for_another_error_or_for_a_dropped_replica() {
-        for (refusal, wait) in [(FORWARDS, Duration::ZERO), ("Wrong input: no space", LONG)] {
-            let opened = open(0, refusal, wait).await;
-            assert!(
-                matches!(opened, (Err(UploadError::Qdrant(_)), 1)),
-                "{opened:?}"
-            );
-        }
-        let dropped = open(9, FORWARDS, LONG).await;
-        assert!(
-            matches!(dropped, (Err(UploadError::NotHere), 1)),
-            "{dropped:?}"
-        );
-    }
 }

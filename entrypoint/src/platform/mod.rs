@@ -4,6 +4,7 @@ pub(crate) mod aws;
 pub(crate) mod descriptors;
 pub mod discovery;
 pub(crate) mod disk;
+pub(crate) mod disk_usage;
 pub(crate) mod heap;
 pub(crate) mod identity;
 pub(crate) mod oom;

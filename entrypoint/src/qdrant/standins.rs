@@ -10,7 +10,7 @@ use axum::http::{Request, Response};
 use axum::{Json, Router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use qdrant_api::wire::{Network, Wire};
+use qdrant_api::wire::{Content, Network, Wire};
 use qdrant_api::{BaseUrl, Client};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -63,10 +63,10 @@ pub(crate) fn result(value: Value) -> Json<Value> {
 struct Servers(Mutex<BTreeMap<SocketAddr, Router>>);
 
 impl Network for Servers {
-    fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Bytes>>> {
+    fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Content>>> {
         let to: SocketAddr = request.uri().authority().unwrap().as_str().parse().unwrap();
         let server = self.0.lock().unwrap().get(&to).cloned();
-        Box::pin(async move { Some(call(server?, request).await) })
+        Box::pin(async move { Some(call(server?, request).await.map(Content::Whole)) })
     }
 }
 

@@ -5,22 +5,19 @@
 //! counts the holes of sparse files and fails while any holder is unreachable.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirEntry};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use planner::ids::PeerId;
 use serde::{Deserialize, Serialize};
 
+use crate::platform::disk_usage::{allocated, entries};
 use crate::platform::vitals::{ProcessUsage, disk_space};
 
 /// The control port route that returns [`LocalSizes`].
 pub(crate) const ROUTE: &str = "/v1/replica-sizes";
 /// The directories of a replica that a transfer does not copy: the WAL, and segments that an optimizer is building.
 const NOT_TRANSFERRED: [&str; 2] = ["wal", "temp_segments"];
-/// The unit of `st_blocks`.
-const BLOCK: u64 = 512;
 
 /// Bytes by collection and shard id.
 pub(super) type ShardBytes = BTreeMap<String, BTreeMap<u32, u64>>;
@@ -66,40 +63,10 @@ pub(crate) fn measure(storage: &Path, pid: Option<u64>) -> io::Result<LocalSizes
     })
 }
 
-/// The disk space of everything in `directory`, except its direct children named in `except`.
-fn allocated(directory: &Path, except: &[&str]) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in entries(directory)? {
-        if except.iter().any(|name| entry.file_name() == *name) {
-            continue;
-        }
-        let Some(metadata) = unless_gone(entry.metadata())? else {
-            continue;
-        };
-        bytes += metadata.blocks() * BLOCK;
-        if metadata.is_dir() {
-            bytes += allocated(&entry.path(), &[])?;
-        }
-    }
-    Ok(bytes)
-}
-
-fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {
-    let entries = fs::read_dir(directory).and_then(Iterator::collect);
-    Ok(unless_gone(entries)?.unwrap_or_default())
-}
-
-/// Qdrant deletes segments, replicas and collections while they are measured.
-fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    use io::ErrorKind::{NotADirectory, NotFound};
-    match result {
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const MIB: usize = 1 << 20;

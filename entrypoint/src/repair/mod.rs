@@ -28,7 +28,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use planner::alarms::ActiveAlarm;
+use planner::alarms::{ActiveAlarm, AlarmName};
+use planner::capacity::update_time::update_too_slow;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, Collection, Peer};
 use planner::ids::{PeerId, TaskId};
@@ -44,6 +45,7 @@ use crate::config::RepairMode;
 use crate::events;
 use crate::log::error_chain;
 use crate::platform::discovery::Prober;
+use crate::platform::vitals::CPUS;
 use crate::qdrant::probe_commit;
 use crate::runtime::cluster::ClusterAtPlanning;
 use crate::runtime::cluster::{count_replicas, observe_cluster};
@@ -515,9 +517,14 @@ impl Controller {
             shared_state.status.controller.planning = planning;
             shared_state.status.controller.is_fully_replicated = complete;
             shared_state.status.details.hung_task_allowed_unready = None;
-            shared_state.status.controller.alarms = concerns
+            let alarms = &mut shared_state.status.controller.alarms;
+            let is_raised = alarms.iter().any(|it| it.name == AlarmName::UpdateTooSlow);
+            let too_slow =
+                |it: &Arc<ClusterAtPlanning>| update_too_slow(&it.view, *CPUS, is_raised);
+            *alarms = concerns
                 .iter()
                 .map(|concern| ActiveAlarm::new(concern.name(), concern))
+                .chain(cluster.as_ref().and_then(too_slow))
                 .collect();
             shared_state.status.controller.record_view(cluster);
         });

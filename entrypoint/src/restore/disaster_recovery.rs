@@ -126,7 +126,7 @@ impl Restore<'_, RestoreProgress> {
             StepError::Transient(_)
             | StepError::CollectionConfigRejected(_)
             | StepError::NoCapacity(_)
-                if self.since_last_successful_step > STALL_TIMEOUT =>
+                if self.stalled_for > STALL_TIMEOUT =>
             {
                 DecisionReason::Stalled(error.into_message()).into()
             }
@@ -191,10 +191,7 @@ impl Restore<'_, RestoreProgress> {
         let view = context.read_cluster(&self.store_and_generation).await?;
         self.complete_formation(&view).await?;
         // A task that joins later gets its replicas by shard transfer, which is slower.
-        disaster_recovery::check_enough_tasks_joined(
-            &view,
-            self.since_last_successful_step > JOIN_TIMEOUT,
-        )?;
+        disaster_recovery::check_enough_tasks_joined(&view, self.stalled_for > JOIN_TIMEOUT)?;
         if self.adopt_stored_choice().await? {
             return Ok(());
         }

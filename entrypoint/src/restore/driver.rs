@@ -47,8 +47,8 @@ pub(super) struct Restore<'a, R> {
     pub(super) store_and_generation: StoreAndGeneration,
     pub(super) record_at_step_start: RecordAtStepStart,
     pub(super) record: R,
-    /// The time since the last successful step.
-    pub(super) since_last_successful_step: Duration,
+    /// How long its steps have been failing.
+    pub(super) stalled_for: Duration,
 }
 
 impl<'a, R: RestoreRecord> Restore<'a, R> {
@@ -58,7 +58,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
         store_and_generation: StoreAndGeneration,
         record_at_step_start: RecordAtStepStart,
         record: R,
-        since_last_successful_step: Duration,
+        stalled_for: Duration,
     ) -> Result<()> {
         let restored: Vec<_> = record.restored().into_values().collect();
         context.publish_progress(&restored, record.closed());
@@ -67,7 +67,7 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
             store_and_generation,
             record_at_step_start,
             record,
-            since_last_successful_step,
+            stalled_for,
         };
         let result = R::next(&restore).await;
         context.publish_needs_decision(match &result {

@@ -70,7 +70,7 @@ impl Restore<'_, RestoreJob> {
             .await?;
         match protection::check_peers_respond(&view) {
             Ok(()) => Ok(None),
-            Err(why) if self.since_last_successful_step > PEER_TIMEOUT => Ok(Some(why.into())),
+            Err(why) if self.stalled_for > PEER_TIMEOUT => Ok(Some(why.into())),
             Err(why) => Err(why.into()),
         }
     }

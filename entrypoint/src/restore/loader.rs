@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use crate::backup::BackupStore;
 use crate::backup::write_log::shipper::Shipper;
+use crate::clock::timed_size;
 use crate::config::Secret;
 use crate::log::error_chain;
 use crate::qdrant::other_qdrant::host_of_peer;
@@ -94,7 +95,8 @@ impl BackupFile {
     }
 
     pub(super) fn timeout(&self) -> Duration {
-        serve_file::READ_SLOT_TIMEOUT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND)
+        let seconds = 60 + timed_size(self.bytes) / BYTES_PER_SECOND;
+        serve_file::READ_SLOT_TIMEOUT + Duration::from_secs(seconds)
     }
 }
 

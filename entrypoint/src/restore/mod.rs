@@ -110,8 +110,8 @@ pub(crate) struct Restorer {
     context: RestoreContext,
     mode: RepairMode,
     wait_log: WaitReasonLog,
-    /// When the restore last made progress.
-    stalled: Instant,
+    /// When the first step failed since one has succeeded. That step itself may have been loading for hours.
+    failing_since: Option<Instant>,
     /// Whether a manual restore was running when its record was last read.
     job_running: bool,
     /// Since when the end of the latest job cannot be recorded.
@@ -160,7 +160,7 @@ impl Restorer {
             },
             mode: config.repair_mode,
             wait_log: WaitReasonLog::default(),
-            stalled: Instant::now(),
+            failing_since: None,
             job_running: false,
             unrecorded_since: None,
             lost_shards: AutomaticRestores::new(config),
@@ -234,7 +234,7 @@ impl Restorer {
         let (context, scope, stalled) = (
             &self.context,
             self.context.store_and_generation()?,
-            self.stalled.elapsed(),
+            self.stalled_for(),
         );
         match job {
             Some((baseline, record)) => {
@@ -256,6 +256,11 @@ impl Restorer {
             },
         }
         Ok(Step::Progressed)
+    }
+
+    fn stalled_for(&self) -> Duration {
+        self.failing_since
+            .map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     fn mention_waiting_uploads(&self, running: Option<&RestoreJob>) {
@@ -311,8 +316,10 @@ impl Restorer {
     /// Reports why the restore is waiting. Repeats are rate-limited in the log, and a long stall raises an alarm.
     fn report_wait(&mut self, what: String) {
         self.context.publish_activity(&what);
-        let stalled = self.stalled.elapsed();
-        self.alarm((stalled > STALL_TIMEOUT).then(|| format!("the restore is stuck: {what}")));
+        self.failing_since.get_or_insert_with(Instant::now);
+        self.alarm(
+            (self.stalled_for() > STALL_TIMEOUT).then(|| format!("the restore is stuck: {what}")),
+        );
         if self.wait_log.should_log(what.clone()) {
             tracing::warn!(event = events::RESTORE_WAITS, "{what}");
         }
@@ -336,12 +343,12 @@ impl LeaderJob for Restorer {
         match self.advance().await {
             Ok(Step::Progressed) => {
                 self.wait_log.clear();
-                self.stalled = Instant::now();
+                self.failing_since = None;
                 self.alarm(None);
                 NextStep::Now
             }
             Ok(Step::Idle) => {
-                self.stalled = Instant::now();
+                self.failing_since = None;
                 self.clear_status();
                 NextStep::AfterDelay(IDLE_POLL)
             }
@@ -354,6 +361,7 @@ impl LeaderJob for Restorer {
 
     fn end(&mut self) {
         self.unrecorded_since = None;
+        self.failing_since = None;
         self.clear_status();
     }
 }

@@ -135,7 +135,7 @@ impl FileServer {
     #[must_use]
     pub(crate) fn new(backup_store: BackupStore) -> Self {
         Self {
-            backup_store,
+            backup_store: backup_store.for_restores(),
             wait: READ_SLOT_TIMEOUT,
             idle: IDLE,
         }
@@ -145,9 +145,9 @@ impl FileServer {
     #[cfg(test)]
     pub(super) fn with_timeouts(backup_store: BackupStore, wait: Duration, idle: Duration) -> Self {
         Self {
-            backup_store,
             wait,
             idle,
+            ..Self::new(backup_store)
         }
     }
 

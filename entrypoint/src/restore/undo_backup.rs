@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use planner::backup::create::resume::MAX_BACKUP_DURATION;
+use planner::backup::create::resume::MAX_BACKUP_STALL;
 use planner::backup::folder::RecordRead;
 use planner::names::CollectionName;
 use planner::operations::Work;
@@ -145,8 +145,12 @@ impl Restore<'_, RestoreJob> {
         let is_closed =
             self.record.keeps_names && names.iter().any(|it| self.record.closed.contains(it));
         context.hurry_backups();
-        // The scheduler may have to finish another backup first.
-        while began.elapsed() < 2 * MAX_BACKUP_DURATION {
+        let mut last_progress = began;
+        // The scheduler may have to abort another backup first.
+        while last_progress.elapsed() < 2 * MAX_BACKUP_STALL {
+            if context.shared_state.borrow().signals.backup.is_advancing {
+                last_progress = Instant::now();
+            }
             self.ensure_may_go_on().await?;
             let waits = context
                 .shared_state
@@ -179,7 +183,7 @@ impl Restore<'_, RestoreJob> {
                 false => context.wait_for_next_reconcile().await?,
             }
         }
-        Ok(failed("the backup did not finish in time".to_owned()))
+        Ok(failed("the backup has stalled".to_owned()))
     }
 
     /// A backup that has failed for another collection is good enough.

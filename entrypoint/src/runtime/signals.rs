@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::cluster::view::ClusterView;
+use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardRef};
 use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
@@ -22,6 +23,8 @@ use super::uploads::Uploads;
 pub(crate) struct InterJobSignals {
     pub controller: ControllerSignals,
     pub backup: BackupSignals,
+    /// The replicas that the latest backup of all collections has read.
+    pub backup_sources: Arc<BTreeMap<ShardRef, PeerId>>,
     pub restore: RestoreSignals,
     pub verification: VerificationSignals,
     /// Since when the write log has needed a new backup as its base.
@@ -38,6 +41,7 @@ pub(crate) struct InterJobSignals {
 impl InterJobSignals {
     /// Adds what Qdrant cannot report. Call it just before a decision, because a signal can be newer than the view.
     pub(crate) fn annotate_view(&self, view: &mut ClusterView) {
+        view.service.backup_sources = Arc::clone(&self.backup_sources);
         view.service.log_reach = Arc::clone(&self.write_log_reach);
         for name in &self.restore.loading_collections {
             view.flag_collection_restoring(name);
@@ -61,7 +65,9 @@ pub(crate) struct ControllerSignals {
 pub(crate) struct BackupSignals {
     /// No verification starts meanwhile.
     pub is_running: bool,
-    /// The controller must postpone optional moves, because a backup is being planned or is running.
+    /// It runs, and has not stalled.
+    pub is_advancing: bool,
+    /// The controller must postpone optional moves, because a backup is being planned or is advancing.
     pub postpones_optional_moves: bool,
     /// The last iteration has found no backup to begin or to follow.
     pub is_idle: bool,

@@ -20,10 +20,11 @@ use qdrant_api::{BaseUrl, Client};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::at_size::{self, Hardware};
 use super::network::{Network, Sender};
 use super::reconcile;
 use super::script::Script;
-use super::task::{CONFIG, TIMEOUT, Task, start_qdrant, task_id};
+use super::task::{TIMEOUT, Task, config, start_qdrant, task_id};
 use crate::backup::final_backup::FinalBackup;
 use crate::qdrant::probe_commit;
 use crate::qdrant::standins::{REST, address, peer_uri};
@@ -52,12 +53,21 @@ impl Drop for Cluster {
 
 /// Lets simulated time pass until `condition` holds, looking at it every `step`.
 pub(super) async fn until(what: &str, step: Duration, condition: impl Fn() -> bool) -> Result<()> {
+    within(LONGEST_WAIT, what, step, condition).await
+}
+
+async fn within(
+    longest: Duration,
+    what: &str,
+    step: Duration,
+    condition: impl Fn() -> bool,
+) -> Result<()> {
     let holds = async {
         while !condition() {
             sleep(step).await;
         }
     };
-    let waited = timeout(LONGEST_WAIT, holds).await;
+    let waited = timeout(longest, holds).await;
     waited
         .ok()
         .with_context(|| format!("{what} has not happened"))
@@ -67,8 +77,17 @@ impl Cluster {
     /// Starts the tasks of a generation from their disks in `root`, or forms it. Task 1 leads. Every generation but the
     /// first begins with a disaster recovery.
     pub(super) async fn start(root: &Path, number: u64, script: Arc<Script>) -> Arc<Self> {
+        Self::start_on(None, root, number, script).await
+    }
+
+    pub(super) async fn start_on(
+        hardware: Option<Arc<Hardware>>,
+        root: &Path,
+        number: u64,
+        script: Arc<Script>,
+    ) -> Arc<Self> {
         let (network, disks) = (
-            Network::new(script),
+            Network::new(script, hardware),
             root.join(format!("generation{number}")),
         );
         let (is_new, step) = (!disks.exists(), Duration::from_millis(50));
@@ -196,12 +215,30 @@ impl Cluster {
             && self.uploads().iter().all(|it| it.end.is_some())
     }
 
+    /// How long an operation may take.
+    pub(super) fn longest_wait(&self) -> Duration {
+        match self.network.hardware {
+            Some(_) => at_size::LONGEST_WAIT,
+            None => LONGEST_WAIT,
+        }
+    }
+
+    /// Like [`until`], for what takes as long as an operation.
+    pub(super) async fn until(&self, what: &str, condition: impl Fn() -> bool) -> Result<()> {
+        within(
+            self.longest_wait(),
+            what,
+            reconcile::INTERVAL / 2,
+            condition,
+        )
+        .await
+    }
+
     /// Waits until no operation runs or is queued.
     pub(super) async fn settle(&self) -> Result<()> {
-        let idle = until("the end of all operations", reconcile::INTERVAL / 2, || {
-            self.is_idle()
-        })
-        .await;
+        let idle = self
+            .until("the end of all operations", || self.is_idle())
+            .await;
         idle.with_context(|| {
             let status = self.leader().map(|it| it.state.borrow().status.clone());
             let waits = status.map(|it| (it.restore.activity, it.backups.wait_reason));
@@ -310,7 +347,7 @@ impl Cluster {
             data_label: serde_json::from_value::<DataLabel>(self.label()).unwrap(),
             use_restic_repository: true,
             storage_dir: leader.storage.clone(),
-            scheduled_backup_interval: CONFIG.backup_interval().unwrap(),
+            scheduled_backup_interval: config(&self.network).backup_interval().unwrap(),
             time_left: FINAL_BACKUP_TIME,
         }
     }

@@ -123,7 +123,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
 }
 
 impl Cluster {
-    async fn write(&self, name: &str, version: Version) -> Result<()> {
+    pub(super) async fn write(&self, name: &str, version: Version) -> Result<()> {
         let (path, body) = (
             format!("/collections/{name}/points?wait=true"),
             json!({"points": points(version)}),

@@ -17,8 +17,11 @@
 //!
 //! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
 //!
+//! [`at_size`] runs the operations with large shards instead of faults.
+//!
 //! Other tests of `entrypoint` use the same stand-in (`qdrant::standins`), with their faults in front of its routes.
 
+mod at_size;
 mod case;
 mod check;
 mod check_uploads;

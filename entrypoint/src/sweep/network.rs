@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -12,10 +13,12 @@ use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures::future::{BoxFuture, pending};
 use planner::records::{OPERATION_KEY_PREFIX, RESTORE_JOB_METADATA_KEY, RestoreJob};
-use qdrant_api::wire::{self, Wire};
+use qdrant_api::wire::{self, Content, Wire};
+use standin::in_process::call;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::at_size::Hardware;
 use super::script::{Effect, Script, Stage};
 use crate::qdrant::standins::{REST, address};
 
@@ -46,13 +49,18 @@ pub(super) struct Network {
     pub downloads: Mutex<Vec<Instant>>,
     /// The points and the stream of each shard of the snapshot that clients upload.
     pub uploaded: Mutex<BTreeMap<u32, (usize, Bytes)>>,
+    /// Without it, data has no size.
+    pub hardware: Option<Arc<Hardware>>,
+    /// The directory of each task's Qdrant.
+    pub storages: Mutex<BTreeMap<u8, PathBuf>>,
     servers: Mutex<BTreeMap<(u8, u16), Router>>,
 }
 
 impl Network {
-    pub(super) fn new(script: Arc<Script>) -> Arc<Self> {
+    pub(super) fn new(script: Arc<Script>, hardware: Option<Arc<Hardware>>) -> Arc<Self> {
         Arc::new(Self {
             script,
+            hardware,
             ..Self::default()
         })
     }
@@ -89,7 +97,7 @@ impl Network {
         self: Arc<Self>,
         from: Sender,
         request: Request<Bytes>,
-    ) -> Option<Response<Bytes>> {
+    ) -> Option<Response<Content>> {
         let to: SocketAddr = request.uri().authority().unwrap().as_str().parse().unwrap();
         let IpAddr::V4(host) = to.ip() else {
             panic!("{to} is not a task");
@@ -133,7 +141,7 @@ impl Network {
         (effect != Some(Effect::LoseAnswer)).then_some(response)
     }
 
-    async fn deliver(self: Arc<Self>, to: (u8, u16), request: Request<Bytes>) -> Response<Bytes> {
+    async fn deliver(self: Arc<Self>, to: (u8, u16), request: Request<Bytes>) -> Response<Content> {
         if to.1 == CONTROL || !self.is_hung(to.0) {
             return self.answer(to, request).await;
         }
@@ -149,7 +157,7 @@ impl Network {
         response
     }
 
-    async fn answer(&self, to: (u8, u16), mut request: Request<Bytes>) -> Response<Bytes> {
+    async fn answer(&self, to: (u8, u16), mut request: Request<Bytes>) -> Response<Content> {
         let Some(server) = self.servers.lock().unwrap().get(&to).cloned() else {
             return unavailable();
         };
@@ -160,7 +168,13 @@ impl Network {
         let job = (is_job && request.method() == Method::PUT).then(|| request.body().clone());
         let client = SocketAddr::new(address(9), 1);
         request.extensions_mut().insert(ConnectInfo(client));
-        let response = standin::in_process::call(server, request).await;
+        let response = match &self.hardware {
+            Some(hardware) => {
+                let storage = self.storages.lock().unwrap()[&to.0].clone();
+                hardware.answer((to.0, &storage), server, request).await
+            }
+            None => call(server, request).await.map(Content::Whole),
+        };
         if let Some(job) = job.filter(|_| response.status().is_success()) {
             let job: RestoreJob = serde_json::from_slice(&job).unwrap();
             self.script.note(format!("the job is {:?}", job.state));
@@ -182,9 +196,9 @@ fn is_change(request: &Request<Bytes>) -> bool {
     }
 }
 
-fn unavailable() -> Response<Bytes> {
+fn unavailable() -> Response<Content> {
     let response = Response::builder().status(StatusCode::SERVICE_UNAVAILABLE);
-    response.body(Bytes::from_static(b"injected")).unwrap()
+    response.body(Content::Whole("injected".into())).unwrap()
 }
 
 struct Link(Arc<Network>, Sender);
@@ -196,7 +210,7 @@ impl std::fmt::Debug for Link {
 }
 
 impl wire::Network for Link {
-    fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Bytes>>> {
+    fn answer(&self, request: Request<Bytes>) -> BoxFuture<'static, Option<Response<Content>>> {
         Box::pin(Arc::clone(&self.0).send(self.1, request))
     }
 }

@@ -8,6 +8,7 @@ use planner::cluster::liveness::{DeathEvidence, Liveness};
 use planner::cluster::view::Peer;
 use planner::ids::PeerId;
 use planner::records::NodeDetails;
+use planner::records::verification::VerificationReport;
 use planner::restore::protection::RestoreSupport;
 
 use super::cluster::{Cluster, STORE_ID};
@@ -26,7 +27,7 @@ impl Cluster {
         self.remove_dead_peer();
         for task in self.living() {
             self.publish_status(task);
-            self.assign_backup(task);
+            self.assign_work(task);
             task.leadership.send_replace(self.leader_context(task));
         }
     }
@@ -60,7 +61,18 @@ impl Cluster {
     }
 
     fn peer(&self, number: u8) -> Peer {
+        let (mut verification, mut running_upload) = (VerificationReport::default(), None);
+        if let Some(task) = self.tasks.iter().find(|it| it.number == number) {
+            running_upload = task.store.running_upload();
+            let own = &task.state.borrow().status.details.verification;
+            // No task reports room for a test restore.
+            verification
+                .own_assignment_progress
+                .clone_from(&own.own_assignment_progress);
+        }
         let details = NodeDetails {
+            verification,
+            running_upload,
             supports_restic_repository: true,
             restores_shards: true,
             restores_whole_losses: true,
@@ -122,7 +134,7 @@ impl Cluster {
         });
     }
 
-    fn assign_backup(&self, task: &Task) {
+    fn assign_work(&self, task: &Task) {
         let leader = task
             .qdrant
             .consensus()
@@ -136,6 +148,18 @@ impl Cluster {
             peer: PeerId(task.number.into()),
         });
         task.assignment.lock().unwrap().update(assignment);
+        let order = leader.and_then(|it| {
+            it.state
+                .borrow()
+                .status
+                .details
+                .verification
+                .issued_assignment
+                .clone()
+        });
+        let order = order.filter(|it| it.peer == PeerId(task.number.into()));
+        task.verification
+            .send_if_modified(|now| std::mem::replace(now, order.clone()) != order);
     }
 
     fn leader_context(&self, task: &Task) -> Option<LeaderContext> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use planner::ids::{PeerId, TaskId};
+use planner::records::verification::VerificationAssignment;
 use qdrant_api::{BaseUrl, Client};
 use standin::in_process::Peer;
 use tokio::sync::watch;
@@ -20,7 +21,7 @@ use crate::backup::current_assignment::CurrentAssignment;
 use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
 use crate::backup::scheduler::{self, BackupScheduler};
-use crate::backup::worker::BackupWorker;
+use crate::backup::worker::{BackupAssignment, BackupWorker};
 use crate::backup::write_log::shipper::Shipper;
 use crate::backup::{BackupStore, retention_settings};
 use crate::config::Config;
@@ -35,9 +36,12 @@ use crate::runtime::leader::{JobDriver, LeaderContext};
 use crate::runtime::status::SharedState;
 use crate::store::testing::{Fault, FaultyStore};
 use crate::store::{DirectoryStore, Op, Store};
+use crate::verify::{self, VerificationHandle};
 
 pub(super) static CONFIG: LazyLock<Arc<Config>> =
     LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "24h")]).into());
+static SCHEDULED: LazyLock<Arc<Config>> =
+    LazyLock::new(|| control_port::tests::config(&[("ENTRYPOINT_BACKUP_INTERVAL", "15m")]).into());
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Task {
@@ -50,8 +54,17 @@ pub(super) struct Task {
     pub state: watch::Sender<SharedState>,
     pub leadership: watch::Sender<Option<LeaderContext>>,
     pub assignment: Mutex<CurrentAssignment>,
+    pub running_backup: watch::Receiver<Option<BackupAssignment>>,
+    pub verification: watch::Sender<Option<VerificationAssignment>>,
     /// The restore job and the backup scheduler.
     pub leader_jobs: Mutex<Vec<AbortOnDropHandle<()>>>,
+}
+
+pub(super) fn config(network: &Network) -> &'static Arc<Config> {
+    match network.hardware {
+        Some(_) => &SCHEDULED,
+        None => &CONFIG,
+    }
 }
 
 pub(super) fn task_id(task: u8) -> TaskId {
@@ -66,10 +79,20 @@ pub(super) async fn start_qdrant(
     expects_recovery: bool,
 ) -> Peer {
     let mut env = variables(number, storage);
+    network
+        .storages
+        .lock()
+        .unwrap()
+        .insert(number, storage.to_owned());
     // Qdrant's 100 ms would make heartbeats most of the work.
+    let tick_ms = if network.hardware.is_some() {
+        1500
+    } else {
+        300
+    };
     env.insert(
         "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS".into(),
-        300.to_string(),
+        tick_ms.to_string(),
     );
     env.extend(expects_recovery.then(|| ("QDRANT_EXPECTS_RECOVERY".into(), true.to_string())));
     let own = Arc::clone(network);
@@ -109,6 +132,29 @@ fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> 
 }
 
 impl Task {
+    /// Verifies backups until the result is dropped.
+    pub(super) fn verify(&self) -> VerificationHandle {
+        let storage = self.storage.display().to_string();
+        let config = control_port::tests::config(&[("QDRANT__STORAGE__STORAGE_PATH", &storage)]);
+        let parts = verify::Dependencies {
+            backup_store: self.store.clone(),
+            client: self.client.clone(),
+            task: task_id(self.number),
+            shared_state: self.state.clone(),
+            running_backup: self.running_backup.clone(),
+        };
+        let leader = self.leadership.subscribe();
+        let driver = JobDriver::new(leader.clone());
+        verify::start(
+            &config,
+            parts,
+            &driver,
+            leader,
+            self.verification.subscribe(),
+        )
+        .unwrap()
+    }
+
     pub(super) fn end_jobs(&self) {
         self.leader_jobs.lock().unwrap().clear();
         self.state
@@ -123,7 +169,7 @@ impl Task {
         storage: PathBuf,
         store_root: &Path,
     ) -> Self {
-        let (config, wire) = (&**CONFIG, network.wire(Sender::Entrypoint(number)));
+        let (config, wire) = (&**config(network), network.wire(Sender::Entrypoint(number)));
         let base = BaseUrl::try_from(SocketAddr::new(address(number), REST)).unwrap();
         let client = Client::over(wire.clone(), base, TIMEOUT);
         let ports = Ports {
@@ -158,7 +204,7 @@ impl Task {
             monitoring: MonitoringState {
                 prober: prober.clone(),
                 control_port: CONTROL,
-                config: Arc::clone(&CONFIG),
+                config: Arc::clone(self::config(network)),
                 storage_dir: storage.clone(),
                 change_log: ChangeLog::new(Arc::new(DirectoryStore::new(store_root)), TIMEOUT),
                 ..control_port::tests::watching(&client)
@@ -209,7 +255,7 @@ impl Task {
             task_id(number),
             storage.clone(),
         );
-        tokio::spawn(worker.run(assigned));
+        tokio::spawn(worker.run(assigned.clone()));
         Self {
             number,
             qdrant,
@@ -220,6 +266,8 @@ impl Task {
             state,
             leadership,
             assignment: Mutex::new(assignment),
+            running_backup: assigned,
+            verification: watch::Sender::default(),
             leader_jobs: Mutex::new(vec![restorer, scheduler]),
         }
     }

@@ -10,12 +10,13 @@ use axum::http::{Method, Request};
 use axum::routing::get;
 use bytes::Bytes;
 use serde_json::{Value, json};
+use standin::in_process::call;
 
 use super::case::Case;
 use super::cluster::{Cluster, until};
 use super::network::{CONTROL, Network, Sender};
 use crate::qdrant::UPLOADS_ROUTE;
-use crate::qdrant::standins::{REST, address};
+use crate::qdrant::standins::address;
 
 pub(super) const HALVES: &str = "halves";
 /// The new collections of uploads whose client does not wait.
@@ -25,7 +26,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The follower that faults hang and kill.
 const RECEIVER: u8 = 3;
 const POINTS: u64 = 6;
-const TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Qdrant's route for the shards of a snapshot that it is handing over.
 pub(super) fn routes(network: &Arc<Network>) -> Router {
@@ -133,18 +133,17 @@ impl Cluster {
         self.qdrant(1, Method::PUT, &path, config).await?;
         self.write_halves(HALVES, "uploaded").await?;
         for shard in shards {
-            let url = format!("http://{}:{REST}{path}/shards/{shard}/snapshot", address(1));
-            let wire = self.network.wire(Sender::Client);
-            let answer = wire
-                .send(Request::get(url).body(Bytes::new())?, TIMEOUT)
-                .await?;
-            let stream = answer.whole(usize::MAX).await?.unwrap();
+            let request =
+                Request::get(format!("{path}/shards/{shard}/snapshot")).body(Bytes::new())?;
+            let stream = call(self.tasks[0].qdrant.rest.clone(), request)
+                .await
+                .into_body();
             let points = self.payloads(1, HALVES, *shard).await?.len();
             self.network
                 .uploaded
                 .lock()
                 .unwrap()
-                .insert(*shard, (points, stream.into()));
+                .insert(*shard, (points, stream));
         }
         let mut file = json!({
             "id": "a1", "collection": HALVES, "fingerprint": "f", "shards": shards, "waits": true, "age_ms": 0,
@@ -168,8 +167,8 @@ impl Cluster {
         let is_dead = || self.network.dead_for(task).is_some();
         let answer = tokio::select! {
             biased;
-            answer = wire.send(request, TIMEOUT) => answer?,
-            dead = until("the upload's answer", Duration::from_secs(1), is_dead) => return dead.map(|()| None),
+            answer = wire.send(request, self.longest_wait()) => answer?,
+            dead = self.until("the upload's answer", is_dead) => return dead.map(|()| None),
         };
         let (code, body) = (answer.code(), answer.whole(usize::MAX).await?.unwrap());
         let text = String::from_utf8_lossy(&body);

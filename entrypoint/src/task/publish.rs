@@ -244,6 +244,7 @@ impl Task {
             status.details.desired_count_without_revision = undecided;
             status.details.backup_bytes_served =
                 Some(self.backup_store.bytes_served()).filter(|bytes| *bytes > 0);
+            status.details.running_upload = self.backup_store.running_upload();
             status.reachable_peers = hears;
             status.oldest_qdrant_version = oldest_qdrant;
             status.member_with_old_entrypoint = outdated_member;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use planner::verify::capacity::largest_restorable_file;
+use planner::verify::capacity::test_restore_disk_limit;
 
 use super::scratch_folder::ScratchFolder;
 use crate::platform::vitals::ProcessUsage;
@@ -13,9 +13,9 @@ use crate::platform::vitals::ProcessUsage;
 /// The interval at which the memory use of the temporary Qdrant is sampled.
 const SAMPLE: Duration = Duration::from_millis(50);
 
-/// Returns the size of the largest shard file that this task currently has the disk space and memory to test-restore.
-pub(crate) fn max_test_restore_file_bytes(scratch_folder: &ScratchFolder) -> Result<u64> {
-    Ok(largest_restorable_file(
+/// The disk space that a test restore may use on this task now.
+pub(crate) fn test_restore_room(scratch_folder: &ScratchFolder) -> Result<u64> {
+    Ok(test_restore_disk_limit(
         scratch_folder.free_disk_bytes()?,
         free_memory()?,
     ))

@@ -10,22 +10,25 @@
 //! | [`worker`] | on every task: runs the assigned verification and reports its progress |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
-//! | [`write_log`] | after level 2: an earlier backup and the write log are compared with the same samples |
+//! | [`feed`], [`load`] | it is read, in parts if it is large, and loaded |
+//! | [`write_log`] | with level 2: the file and the write log are compared with the next backup's samples |
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its directory on the local disk |
 //! | [`capacity`] | how much disk and memory is available to it |
 //!
-//! * `said.proof.room` in `/v1/status` is the size of the largest shard that the task can test. The temporary Qdrant is
-//!   stopped if it uses more than half of the free memory.
+//! * `said.proof.room` in `/v1/status` is the size of the largest shard that the task can test, some segments at a
+//!   time. The temporary Qdrant is stopped if it uses more than half of the free memory.
 //! * A failed test restore makes the collection unusable only for the Qdrant version that ran it.
 //! * `backups_need_attention` names a shard that has had no successful test restore for a day and fits on no task,
 //!   repeatedly gives no result, or is long overdue.
 //! * For a collection without dense vectors, a test restore compares only the point count.
 //! * A difference between a replayed log and its backup raises `verification_fails` on the testing task for up to six
-//!   hours. A log that cannot be tested raises no alarm.
+//!   hours. A log that cannot be tested, as that of a shard which is tested in parts, raises no alarm.
 
 mod before_restore;
 mod capacity;
+mod feed;
+mod load;
 mod read;
 mod restore;
 pub(crate) mod scheduler;
@@ -70,7 +73,7 @@ pub(crate) struct Dependencies {
     pub task: TaskId,
     /// The status that this task publishes.
     pub shared_state: channel::Sender<SharedState>,
-    /// The running backup, if any. Verification reads pause while there is one.
+    /// The running backup, if any. Verification reads slow down while there is one.
     pub running_backup: channel::Receiver<Option<BackupAssignment>>,
 }
 
@@ -95,7 +98,10 @@ pub(crate) fn start(
         tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", error_chain(why));
     });
     let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
-    let pace = VerificationIntervals::from_pause(between);
+    let pace = VerificationIntervals {
+        tests_write_log: config.write_log_keep().is_some(),
+        ..VerificationIntervals::from_pause(between)
+    };
     let (client, store, shared_state) = (
         parts.client.clone(),
         parts.backup_store.clone(),

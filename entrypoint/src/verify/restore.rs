@@ -1,101 +1,129 @@
 //! Level `l2`: restores one shard into a temporary Qdrant and compares it with the points sampled during the backup.
-//!
-//! The temporary collection has a single shard, so every request reads the restored data, whatever its original shard
-//! number and key. Optimizers are disabled, so the comparison sees exactly the file's contents.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
+use planner::names::ShardId;
 use planner::records::backup::layout::BackupFolderEntry;
-use planner::records::backup::{
-    BackupManifest, ManifestCollection, ManifestSnapshotEntry, ShardUploadOutcome,
-    UploadResultRecord,
+use planner::records::backup::{BackupManifest, ShardUploadOutcome, UploadResultRecord};
+use planner::verify::samples::{
+    RestoredPart, TestRestoreVerdict, VerificationSamples, evaluate_parts,
 };
-use planner::verify::samples::{TestRestoreVerdict, VerificationSamples, evaluate_test_restore};
-use qdrant_api::{PayloadIndex, Recovery, Recreation};
-use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
 
-use super::read::collection_creation_request;
+use super::feed::{Feed, FeedError};
+use super::load::{COLLECTION, load_part};
 use super::scratch::ScratchQdrant;
+use crate::backup::BackupStore;
+use crate::backup::check_files::ManifestShardFile;
 use crate::backup::folder::valid_record_or_absent;
 use crate::backup::sample_points::{Sampler, samples_match_checksum};
 use crate::backup::throttle::ReadThrottle;
-use crate::backup::{BackupStore, FileError};
-use crate::log::error_chain;
-use crate::store::StreamDigest;
 
-/// The names of the collection and of the snapshot file in the temporary Qdrant.
-pub(super) const COLLECTION: &str = "proof";
-pub(super) const FILE: &str = "shard.snapshot";
-/// How long to wait for a free reader thread while other backup files are being read.
-const READER_WAIT: Duration = Duration::from_secs(60);
-/// The timeout for creating the collection or an index.
-const APPLY_SECS: u64 = 60;
-/// How long a restored shard may take to become Active.
-const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout of a test restore is one minute plus the time to read the file at this rate.
-const BYTES_PER_SECOND: u64 = 1 << 20;
 /// The timeout for counting points, which is slow because Qdrant collects all ids.
-pub(super) const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(crate) enum TestRestoreOutcome {
     /// The test restore ran, with this result.
     ComparedWithSamples(TestRestoreVerdict),
     /// The data in the store is missing or does not match the manifest. The caller must confirm this by reading the
-    /// file again.
+    /// file again, so that the failure is recorded at `l0`, where a later successful read clears it.
     StoredDataCorrupt,
 }
 
-/// Restores one file into `scratch` and compares it with its samples.
-///
-/// # Errors
-/// The test could not be carried out. This does not mean that the file is corrupt.
-pub(crate) async fn test_restore_file(
-    backup_store: &BackupStore,
-    scratch: &ScratchQdrant,
-    manifest: &BackupManifest,
-    collection: &ManifestCollection,
-    file: &ManifestSnapshotEntry,
-    throttle: &mut ReadThrottle,
-) -> Result<TestRestoreOutcome> {
-    let client = scratch.client();
-    let running = client.version().await?;
-    let samples = read_samples(backup_store, manifest, collection, file).await?;
-    create_collection(scratch, collection).await?;
-    let folder = scratch.shard_snapshots_dir(COLLECTION, 0);
-    if !download_and_check_file(backup_store, manifest, collection, file, &folder, throttle).await?
-    {
-        return Ok(TestRestoreOutcome::StoredDataCorrupt);
-    }
-    if let Some(refused) = recover(scratch, file).await? {
-        return Ok(TestRestoreOutcome::ComparedWithSamples(
-            TestRestoreVerdict::Differs(format!(
-                "Qdrant {running} cannot restore the shard: {refused}"
+/// What test restores work with. No error of theirs means that a file is corrupt.
+pub(super) struct TestRestore<'a> {
+    pub store: &'a BackupStore,
+    pub scratch: &'a ScratchQdrant,
+    /// The disk space that they may use.
+    pub room: u64,
+    pub throttle: &'a mut ReadThrottle,
+}
+
+/// How the load of a file has ended.
+pub(super) enum Loaded {
+    /// What each part has of the samples. The last part is still loaded.
+    Parts(Vec<RestoredPart>),
+    /// Qdrant's error message.
+    Refused(String),
+    Corrupt,
+}
+
+impl TestRestore<'_> {
+    /// Restores one file of `manifest`, and compares it with its samples.
+    pub(super) async fn run(
+        &mut self,
+        manifest: &BackupManifest,
+        listed: ManifestShardFile<'_>,
+    ) -> Result<TestRestoreOutcome> {
+        let running = self.scratch.client().version().await?;
+        let samples = read_samples(self.store, listed).await?;
+        let verdict = match self.load(listed, samples.as_ref()).await? {
+            Loaded::Corrupt => return Ok(TestRestoreOutcome::StoredDataCorrupt),
+            Loaded::Refused(why) => TestRestoreVerdict::Differs(format!(
+                "Qdrant {running} cannot restore the shard: {why}"
             )),
-        ));
+            Loaded::Parts(parts) => {
+                let same_version = manifest.provenance.qdrant_version == running;
+                evaluate_parts(listed.file, &parts, samples.as_ref(), same_version)
+            }
+        };
+        Ok(TestRestoreOutcome::ComparedWithSamples(verdict))
     }
-    wait_until_active(scratch).await?;
-    let points = client
-        .with_timeout(COUNT_TIMEOUT)
-        .count_copy(COLLECTION, 0, !file.is_point_count_estimated())
-        .await?;
-    let restored = match &samples {
-        Some(samples) => {
-            let sampler = Sampler::new(client.clone(), COLLECTION, planner::names::ShardId(0));
-            let restored = sampler.resample(samples).await;
-            Some(restored?)
+
+    /// A refusal counts only if it is repeated.
+    pub(super) async fn load(
+        &mut self,
+        listed: ManifestShardFile<'_>,
+        samples: Option<&VerificationSamples>,
+    ) -> Result<Loaded> {
+        let mut loaded = self.load_once(listed, samples).await;
+        if let Ok(Loaded::Refused(_)) = loaded {
+            loaded = self.load_once(listed, samples).await;
         }
-        None => None,
+        match loaded {
+            Ok(loaded) => Ok(loaded),
+            Err(FeedError::Corrupt) => Ok(Loaded::Corrupt),
+            Err(FeedError::Other(why)) => Err(why),
+        }
+    }
+
+    async fn load_once(
+        &mut self,
+        listed: ManifestShardFile<'_>,
+        samples: Option<&VerificationSamples>,
+    ) -> Result<Loaded, FeedError> {
+        let mut feed = Feed::open(self.store, listed, self.room, self.throttle).await?;
+        let mut parts = Vec::new();
+        loop {
+            if let Some(why) = load_part(self.scratch, listed.collection, &mut feed).await? {
+                return feed.check_rest().await.map(|()| Loaded::Refused(why));
+            }
+            let has_more = feed.begin_next_part().await?;
+            let is_exact = !listed.file.is_point_count_estimated();
+            parts.push(read_loaded(self.scratch, samples, is_exact).await?);
+            if !has_more {
+                return Ok(Loaded::Parts(parts));
+            }
+        }
+    }
+}
+
+/// Counts the loaded points, and reads the sampled ones.
+pub(super) async fn read_loaded(
+    scratch: &ScratchQdrant,
+    samples: Option<&VerificationSamples>,
+    counts_exactly: bool,
+) -> Result<RestoredPart> {
+    let client = scratch.client();
+    let counting = client.with_timeout(COUNT_TIMEOUT);
+    let points = counting.count_copy(COLLECTION, 0, counts_exactly).await?;
+    let sampler = Sampler::new(client.clone(), COLLECTION, ShardId(0));
+    let sampled = match samples {
+        Some(samples) => sampler.resample(samples).await?,
+        None => Default::default(),
     };
-    let same_version = manifest.provenance.qdrant_version == running;
-    let compared = samples.as_ref().zip(restored.as_ref());
-    Ok(TestRestoreOutcome::ComparedWithSamples(
-        evaluate_test_restore(file, points, compared, same_version),
-    ))
+    Ok(RestoredPart { points, sampled })
 }
 
 /// Reads the points that were sampled during the backup, or `None` if there are none.
@@ -104,14 +132,17 @@ pub(crate) async fn test_restore_file(
 /// The part record is unreadable or invalid. This does not mean that the shard's file is corrupt.
 pub(super) async fn read_samples(
     backup_store: &BackupStore,
-    manifest: &BackupManifest,
-    collection: &ManifestCollection,
-    file: &ManifestSnapshotEntry,
+    listed: ManifestShardFile<'_>,
 ) -> Result<Option<VerificationSamples>> {
+    let ManifestShardFile {
+        backup,
+        collection,
+        file,
+    } = listed;
     let entry =
         BackupFolderEntry::UploadResult(collection.directory_index, file.shard, file.source_peer);
     let Some(part) = valid_record_or_absent::<UploadResultRecord>(
-        backup_store.read_record(manifest.backup, entry).await,
+        backup_store.read_record(backup, entry).await,
     )?
     else {
         return Ok(None);
@@ -132,194 +163,5 @@ pub(super) async fn read_samples(
             "the shard upload record {} does not match the backup manifest",
             entry.path()
         )),
-    }
-}
-
-/// Creates the empty collection with its indexes.
-async fn create_collection(scratch: &ScratchQdrant, collection: &ManifestCollection) -> Result<()> {
-    let client = scratch.client();
-    let with = of_one_shard(collection_creation_request(collection)?);
-    let made = client.create_collection_from(COLLECTION, &with, APPLY_SECS);
-    made.await?;
-    let description = collection.description.as_ref();
-    // Collect first: holding this iterator across an await would make the future not `Send`.
-    let indexes: Vec<_> = description
-        .into_iter()
-        .flat_map(|what| &what.payload_indexes)
-        .collect();
-    for (field, index) in indexes {
-        let index: PayloadIndex = serde_json::from_value(index.clone())
-            .map_err(|why| anyhow!("index {field}: {why:#}"))?;
-        let schema = index.schema();
-        let made = client.create_index(COLLECTION, field, &schema, true, APPLY_SECS);
-        made.await?;
-    }
-    Ok(())
-}
-
-/// Adapts a collection's configuration to one shard and one replica, with strict mode and optimizers disabled.
-fn of_one_shard(mut with: Recreation) -> Recreation {
-    with.change = None;
-    if let Some(fields) = with.create.as_object_mut() {
-        for name in ["sharding_method", "strict_mode_config"] {
-            fields.remove(name);
-        }
-        for name in [
-            "shard_number",
-            "replication_factor",
-            "write_consistency_factor",
-        ] {
-            fields.insert(name.to_owned(), json!(1));
-        }
-        let optimizers = fields
-            .entry("optimizers_config")
-            .or_insert_with(|| json!({}));
-        if let Some(optimizers) = optimizers.as_object_mut() {
-            optimizers.insert("max_optimization_threads".to_owned(), json!(0));
-            optimizers.insert("prevent_unoptimized".to_owned(), Value::Null);
-        }
-    }
-    with
-}
-
-/// Downloads the file into the temporary Qdrant's snapshots directory, and returns whether it matches the manifest.
-/// Missing or corrupt data returns `false`, so that the failure is recorded at `l0`, where a later successful read
-/// clears it.
-pub(crate) async fn download_and_check_file(
-    backup_store: &BackupStore,
-    manifest: &BackupManifest,
-    collection: &ManifestCollection,
-    file: &ManifestSnapshotEntry,
-    folder: &Path,
-    throttle: &mut ReadThrottle,
-) -> Result<bool> {
-    let local = |error: std::io::Error| {
-        anyhow!(
-            "cannot write to {}: {}",
-            folder.display(),
-            error_chain(&error)
-        )
-    };
-    tokio::fs::create_dir_all(folder).await.map_err(local)?;
-    let mut into = tokio::fs::File::create_new(folder.join(FILE))
-        .await
-        .map_err(local)?;
-    let opened = backup_store.open_shard_file(
-        manifest.backup,
-        collection.directory_index,
-        file,
-        READER_WAIT,
-    );
-    let mut reader = match opened.await {
-        Ok(Some(reader)) => reader,
-        Ok(None) => return Ok(false),
-        Err(FileError::Store(error)) if error.is_corruption() => return Ok(false),
-        Err(error) => return Err(error.into()),
-    };
-    let mut sum = StreamDigest::default();
-    loop {
-        let bytes = match reader.next_bytes().await {
-            Ok(Some(bytes)) => bytes,
-            Ok(None) => break,
-            Err(FileError::Store(error)) if error.is_corruption() => return Ok(false),
-            Err(error) => return Err(error.into()),
-        };
-        throttle.acquire(bytes.len()).await;
-        sum.add(&bytes);
-        if sum.size() > file.bytes {
-            return Ok(false);
-        }
-        into.write_all(&bytes).await.map_err(local)?;
-    }
-    into.flush().await.map_err(local)?;
-    let stored = sum.finish();
-    Ok(file.matches_size_and_hash(stored.size, stored.sha256))
-}
-
-/// Restores the file in the temporary Qdrant. Returns Qdrant's error message if it rejects the file twice while it is
-/// still running and has enough disk space.
-///
-/// # Errors
-/// Any other failure. It does not mean that the file is corrupt.
-pub(super) async fn recover(
-    scratch: &ScratchQdrant,
-    file: &ManifestSnapshotEntry,
-) -> Result<Option<String>> {
-    let from = Recovery {
-        location: FILE.to_owned(),
-        sha256: file.sha256.map(|hash| hash.to_string()),
-        api_key: None,
-    };
-    let timeout = Duration::from_secs(60 + file.bytes / BYTES_PER_SECOND);
-    let mut refused = None;
-    for _ in 0..2 {
-        let client = scratch.client();
-        let Err(error) = client.recover_shard(COLLECTION, 0, &from, timeout).await else {
-            return Ok(None);
-        };
-        let why = error_chain(&error);
-        let free = scratch.free_disk_bytes()?;
-        let answered = matches!(error.code(), Some(400 | 500));
-        if !answered || !scratch.is_alive() || free < file.bytes {
-            let last_output = scratch.last_log_line_suffix();
-            bail!(
-                "the temporary Qdrant used for test restores could not restore the shard: {why:#}{last_output}"
-            );
-        }
-        refused = Some(why);
-    }
-    Ok(refused)
-}
-
-/// Waits until the restored shard is Active.
-pub(super) async fn wait_until_active(scratch: &ScratchQdrant) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        let placement = scratch.client().collection_cluster(COLLECTION).await;
-        let why = match placement {
-            Ok(placement) => {
-                let states = placement.local_shards.iter().map(|own| &own.state);
-                let states: Vec<_> = states.map(|state| format!("{state:?}")).collect();
-                if states == ["Active"] {
-                    return Ok(());
-                }
-                format!("its state is {states:?}")
-            }
-            Err(error) => error_chain(&error),
-        };
-        if began.elapsed() > ACTIVE_TIMEOUT || !scratch.is_alive() {
-            bail!(
-                "the restored shard did not become Active in the temporary Qdrant used for test restores: {why:#}"
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scratch_collection_has_one_shard_and_no_optimizers() {
-        let with = Recreation {
-            create: json!({
-                "vectors": {"size": 4, "distance": "Dot"}, "shard_number": 6,
-                "replication_factor": 3, "write_consistency_factor": 2,
-                "sharding_method": "custom", "strict_mode_config": {"enabled": true},
-                "hnsw_config": {"m": 8},
-                "optimizers_config": {"max_optimization_threads": "auto"},
-            }),
-            change: Some(json!({"params": {"read_fan_out_factor": 2}})),
-            limits: None,
-        };
-        let made = of_one_shard(with);
-        let desired = json!({
-            "vectors": {"size": 4, "distance": "Dot"}, "shard_number": 1,
-            "replication_factor": 1, "write_consistency_factor": 1,
-            "hnsw_config": {"m": 8},
-            "optimizers_config": {"max_optimization_threads": 0, "prevent_unoptimized": null},
-        });
-        assert_eq!((made.create, made.change), (desired, None));
     }
 }

@@ -5,7 +5,7 @@
 //! that was running the verification cancels it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::cluster::view::Peer;
@@ -25,12 +25,13 @@ use planner::verify::suspects::SuspectBackups;
 use planner::verify::test_restores::TestRestoreHistory;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
+use tokio::time::Instant;
 
 use super::before_restore::{AwaitedTestRestore, backup_awaiting_test_restore};
 use crate::backup::catalog::{BackupCatalog, CatalogReadContext};
 use crate::backup::wait_log::WaitReasonLog;
 use crate::backup::{BackupStore, cluster_view};
-use crate::clock::now_utc;
+use crate::clock::{now_utc, timed_size};
 use crate::events;
 use crate::runtime::due::Progress;
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, NextStep, ProgressDeadline};
@@ -270,7 +271,7 @@ impl VerificationScheduler {
         );
         self.assignment = Some(Assignment {
             order,
-            bytes,
+            bytes: timed_size(bytes),
             since: Instant::now(),
             started: false,
         });

@@ -185,12 +185,6 @@ impl ScratchQdrant {
         self.child.exited().is_none()
     }
 
-    /// The directory in which Qdrant looks up a shard snapshot that is given by file name.
-    pub(crate) fn shard_snapshots_dir(&self, collection: &str, shard: u32) -> PathBuf {
-        let snapshots = self.folder.join("snapshots").join(collection);
-        snapshots.join(format!("shards/{shard}"))
-    }
-
     /// The free bytes on the scratch directory's file system.
     pub(crate) fn free_disk_bytes(&self) -> Result<u64, ScratchFolderError> {
         self.scratch_folder.free_disk_bytes()

@@ -11,13 +11,14 @@ use planner::records::backup::{BackupManifest, RESTIC_BACKUP_RECORD_FORMAT, Veri
 use planner::verify::plan::VerifiableBackup;
 use serde_json::json;
 
+use crate::backup::check_files::ManifestShardFile;
 use crate::backup::tests::sample;
 use crate::backup::tests::{Bench, LONG, bench};
 use crate::backup::throttle::ReadThrottle;
 use crate::backup::{BackupRepository, OPEN};
 use crate::store::{DirectoryStore, sha256};
+use crate::verify::feed::{Feed, FeedError};
 use crate::verify::read::{BackupReadOutcome, read_backup_files, records_per_level};
-use crate::verify::restore::download_and_check_file;
 use archive::testing::small;
 
 const FILE: &str = "c000/s0-1.shard";
@@ -189,19 +190,17 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
     let (store, collection) = (&bench.backup_store, &manifest.collections[0]);
-    let (folder, throttle) = (
-        tempfile::TempDir::new().unwrap(),
-        &mut ReadThrottle::unlimited(),
-    );
-    let copied = download_and_check_file(
-        store,
-        &manifest,
+    let listed = ManifestShardFile {
+        backup: manifest.backup,
         collection,
-        &collection.files[0],
-        folder.path(),
-        throttle,
-    );
-    assert!(!copied.await.unwrap());
+        file: &collection.files[0],
+    };
+    let throttle = &mut ReadThrottle::unlimited();
+    let mut feed = Feed::open(store, listed, u64::MAX, throttle).await.unwrap();
+    assert!(matches!(
+        feed.begin_next_part().await,
+        Err(FeedError::Corrupt)
+    ));
     let name = pack.file_name().unwrap().to_str().unwrap();
     assert!(store.suspect_packs().await.unwrap().contains(name));
     // A pack that was reported as corrupt is read again, although its chunks were verified earlier.
@@ -212,6 +211,70 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
         found(&bench, &manifest).await,
         (VerificationLevel::L1, None)
     );
+}
+
+/// The parts in which a test restore with this much `room` gets a plain file that should contain `bytes`.
+async fn parts(bench: &Bench, bytes: &[u8], room: u64) -> Result<Vec<Vec<u8>>, FeedError> {
+    let (manifest, throttle) = (of(bytes), &mut ReadThrottle::unlimited());
+    let listed = ManifestShardFile {
+        backup: manifest.backup,
+        collection: &manifest.collections[0],
+        file: &manifest.collections[0].files[0],
+    };
+    let (mut feed, mut parts) = (
+        Feed::open(&bench.backup_store, listed, room, throttle).await?,
+        Vec::new(),
+    );
+    while parts.is_empty() || feed.begin_next_part().await? {
+        let mut part = Vec::new();
+        while let Some(bytes) = feed.next().await? {
+            part.extend(bytes);
+        }
+        parts.push(part);
+    }
+    Ok(parts)
+}
+
+#[tokio::test]
+async fn a_file_that_does_not_fit_comes_as_several_whole_snapshots() {
+    let (bench, mut bytes) = (bench(LONG), Vec::new());
+    for segment in 1..=3 {
+        for (name, content) in [
+            ("vectors", &[7; 100_000][..]),
+            ("segment.json", b"{}"),
+            ("version.info", b"1"),
+        ] {
+            let path =
+                format!("segments/00000000-0000-4000-8000-00000000000{segment}/files/{name}");
+            archive::write::append(&mut bytes, &path, tar::EntryType::Regular, content).unwrap();
+        }
+    }
+    bytes.extend(crate::backup::write_log::end_with_empty_log().unwrap());
+    bench.lay(FILE, &bytes);
+    let size = bytes.len() as u64;
+    assert_eq!(parts(&bench, &bytes, size).await.unwrap(), [bytes.clone()]);
+    let several = parts(&bench, &bytes, size - 1).await.unwrap();
+    let segments = several
+        .iter()
+        .map(|it| archive::verify(&it[..]).unwrap().segments);
+    assert_eq!(Vec::from_iter(segments), [1, 1, 1]);
+    let Err(FeedError::Other(why)) = parts(&bench, &bytes, 100_000).await else {
+        panic!("a part has exceeded the room");
+    };
+    assert!(
+        why.to_string()
+            .contains("a segment of the shard needs more"),
+        "{why}"
+    );
+    let mut flipped = bytes.clone();
+    flipped[50_000] ^= 1;
+    bench.lay(FILE, &flipped);
+    for room in [size, size - 1] {
+        assert!(matches!(
+            parts(&bench, &bytes, room).await,
+            Err(FeedError::Corrupt)
+        ));
+    }
 }
 
 #[tokio::test]

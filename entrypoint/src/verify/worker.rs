@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use planner::backup::write_log::upkeep::file_that_tests_the_log;
 use planner::ids::TaskId;
 use planner::observed::Observed;
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
     BackupManifest, FORMAT, FileVerificationResult, ManifestCollection, ManifestSnapshotEntry,
     VerificationLevel, VerificationRecord,
@@ -13,7 +14,7 @@ use planner::records::backup::{
 use planner::records::verification::{
     AssignmentProgress, Verification, VerificationAssignment, VerificationProgress,
 };
-use planner::verify::capacity::test_restore_memory_limit;
+use planner::verify::capacity::{largest_restorable_file, test_restore_memory_limit};
 use planner::verify::plan::VerifiableBackup;
 use planner::verify::samples::TestRestoreVerdict;
 use qdrant_api::Client;
@@ -22,10 +23,10 @@ use tokio::sync::watch as channel;
 use super::Dependencies;
 use super::capacity;
 use super::read::{check_and_confirm_failure, read_backup_files, records_per_level};
-use super::restore::{TestRestoreOutcome, test_restore_file};
+use super::restore::{TestRestore, TestRestoreOutcome};
 use super::scratch::{ScratchQdrant, ScratchQdrantCommand};
 use super::scratch_folder::ScratchFolder;
-use super::write_log::{LogVerdict, test_log};
+use super::write_log::LogVerdict;
 use crate::backup::BackupStore;
 use crate::backup::check_files::ManifestShardFile;
 use crate::backup::throttle::ReadThrottle;
@@ -44,6 +45,13 @@ const CAPACITY_STEP: u64 = 64 << 20;
 /// second is tried.
 const NAME_ATTEMPTS: u64 = 5;
 
+/// How far one temporary Qdrant has brought a test restore.
+enum RestoreStep {
+    Recorded,
+    /// The file needs a load of its own, in a new Qdrant: whatever the log did to this one says nothing about the file.
+    OnlyLogTested(Result<LogVerdict>),
+}
+
 /// Runs the verifications assigned to this task.
 pub(crate) struct VerificationWorker {
     backup_store: BackupStore,
@@ -51,7 +59,7 @@ pub(crate) struct VerificationWorker {
     client: Client,
     task: TaskId,
     shared_state: channel::Sender<SharedState>,
-    /// The running backup, if any. Verification reads pause while a backup runs.
+    /// The running backup, if any. Verification reads slow down while a backup runs.
     calls: channel::Receiver<Option<BackupAssignment>>,
     scratch_folder: ScratchFolder,
     program: ScratchQdrantCommand,
@@ -136,27 +144,35 @@ impl VerificationWorker {
                 _ = &mut withdrawn => cancelled(),
             },
             Verification::TestRestore { .. } => {
-                // Do not cancel the startup of the temporary Qdrant, because a half-started process could not be
-                // cleaned up.
-                let scratch = ScratchQdrant::start(&self.scratch_folder, &self.program).await;
-                let scratch = match scratch {
-                    Ok(scratch) => scratch,
-                    Err(why) => return VerificationProgress::Inconclusive(error_chain(&why)),
-                };
-                let progress = tokio::select! {
-                    biased;
-                    _ = &mut withdrawn => cancelled(),
-                    done = self.restore(order, &scratch) => answer(done),
-                };
-                // Stop the temporary Qdrant and remove its directory, whatever the outcome.
-                if let Err(why) = scratch.kill_and_remove().await {
-                    tracing::warn!(
-                        event = events::VERIFICATION_SCRATCH,
-                        "{}",
-                        error_chain(&why)
-                    );
+                let mut log = None;
+                loop {
+                    // Do not cancel the startup of the temporary Qdrant, because a half-started process could not be
+                    // cleaned up.
+                    let scratch = ScratchQdrant::start(&self.scratch_folder, &self.program).await;
+                    let scratch = match scratch {
+                        Ok(scratch) => scratch,
+                        Err(why) => return VerificationProgress::Inconclusive(error_chain(&why)),
+                    };
+                    let step = tokio::select! {
+                        biased;
+                        _ = &mut withdrawn => None,
+                        step = self.restore(order, &scratch, log.take()) => Some(step),
+                    };
+                    // Stop the temporary Qdrant and remove its directory, whatever the outcome.
+                    if let Err(why) = scratch.kill_and_remove().await {
+                        tracing::warn!(
+                            event = events::VERIFICATION_SCRATCH,
+                            "{}",
+                            error_chain(&why)
+                        );
+                    }
+                    match step {
+                        None => return cancelled(),
+                        Some(Ok(RestoreStep::OnlyLogTested(tested))) => log = Some(tested),
+                        Some(Ok(RestoreStep::Recorded)) => return answer(Ok(())),
+                        Some(Err(why)) => return answer(Err(why)),
+                    }
                 }
-                progress
             }
         }
     }
@@ -168,8 +184,9 @@ impl VerificationWorker {
             .require_manifest(order.verification.backup())
             .await?;
         let qdrant = self.client.version().await?;
-        let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
         let known = self.known(&manifest).await?;
+        let bytes = known.files.iter().map(|file| file.bytes).sum();
+        let mut throttle = ReadThrottle::rate_limited(self.calls.clone(), bytes);
         let reading = read_backup_files(
             &self.backup_store,
             &manifest,
@@ -191,40 +208,50 @@ impl VerificationWorker {
         }
     }
 
-    /// Test-restores one shard file of a backup into a temporary Qdrant (level `l2`).
-    async fn restore(&self, order: &VerificationAssignment, scratch: &ScratchQdrant) -> Result<()> {
+    /// Test-restores one shard file of a backup into a temporary Qdrant (level `l2`). `log` is the result of an earlier
+    /// step.
+    async fn restore(
+        &self,
+        order: &VerificationAssignment,
+        scratch: &ScratchQdrant,
+        mut log: Option<Result<LogVerdict>>,
+    ) -> Result<RestoreStep> {
         let manifest = self
             .backup_store
             .require_manifest(order.verification.backup())
             .await?;
         let (collection, file) = file_of(&manifest, &order.verification)?;
         let known = self.known(&manifest).await?;
-        let capacity = capacity::max_test_restore_file_bytes(&self.scratch_folder)?;
+        let listed = ManifestShardFile {
+            backup: manifest.backup,
+            collection,
+            file,
+        };
+        let room = capacity::test_restore_room(&self.scratch_folder)?;
+        let capacity = largest_restorable_file(room);
         if file.bytes > capacity {
             bail!(
                 "the shard has {} bytes, but this node can test-restore at most {capacity}",
                 file.bytes
             );
         }
-        let mut throttle = ReadThrottle::rate_limited(self.calls.clone());
+        let mut throttle = ReadThrottle::rate_limited(self.calls.clone(), file.bytes);
         let qdrant = scratch.client().version().await?;
         let limit = test_restore_memory_limit(capacity::free_memory()?);
-        let restoring = test_restore_file(
-            &self.backup_store,
+        let mut test = TestRestore {
+            store: &self.backup_store,
             scratch,
-            &manifest,
-            collection,
-            file,
-            &mut throttle,
-        );
-        let restored = tokio::select! {
-            biased;
-            restored = restoring => restored?,
-            above = capacity::wait_until_memory_exceeds(scratch.pid(), limit) => {
-                above.map_err(|why| anyhow!("{why:#}{}", scratch.last_log_line_suffix()))?;
-                bail!("the temporary Qdrant used for test restores needs more than {} MiB, half of the free \
-                    memory", limit >> 20);
+            room,
+            throttle: &mut throttle,
+        };
+        let restored = if log.is_none() && file_that_tests_the_log(&manifest) == Some(file) {
+            match within_memory(scratch, limit, test.test_log(&manifest, listed)).await {
+                Ok(tested) if tested.has_file_passed => log = Some(Ok(tested.verdict)),
+                tested => return Ok(RestoreStep::OnlyLogTested(tested.map(|it| it.verdict))),
             }
+            TestRestoreOutcome::ComparedWithSamples(TestRestoreVerdict::Matches)
+        } else {
+            within_memory(scratch, limit, test.run(&manifest, listed)).await?
         };
         let has_passed = matches!(
             restored,
@@ -241,17 +268,7 @@ impl VerificationWorker {
                 bail!(why)
             }
             TestRestoreOutcome::StoredDataCorrupt => {
-                check_and_confirm_failure(
-                    &self.backup_store,
-                    ManifestShardFile {
-                        backup: manifest.backup,
-                        collection,
-                        file,
-                    },
-                    None,
-                    &mut throttle,
-                )
-                .await?
+                check_and_confirm_failure(&self.backup_store, listed, None, &mut throttle).await?
             }
         };
         let checked = vec![FileVerificationResult {
@@ -261,46 +278,39 @@ impl VerificationWorker {
         }];
         let record = self.record(&manifest, level, &qdrant, checked);
         self.put(&manifest, &known, record).await?;
-        if has_passed && file_that_tests_the_log(&manifest) == Some(file) {
-            let (stores, shard) = ((&self.backup_store, scratch), (&manifest, collection, file));
-            let tested = tokio::select! {
-                biased;
-                tested = test_log(stores, shard, capacity, &mut throttle) => tested,
-                _ = capacity::wait_until_memory_exceeds(scratch.pid(), limit) => {
-                    Err(anyhow!("the temporary Qdrant has exited, or needs too much memory"))
-                }
-            };
-            let what = format!(
-                "shard {} of {} in backup {}",
-                file.shard, collection.name, manifest.backup
-            );
-            self.report_log_test(&what, tested);
+        if let Some(log) = log.filter(|_| has_passed) {
+            let what = format!("shard {} of {}", file.shard, collection.name);
+            self.report_log_test((&what, manifest.backup), log);
         }
-        Ok(())
+        Ok(RestoreStep::Recorded)
     }
 
     /// A difference raises an alarm, but says nothing about the backup.
-    fn report_log_test(&self, what: &str, tested: Result<LogVerdict>) {
+    fn report_log_test(&self, (what, backup): (&str, BackupId), tested: Result<LogVerdict>) {
         let failure = match tested {
             Ok(LogVerdict::NotCovered) => {
                 return tracing::info!(
                     event = events::VERIFICATION_WAITS,
-                    "The write log is not tested up to {what}: it is off, does not span from an intact backup, or is too large"
+                    "The write log is not tested after {what} in backup {backup}: it is off, does not span up to a later backup, \
+                     or the shard is too large"
                 );
             }
             Err(why) => {
                 let event = events::VERIFICATION_WAITS;
-                return tracing::info!(event, "Cannot test the write log up to {what}: {why:#}");
+                return tracing::info!(
+                    event,
+                    "Cannot test the write log after {what} in backup {backup}: {why:#}"
+                );
             }
-            Ok(LogVerdict::Matches) => {
+            Ok(LogVerdict::Matches(next)) => {
                 tracing::info!(
                     event = events::VERIFICATION_DONE,
-                    "The write log leads to {what}"
+                    "The write log leads to {what} in backup {next}"
                 );
                 None
             }
-            Ok(LogVerdict::Differs(why)) => {
-                let text = format!("the write log does not lead to {what}: {why}");
+            Ok(LogVerdict::Differs(next, why)) => {
+                let text = format!("the write log does not lead to {what} in backup {next}: {why}");
                 tracing::error!(event = events::VERIFICATION_FAILED, "{text}");
                 Some((std::time::Instant::now(), text))
             }
@@ -394,7 +404,7 @@ impl VerificationWorker {
         loop {
             let scratch_folder = self.scratch_folder.clone();
             let measured = tokio::task::spawn_blocking(move || {
-                capacity::max_test_restore_file_bytes(&scratch_folder)
+                capacity::test_restore_room(&scratch_folder).map(largest_restorable_file)
             })
             .await;
             let measured = measured.map_err(anyhow::Error::from);
@@ -446,6 +456,23 @@ impl VerificationWorker {
                 "{}",
                 error_chain(&why)
             ),
+        }
+    }
+}
+
+/// Ends `work` once the temporary Qdrant uses more than `limit` bytes of memory.
+async fn within_memory<T>(
+    scratch: &ScratchQdrant,
+    limit: u64,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::select! {
+        biased;
+        done = work => done,
+        above = capacity::wait_until_memory_exceeds(scratch.pid(), limit) => {
+            above.map_err(|why| anyhow!("{why:#}{}", scratch.last_log_line_suffix()))?;
+            bail!("the temporary Qdrant used for test restores needs more than {} MiB, half of the free \
+                memory", limit >> 20);
         }
     }
 }

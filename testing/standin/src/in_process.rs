@@ -108,10 +108,15 @@ impl Peer {
     }
 }
 
-/// Lets `server` answer a request. A response whose body breaks off becomes a 502.
-pub async fn call(mut server: Router, request: Request<Bytes>) -> Response<Bytes> {
+/// Lets `server` answer a request, and returns before the body is read.
+pub async fn begin(mut server: Router, request: Request<Bytes>) -> Response<Body> {
     let Ok(response) = server.call(request.map(Body::from)).await;
-    let (mut head, body) = response.into_parts();
+    response
+}
+
+/// Lets `server` answer a request. A response whose body breaks off becomes a 502.
+pub async fn call(server: Router, request: Request<Bytes>) -> Response<Bytes> {
+    let (mut head, body) = begin(server, request).await.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await;
     let body = body.unwrap_or_else(|why| {
         head.status = StatusCode::BAD_GATEWAY;

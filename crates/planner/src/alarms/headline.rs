@@ -71,6 +71,7 @@ impl AlarmName {
             Self::NotProtected => "A node has no ECS task protection",
             Self::NoTaskWanted => "The ECS service is scaled to zero",
             Self::JobStalled => "A background job of the leader has stalled",
+            Self::UpdateTooSlow => "A rolling update would take too long",
         }
     }
 }

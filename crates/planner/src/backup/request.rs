@@ -18,7 +18,8 @@ use crate::records::backup::{BackupScope, Requester};
 use crate::records::{FORMAT, Operation, OperationKind, OperationPhase};
 use crate::time::Utc;
 
-/// A backup request older than this is dropped, because the requester is unlikely to be waiting anymore.
+/// A backup request is dropped after this time, because the requester is unlikely to be waiting anymore. Its wait
+/// for other backups does not count.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
 /// A backup that has ended further in the future was timed by a wrong clock, and is not waited for.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
@@ -100,6 +101,8 @@ pub struct StoredBackups {
     pub latest_used_id: Option<BackupId>,
     /// When the last finished backup ended.
     pub latest_end: Option<Utc>,
+    /// When each finished backup ended, and how long it took.
+    pub runs: Vec<(Utc, Duration)>,
     /// The backup created for each request, by request token.
     pub by_request_token: BTreeMap<Token, BackupId>,
 }
@@ -157,7 +160,14 @@ pub fn decide_request(request: &BackupRequest, input: &RequestDecisionInput) -> 
         return RequestDecision::AlreadyStarted(*backup);
     }
     let age = input.now.since(request.requested_at);
-    if age > EXPIRES_AFTER {
+    let runs = backups
+        .into_iter()
+        .flat_map(|it| &it.runs)
+        .filter(|(end, _)| *end <= input.now);
+    let queued_for = runs
+        .map(|(end, took)| end.since(request.requested_at).min(*took))
+        .sum();
+    if age.saturating_sub(queued_for) > EXPIRES_AFTER {
         return RequestDecision::Dropped(RequestDropReason::TooOld { age });
     }
     let by = request.requested_at.since(input.now);

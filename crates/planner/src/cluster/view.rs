@@ -76,6 +76,8 @@ pub struct ServiceView {
     /// A backup is being planned or is running. It needs its source replicas until it ends, so optional moves and
     /// drops wait.
     pub backing_up: bool,
+    /// The replica that backups read of each shard, as far as this leader knows.
+    pub backup_sources: Arc<BTreeMap<ShardRef, PeerId>>,
     /// Disaster recovery has not finished, so no task can become ready.
     pub is_restoring: bool,
     /// Disaster recovery is restoring collections that are cheap to move afterward, so optional moves wait.
@@ -267,6 +269,12 @@ impl ClusterView {
     /// The given shard, if its collection could be read.
     pub fn shard(&self, shard: &ShardRef) -> Option<&Shard> {
         self.collection(&shard.collection)?.shards.get(&shard.shard)
+    }
+
+    /// Whether a task that responds is reading a replica for a backup.
+    pub fn has_running_upload(&self) -> bool {
+        let mut peers = self.peers.values();
+        peers.any(|it| it.liveness == Liveness::Alive && it.details.running_upload.is_some())
     }
 
     /// The transfers in progress in all collections that could be read.

@@ -58,6 +58,13 @@ pub enum ScaleInProtectionState {
     DeploymentBlocked,
 }
 
+/// An upload that has not run into any of its task's deadlines, and therefore makes progress or waits its turn.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RunningUpload {
+    pub backup: BackupId,
+    pub shard: ShardRef,
+}
+
 /// The part of a node report that describes the task's capabilities and its state within the ECS service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeDetails {
@@ -112,6 +119,9 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "served")]
     pub backup_bytes_served: Option<u64>,
+    /// The task is reading this replica for a backup, or waiting for its turn to. Older images do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub running_upload: Option<RunningUpload>,
     /// When ECS created the task, in Unix milliseconds on the ECS clock.
     #[serde(default)]
     #[serde(rename = "created")]

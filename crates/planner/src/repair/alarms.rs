@@ -140,11 +140,14 @@ impl RepairAlarmTracker {
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
         // The timers of stuck repairs stop while the controller is paused, or while the repairs are queued behind a
-        // transfer that is not known to be stalled. A transfer's own timer only stops while the controller is paused.
+        // transfer that is not known to be stalled, or behind a backup. A transfer's own timer only stops while the
+        // controller is paused.
         let paused = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers
             .any(|(_, transfer)| transfer.stalled_for < settings.unresponsive_grace_period);
+        let mut waits = plans.iter().flat_map(|plan| &plan.wait_reasons);
+        let busy = busy || waits.any(|why| matches!(why, WaitReason::SourceBackingUp { .. }));
         let clock_stopped = |concern: &RepairAlarm| match concern {
             RepairAlarm::BlockedTooLong(AlarmSubject::Transfer { .. }) => paused,
             RepairAlarm::BlockedTooLong(_) => paused || busy,
@@ -344,6 +347,7 @@ fn subject(waiting: &WaitReason) -> Option<AlarmSubject> {
         | WaitReason::RebalanceAwaitsReplacementTask { .. }
         | WaitReason::MovesAwaitUnresponsivePeer(_)
         | WaitReason::BackupRunning
+        | WaitReason::SourceBackingUp { .. }
         | WaitReason::DisasterRecovery
         | WaitReason::ExtraReplicasNotYetDroppable { .. }
         | WaitReason::AdmissionOutstanding(_)

@@ -261,6 +261,8 @@ impl ControllerMemory {
             && !busy
             && first_under_replicated(view, &ReplicaDistribution::of(view)).is_some()
         {
+            // The repair may be waiting for a backup to finish reading its source.
+            true if view.has_running_upload() => self.repair_stalled,
             true => self.repair_stalled.saturating_add(step),
             false => Duration::ZERO,
         };

@@ -9,7 +9,7 @@ use core::cmp::Reverse;
 
 use crate::cluster::view::{ClusterView, Shard};
 use crate::ids::PeerId;
-use crate::names::CollectionName;
+use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_counts::{PeerLoad, ReplicaDistribution};
 use crate::repair::peer_capacity::{Headroom, PeerCapacities, ReplicaFootprint, Shortfall};
 use crate::repair::shard_health::replicas_per_zone;
@@ -78,11 +78,12 @@ pub(crate) fn candidate_targets(
     places.into_iter().map(|(_, place)| place).collect()
 }
 
-/// The candidate sources for a transfer to `to`, best first: complete replicas, then those in the same zone
-/// (cross-zone traffic is billed), then the lowest peer id.
+/// The candidate sources for a transfer to `to`, best first: complete replicas, then those that backups do not read
+/// (a backup would have to wait for the transfer), then those in the same zone (cross-zone traffic is billed), then the
+/// lowest peer id.
 pub(crate) fn candidate_sources(
     view: &ClusterView,
-    shard: &Shard,
+    (name, shard): (&ShardRef, &Shard),
     healthy: &[PeerId],
     to: PeerId,
 ) -> Vec<PeerId> {
@@ -93,7 +94,13 @@ pub(crate) fn candidate_sources(
             .replicas
             .get(peer)
             .and_then(|replica| replica.missing_data);
-        (missing_data, Reverse(zone(*peer) == zone(to)), *peer)
+        let is_backed_up = view.service.backup_sources.get(name) == Some(peer);
+        (
+            missing_data,
+            is_backed_up,
+            Reverse(zone(*peer) == zone(to)),
+            *peer,
+        )
     });
     sources
 }

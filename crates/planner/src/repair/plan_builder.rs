@@ -230,6 +230,17 @@ impl<'a> PlanBuilder<'a> {
         {
             return false;
         }
+        if self.is_read_by_backup(shard, from) {
+            let why = WaitReason::SourceBackingUp {
+                shard: shard.clone(),
+                peer: from,
+            };
+            if !self.wait_reasons.contains(&why) {
+                self.add_wait_reason(why);
+            }
+            self.awaits_transfer = true;
+            return false;
+        }
         let hidden = self.hidden.iter().copied().find(|(action, _)| {
             let transfer = action.transfer_to_start();
             transfer.is_some_and(|(_, from, to)| meets(from) || meets(to))
@@ -247,6 +258,16 @@ impl<'a> PlanBuilder<'a> {
             }
             _ => true,
         }
+    }
+
+    /// Qdrant streams a replica to one reader at a time, and a transfer fails once it has waited for a minute (upstream
+    /// snapshots/download_tar.rs). A stopping task ends its upload by itself.
+    fn is_read_by_backup(&self, shard: &ShardRef, peer: PeerId) -> bool {
+        let details = self.view.peers.get(&peer).map(|it| &it.details);
+        let upload = details
+            .filter(|it| !it.is_stopping)
+            .and_then(|it| it.running_upload.as_ref());
+        upload.is_some_and(|it| it.shard == *shard)
     }
 
     pub(crate) fn add_wait_reason(&mut self, why: WaitReason) {

@@ -102,6 +102,11 @@ pub enum WaitReason {
     },
     /// Zone spreading, rebalancing and dropping extra replicas wait until the running backup ends.
     BackupRunning,
+    /// A transfer waits until a backup has read its source.
+    SourceBackingUp {
+        shard: ShardRef,
+        peer: PeerId,
+    },
     /// Zone spreading and rebalancing wait until disaster recovery ends.
     DisasterRecovery,
     /// The controller cannot read its admission and drain orders from the cluster metadata, so it issues no new ones.
@@ -225,6 +230,7 @@ impl fmt::Display for WaitReason {
                 left.as_secs()
             ),
             Self::BackupRunning => f.write_str("rebalancing waits until the running backup has ended"),
+            Self::SourceBackingUp { shard, peer } => write!(f, "{shard} cannot be copied from peer {peer} while a backup reads it there"),
             Self::DisasterRecovery => f.write_str("rebalancing waits until disaster recovery has ended"),
             Self::AdmissionAndDrainUnreadable(why) => write!(f, "new nodes are not admitted because the admission and drain state \
                 cannot be read from the cluster metadata: {why}"),

@@ -37,6 +37,8 @@ pub struct VerificationIntervals {
     pub reread_every: Duration,
     /// The retry delay for a verification that ended without a result.
     pub retry_delay: Duration,
+    /// Routine test restores take the backup before the newest, so that the same load tests the log between the two.
+    pub tests_write_log: bool,
 }
 
 impl VerificationIntervals {
@@ -48,6 +50,7 @@ impl VerificationIntervals {
             test_restore_every: pause_between.saturating_mul(6 * 60),
             reread_every: pause_between.saturating_mul(30 * 24 * 60),
             retry_delay: pause_between.saturating_mul(10),
+            tests_write_log: false,
         }
     }
 
@@ -245,7 +248,7 @@ pub fn due_verification(
 }
 
 /// The next test restore that is due. For each shard of the newest backup, the candidate is its newest file that passed
-/// verification. The shard with the oldest test restore wins.
+/// verification, or the one before for [`VerificationIntervals::tests_write_log`]. The shard with the oldest test restore wins.
 fn restore_due(
     pace: &VerificationIntervals,
     newest_first: &[&VerifiableBackup],
@@ -275,10 +278,11 @@ fn restore_due(
             verification.level == VerificationLevel::L2 && verification.qdrant_version == running
         });
         let last = verified.map(|verification| verification.finished_at).max();
-        let newest = of_shard
+        let mut trusted = of_shard
             .iter()
-            .find(|(backup, file)| backup.is_trusted(file, running));
-        let Some((backup, file)) = newest.filter(|(_, file)| file.bytes <= capacity) else {
+            .filter(|(backup, file)| backup.is_trusted(file, running));
+        let fits = |it: &&(_, &VerifiableFile)| it.1.bytes <= capacity;
+        let Some(newest) = trusted.next().filter(fits) else {
             continue;
         };
         let restored = |verification: &VerificationRecord| {
@@ -296,9 +300,14 @@ fn restore_due(
         // After a file fails verification, immediately test-restore the next candidate, whether it is newer or older.
         let good = newest_where(&|verification, has_failed| !has_failed && restored(verification));
         let failed = newest_where(&|_, has_failed| has_failed) > good;
-        let already_restored = backup
-            .verification_history(file)
-            .any(|(verification, has_failed)| !has_failed && restored(verification));
+        let is_restored = |(backup, file): &(&VerifiableBackup, &VerifiableFile)| {
+            let mut history = backup.verification_history(file);
+            history.any(|(verification, has_failed)| !has_failed && restored(verification))
+        };
+        let already_restored = is_restored(newest);
+        let before = trusted.next().filter(fits);
+        let before = before.filter(|it| pace.tests_write_log && !failed && !is_restored(it));
+        let (backup, file) = before.unwrap_or(newest);
         let due = last.is_none_or(|last| now.since(last) >= interval);
         let work = backup.test_restore_of(file);
         if !(due || (failed && !already_restored)) || tried.contains(&work) {

@@ -160,6 +160,67 @@ pub enum TestRestoreVerdict {
     Inconclusive(String),
 }
 
+/// What one load of a test restore has, which may be only some of the shard's segments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoredPart {
+    pub points: u64,
+    pub sampled: SampledPoints,
+}
+
+/// Like [`evaluate_test_restore`], for a shard that was loaded in these parts.
+pub fn evaluate_parts(
+    file: &ManifestSnapshotEntry,
+    parts: &[RestoredPart],
+    samples: Option<&VerificationSamples>,
+    same_version: bool,
+) -> TestRestoreVerdict {
+    let points = parts.iter().map(|part| part.points).sum();
+    let Some(mut samples) = samples.cloned() else {
+        return evaluate_test_restore(file, points, None, same_version);
+    };
+    // Of a point that several segments have, Qdrant serves the highest version. Only a search tells that, so the
+    // sampled value counts wherever it is.
+    let part_with = |id: &SampledPointId| {
+        let is_sampled = |it: &SampledPointState| {
+            let mut points = samples.points.iter().filter(|point| point.id == *id);
+            points.any(|point| {
+                (point.payload_hash, point.vectors_hash) == (it.payload_hash, it.vectors_hash)
+            })
+        };
+        let found = parts
+            .iter()
+            .filter_map(|part| Some((&part.sampled, part.sampled.points.get(id)?)));
+        found.max_by_key(|(_, state)| is_sampled(state))
+    };
+    let mut restored = SampledPoints::default();
+    for point in &samples.points {
+        let state = part_with(&point.id).map(|(_, state)| (point.id.clone(), state.clone()));
+        restored.points.extend(state);
+    }
+    // A search runs in the part that has its query point, and finds only that part's points.
+    let mut searches = samples.searches.clone();
+    for search in &mut searches {
+        let Some((part, _)) = part_with(&search.query_point) else {
+            continue;
+        };
+        let is_here = |id| part_with(id).is_none_or(|(other, _)| core::ptr::eq(other, part));
+        search.hits = search
+            .hits
+            .iter()
+            .filter(|hit| is_here(&hit.id))
+            .cloned()
+            .collect();
+        restored.searches.extend(
+            part.searches
+                .iter()
+                .filter(|it| it.is_like(search))
+                .cloned(),
+        );
+    }
+    samples.searches = searches;
+    evaluate_test_restore(file, points, Some((&samples, &restored)), same_version)
+}
+
 /// Evaluates a test restore. `points` is the restored point count. `samples` pairs the recorded samples with the
 /// restored points, and is `None` if none were recorded. `same_version` is whether the Qdrant version that restored the
 /// file also created it.

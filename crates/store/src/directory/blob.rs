@@ -17,10 +17,7 @@ use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
 use super::temporary::{FILE_MODE, PartialFileNaming, Temporary};
 use super::{DirectoryStore, link_error, sync, walk};
-use crate::blob::StreamDigest;
-use crate::{
-    BlobReader, BlobWriter, Key, Op, Prefix, StoreError, StoredBlob, UnfinishedBlob, read_back,
-};
+use crate::{BlobReader, BlobWriter, Key, Op, Prefix, StoreError, UnfinishedBlob, read_back};
 
 /// The number of bytes after which the kernel is asked to flush and evict the file's pages. This keeps the final fsync
 /// short and limits dirty pages, which count against the memory that the task shares with Qdrant.
@@ -49,7 +46,7 @@ impl DirectoryStore {
             dir,
             name,
             file: Some(File::from(fd)),
-            sum: StreamDigest::default(),
+            size: 0,
             advised_to: 0,
         }))
     }
@@ -147,7 +144,7 @@ struct Writer {
     name: String,
     /// The open temporary file. `None` after an error and after finishing.
     file: Option<File>,
-    sum: StreamDigest,
+    size: u64,
     /// The offset up to which the kernel has been asked to flush.
     advised_to: u64,
 }
@@ -164,10 +161,10 @@ impl Writer {
         };
         file.sync_all().map_err(fail)?;
         let stat = fstat(&file).map_err(|errno| fail(errno.into()))?;
-        if size_of(&stat) != self.sum.size() {
+        if size_of(&stat) != self.size {
             return Err(StoreError::BlobSizeMismatch {
                 path: self.place.clone(),
-                size: self.sum.size(),
+                size: self.size,
                 found: size_of(&stat),
             });
         }
@@ -184,19 +181,19 @@ impl BlobWriter for Writer {
         };
         file.write_all(bytes)
             .map_err(|e| StoreError::from_os_error(Op::WriteBlob, &self.place, e))?;
-        self.sum.add(bytes);
-        if self.sum.size() - self.advised_to >= WINDOW {
+        self.size += bytes.len() as u64;
+        if self.size - self.advised_to >= WINDOW {
             // Cover the previous window again: the first fadvise only starts writeback, and the kernel does not
             // evict pages that are still dirty (Linux mm/fadvise.c).
             let from = self.advised_to.saturating_sub(WINDOW);
-            drop_page_cache(&file, from, self.sum.size() - from);
-            self.advised_to = self.sum.size();
+            drop_page_cache(&file, from, self.size - from);
+            self.advised_to = self.size;
         }
         self.file = Some(file);
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<(), StoreError> {
         const OP: Op = Op::PublishBlob;
         let ours = self.complete()?;
         let name = self.key.name();
@@ -217,8 +214,7 @@ impl BlobWriter for Writer {
         publish_outcome(&self.place, &ours, linked, seen)?;
         // Remove the temporary name, so that a link count of 1 shows an operator that the file is finished.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
-        sync(&self.dir, OP, &self.place).map_err(|e| e.into_outcome_unknown(OP, &self.place))?;
-        Ok(std::mem::take(&mut self.sum).finish())
+        sync(&self.dir, OP, &self.place).map_err(|e| e.into_outcome_unknown(OP, &self.place))
     }
 }
 

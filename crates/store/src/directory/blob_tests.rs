@@ -19,8 +19,12 @@ fn temp_store() -> (TempDir, DirectoryStore) {
     (dir, store)
 }
 
-fn write(store: &DirectoryStore, name: &str, content: &[u8]) -> Result<StoredBlob, StoreError> {
-    let mut writer = store.begin(&key(name))?;
+fn write(
+    store: &DirectoryStore,
+    name: &str,
+    content: &[u8],
+) -> Result<crate::StoredBlob, StoreError> {
+    let mut writer = crate::HashingWriter::new(store.begin(&key(name))?);
     writer.write(content)?;
     writer.finish()
 }

@@ -1,4 +1,4 @@
-//! Blobs in the S3 store, written as multipart uploads.
+//! Blobs in the S3 store. One that is streamed is written as a multipart upload.
 //!
 //! Each writer puts a unique token in the object's metadata and reads it back to learn whether the object is its own
 //! upload. This stays correct when responses are lost or requests are retried.
@@ -20,8 +20,8 @@ use uuid::Uuid;
 use super::S3Store;
 use super::error::{is_absent, to_store_error};
 use super::http::NetworkThread;
-use crate::blob::StreamDigest;
-use crate::{BlobReader, BlobWriter, Key, Op, StoreError, StoredBlob, read_back};
+use crate::read_back::Comparison;
+use crate::{BlobReader, BlobWriter, Key, Op, StoreError, read_back};
 
 /// S3 allows 10,000 parts, each at least 5 MiB except the last (S3 User Guide, "Amazon S3 multipart upload limits").
 /// One part is buffered in memory, so the part size starts at 5 MiB and doubles every 2,500 parts. That allows 183 GiB
@@ -52,9 +52,26 @@ impl S3Store {
             id: None,
             parts: Vec::new(),
             buffer: Vec::new(),
-            sum: StreamDigest::default(),
+            size: 0,
             broken: false,
         }))
+    }
+
+    /// Creates a blob with one conditional request. S3 checks its SHA-256, so it is read back only if that request fails,
+    /// which its own repetition after a lost response does.
+    pub(super) fn put_blob(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        const OP: Op = Op::PublishBlob;
+        let (path, place) = (self.path(key.as_str()), self.place(key.as_str()));
+        let put = (self.s3).put_opts(&path, bytes.clone().into(), PutMode::Create.into());
+        let Err(error) = self.network.block_on(put) else {
+            return Ok(());
+        };
+        let sent = Err(to_store_error(OP, place.clone(), error));
+        let seen = read_back::compare(self, key, &bytes);
+        match read_back::stored_value_after_create(OP, &place, sent, seen)? {
+            Comparison::Equal => Ok(()),
+            Comparison::Differs { .. } => Err(StoreError::AlreadyExists { path: place }),
+        }
     }
 
     pub(super) fn download(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
@@ -106,7 +123,7 @@ struct Upload {
     id: Option<MultipartId>,
     parts: Vec<PartId>,
     buffer: Vec<u8>,
-    sum: StreamDigest,
+    size: u64,
     broken: bool,
 }
 
@@ -215,12 +232,12 @@ impl BlobWriter for Upload {
         // `broken` stays set if `fill` fails, so that the writer cannot be used again.
         self.broken = true;
         self.fill(bytes)?;
-        self.sum.add(bytes);
+        self.size += bytes.len() as u64;
         self.broken = false;
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<(), StoreError> {
         const OP: Op = Op::PublishBlob;
         self.usable(OP)?;
         let published = self.publish();
@@ -235,15 +252,14 @@ impl BlobWriter for Upload {
         }
         // The upload is complete, so `drop` must not abort it.
         self.id = None;
-        let stored = std::mem::take(&mut self.sum).finish();
-        if found != stored.size {
+        if found != self.size {
             return Err(StoreError::BlobSizeMismatch {
                 path: place,
-                size: stored.size,
+                size: self.size,
                 found,
             });
         }
-        Ok(stored)
+        Ok(())
     }
 }
 

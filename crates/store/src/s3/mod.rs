@@ -316,6 +316,10 @@ impl Store for S3Store {
         self.upload(key)
     }
 
+    fn create_blob(&self, key: &Key, bytes: Vec<u8>) -> Result<(), StoreError> {
+        self.put_blob(key, bytes.into())
+    }
+
     fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
         self.download(key)
     }

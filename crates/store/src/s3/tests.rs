@@ -104,6 +104,17 @@ fn completing_an_upload_is_conditional() {
     );
 }
 
+/// The client repeats a request whose response was lost.
+#[test]
+fn a_repeated_put_of_a_blob_succeeds() {
+    let Some(moto) = moto() else { return };
+    let store = store(&moto, &moto.bucket().unwrap(), "a");
+    for _ in 0..2 {
+        store.create_blob(&key("x"), b"pack".to_vec()).unwrap();
+    }
+    assert_eq!(store.read(&key("x")).unwrap().unwrap(), b"pack");
+}
+
 /// A server that ignores `If-None-Match` would let two tasks win the same claim and bootstrap separate clusters.
 #[test]
 fn a_server_that_ignores_conditions_gets_no_records() {
@@ -209,7 +220,7 @@ fn every_record_carries_a_checksum() {
 fn a_large_blob_round_trips() {
     let Some(moto) = moto() else { return };
     let store: Arc<dyn Store> = Arc::new(store(&moto, &moto.bucket().unwrap(), "a"));
-    let mut writer = store.begin(&key("big")).unwrap();
+    let mut writer = crate::HashingWriter::new(store.begin(&key("big")).unwrap());
     for n in 0..40_u8 {
         writer.write(&vec![n; 1_000_000]).unwrap();
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::{
     BlobReader, BlobWriter, CreateOutcome, Key, ListedBlob, Op, Prefix, Store, StoreError,
-    StoredBlob, UnfinishedBlob,
+    UnfinishedBlob,
 };
 
 /// How long a test waits at a gate before it fails and prints the gate's state.
@@ -440,7 +440,7 @@ impl BlobWriter for FaultyWriter {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<StoredBlob, StoreError> {
+    fn finish(mut self: Box<Self>) -> Result<(), StoreError> {
         let real = self.take();
         self.store
             .run(Op::PublishBlob, self.key.as_str(), move |_| real.finish())

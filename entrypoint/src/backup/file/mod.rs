@@ -107,7 +107,7 @@ impl FileWriter {
     }
 
     /// Ends the stream and waits until the file is durable, visible and read back. In the repository, only the new data
-    /// is read back.
+    /// is verified.
     ///
     /// # Errors
     /// As [`FileWriter::push`], plus [`FileError::ReadBackMismatch`], after which the file is visible. It may also be visible

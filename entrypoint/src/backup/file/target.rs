@@ -9,7 +9,7 @@ use qdrant_api::KnownFiles;
 use crate::backup::increment::{IncrementalUpload, LocalShard, SHARD};
 use crate::backup::repository::BackupRepository;
 use crate::store::restic::to_store_error;
-use crate::store::{BlobWriter, Key, Store, StoreError};
+use crate::store::{HashingWriter, Key, Store, StoreError};
 
 pub(in crate::backup) enum WriteDestination {
     /// A plain file in the backup's directory.
@@ -44,7 +44,7 @@ impl StoredShard {
 }
 
 pub(super) enum OpenShardWrite {
-    PlainFile(Box<dyn BlobWriter>),
+    PlainFile(Box<HashingWriter>),
     Repository(Arc<BackupRepository>, Box<IncrementalUpload>),
     Import(Box<Writer>),
 }
@@ -54,7 +54,8 @@ impl WriteDestination {
         match self {
             Self::PlainFile(store) => {
                 store.reserve()?;
-                store.begin(key).map(OpenShardWrite::PlainFile)
+                let writer = HashingWriter::new(store.begin(key)?);
+                Ok(OpenShardWrite::PlainFile(Box::new(writer)))
             }
             Self::Repository(restic, local) => {
                 let shard = Box::new(restic.begin_shard_upload(local)?);
@@ -81,6 +82,13 @@ impl OpenShardWrite {
             Self::PlainFile(writer) => writer.write(bytes),
             Self::Repository(_, shard) => shard.write(bytes).map_err(to_store_error),
             Self::Import(writer) => writer.push(bytes).map_err(to_store_error),
+        }
+    }
+
+    /// Ends a write that cannot finish. A backup's next attempt goes on from what it has stored.
+    pub(super) fn abandon(self) {
+        if let Self::Repository(restic, shard) = self {
+            restic.abandon_shard_upload(*shard);
         }
     }
 

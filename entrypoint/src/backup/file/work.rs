@@ -37,12 +37,12 @@ impl WriteJob<'_> {
         let taken = self.take_in(&mut inbox, &mut writer);
         if let Err(error) = taken {
             self.progress.begin_step(Op::Remove);
-            drop(writer);
+            writer.abandon();
             return Err(error);
         }
         self.progress.begin_step(Op::PublishBlob);
         let written = writer.finish()?;
-        // Only a plain file is read back here. The restic repository reads back its new data itself.
+        // Only a plain file is read back here. The restic repository verifies its new data itself.
         let (WriteDestination::PlainFile(store), Some(sha256)) = (self.target, written.sha256)
         else {
             return Ok(written);

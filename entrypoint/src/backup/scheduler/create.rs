@@ -1,19 +1,21 @@
 //! Advances a scheduled or manual backup one step at a time, or aborts it with a tombstone.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::shards_awaiting_upload;
 use planner::backup::create::plan::{CollectionDescriptions, NoPlanReason, copy_replica_sizes};
 use planner::backup::create::resume::{
-    MAX_BACKUP_DURATION, ResumeDecision, UnfinishedBackup, can_retry_from_other_replicas,
-    finish_or_abandon, why_obsolete,
+    BackupProgress, MAX_BACKUP_STALL, ResumeDecision, UnfinishedBackup,
+    can_retry_from_other_replicas, finish_or_abandon, has_running_upload, why_obsolete,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::backup::scheduler::due_retry_backup_id;
 use planner::backup::write_log::upkeep::extra_backup_id;
 use planner::cluster::view::ClusterView;
+use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{
@@ -40,6 +42,10 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct RunningBackup {
     pub(super) plan: BackupPlan,
     pub(super) started_or_adopted_at: Instant,
+    /// When a task last reported an upload for it.
+    last_running_upload: Option<Instant>,
+    /// As of the last iteration.
+    pub(super) stalled_for: Duration,
     /// The newest backup in the store, excluding manual backups.
     pub(super) newest_automatic_backup: BackupId,
     /// The part records read so far.
@@ -60,11 +66,21 @@ impl RunningBackup {
         Self {
             plan: plan.clone(),
             started_or_adopted_at: Instant::now(),
+            last_running_upload: None,
+            stalled_for: Duration::ZERO,
             newest_automatic_backup: catalog.newest_automatic_backup().unwrap_or(plan.backup),
             upload_results: Vec::new(),
             is_announced: why_obsolete(plan, &cluster.generation).is_none(),
             raft_index_at_start: None,
         }
+    }
+
+    fn update_stall(&mut self, now: Utc) {
+        let progress = BackupProgress {
+            followed_for: self.started_or_adopted_at.elapsed(),
+            since_running_upload: self.last_running_upload.map(|at| at.elapsed()),
+        };
+        self.stalled_for = progress.stalled_for(&self.plan, &self.upload_results, now);
     }
 }
 
@@ -145,9 +161,12 @@ impl BackupScheduler {
         }
         match self.run(cluster).store_plan(&record).await {
             Ok(CreateOutcome::OursStored) => {
+                self.publish_sources(&record);
                 self.running_backup = Some(RunningBackup {
                     plan: record,
                     started_or_adopted_at: Instant::now(),
+                    last_running_upload: None,
+                    stalled_for: Duration::ZERO,
                     newest_automatic_backup: backup,
                     upload_results: Vec::new(),
                     is_announced: true,
@@ -175,6 +194,21 @@ impl BackupScheduler {
             Err(error) => bail!("cannot start backup {backup}: {}", error_chain(&error)),
         }
         Ok(true)
+    }
+
+    /// Tells the controller which replicas the backups read, now and next time.
+    fn publish_sources(&self, plan: &BackupPlan) {
+        let sources = plan.collections.iter().flat_map(|collection| {
+            collection.shard_sources.iter().map(|(shard, source)| {
+                let (collection, shard) = (collection.name.clone(), *shard);
+                (ShardRef { collection, shard }, source.peer)
+            })
+        });
+        if plan.scope == BackupScope::AllCollections {
+            let sources = Arc::new(sources.collect());
+            self.shared_state
+                .send_modify(|it| it.signals.backup_sources = sources);
+        }
     }
 
     /// Stops the controller from starting optional moves, and waits until a move that it is requesting right now is
@@ -225,7 +259,10 @@ impl BackupScheduler {
         now: Utc,
     ) -> (RunningBackup, Result<bool>) {
         let backup = running_backup.plan.backup;
+        running_backup.update_stall(now);
         let ended = self.advance(cluster, &mut running_backup, now).await;
+        let followed_for = running_backup.started_or_adopted_at.elapsed();
+        self.working_time = followed_for.saturating_sub(running_backup.stalled_for);
         (
             running_backup,
             ended.map_err(|why| anyhow!("backup {backup} {why:#}")),
@@ -253,23 +290,25 @@ impl BackupScheduler {
             .backup_store
             .read_new_upload_results(&running_backup.plan, &mut running_backup.upload_results)
             .await;
-        let plan = &running_backup.plan;
-        let age = now
-            .since(plan.planned_at)
-            .max(running_backup.started_or_adopted_at.elapsed());
-        let late = age > MAX_BACKUP_DURATION;
-        if let Some(why) = unreadable.first().filter(|_| !late) {
+        let view = self.read_cluster(cluster).await?;
+        if has_running_upload(&running_backup.plan, &view) {
+            running_backup.last_running_upload = Some(Instant::now());
+        }
+        running_backup.update_stall(now);
+        let (plan, stalled_for) = (&running_backup.plan, running_backup.stalled_for);
+        if let Some(why) = unreadable
+            .first()
+            .filter(|_| stalled_for <= MAX_BACKUP_STALL)
+        {
             bail!("cannot be read: {why:#}");
         }
-        let view = self.read_cluster(cluster).await?;
         let unfinished = UnfinishedBackup {
             plan,
             upload_results: &running_backup.upload_results,
-            age,
+            stalled_for,
             newest_automatic_backup: running_backup.newest_automatic_backup,
             current_generation: &cluster.generation,
             view: &view,
-            max_age: MAX_BACKUP_DURATION,
         };
         if plan.trigger == BackupTrigger::Scheduled {
             self.to_repeat =
@@ -279,9 +318,8 @@ impl BackupScheduler {
             return self.abort(running_backup, now, &why.to_string()).await;
         }
         let waits = shards_awaiting_upload(plan, &running_backup.upload_results, &view);
-        // Wait for the source tasks for up to half the time limit. After that, accept an incomplete backup.
         if let Some((first, holder)) = waits.first()
-            && age < MAX_BACKUP_DURATION / 2
+            && stalled_for < MAX_BACKUP_STALL / 2
         {
             let (left, peer) = (waits.len(), holder.peer);
             let (name, shard) = (&first.collection, first.shard);
@@ -292,7 +330,7 @@ impl BackupScheduler {
         let collection_descriptions = describe(&self.client, &view).await;
         // Reading a collection's configuration can fail briefly while a dead peer is being removed.
         if let Some(what) = undescribed(plan, &collection_descriptions)
-            && age < MAX_BACKUP_DURATION / 2
+            && stalled_for < MAX_BACKUP_STALL / 2
         {
             bail!("is waiting for the configuration of collection {what}");
         }

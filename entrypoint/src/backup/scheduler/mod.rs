@@ -14,7 +14,7 @@ mod tests;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::create::resume::MAX_BACKUP_DURATION;
+use planner::backup::create::resume::MAX_BACKUP_STALL;
 use planner::backup::prune::retention;
 use planner::backup::request::RequestDecisionInput;
 use planner::backup::schedule::{BackupSchedule, HoldReason, ScheduleInput, ScheduleVerdict};
@@ -87,6 +87,8 @@ pub(crate) struct BackupScheduler {
     pruner: Pruner,
     repository_pruning: RepositoryPruning,
     running_backup: Option<RunningBackup>,
+    /// For how long the running backup, or else the last one, has made progress.
+    working_time: Duration,
     /// The last iteration has found no backup to begin or to follow.
     is_idle: bool,
     /// Replicas that could not be read for the last backup.
@@ -167,6 +169,7 @@ impl BackupScheduler {
             state: None,
             pruner,
             running_backup: None,
+            working_time: Duration::ZERO,
             is_idle: false,
             failed: FailedReplicas::new(),
             to_repeat: None,
@@ -451,13 +454,14 @@ impl BackupScheduler {
         let failures = self.failures.alarm().into_iter();
         let alarms = failures.chain(self.warnings.clone()).chain(too_slow);
         let alarm = alarms.reduce(|one, other| format!("{one}; and {other}"));
+        let running = self.running_backup.as_ref();
+        let is_advancing = running.is_some_and(|it| it.stalled_for < MAX_BACKUP_STALL / 2);
         let signals = BackupSignals {
-            is_running: self.running_backup.is_some(),
+            is_running: running.is_some(),
+            is_advancing,
             is_idle: self.is_idle,
-            // A backup waits this long for its uploads. One that is stuck on the store must not block moves forever.
-            postpones_optional_moves: self.running_backup.as_ref().is_some_and(|running_backup| {
-                running_backup.started_or_adopted_at.elapsed() < MAX_BACKUP_DURATION / 2
-            }),
+            // A backup that is stuck on the store must not block moves forever.
+            postpones_optional_moves: is_advancing,
         };
         let current = BackupStatus {
             running: self
@@ -524,7 +528,8 @@ impl LeaderJob for BackupScheduler {
 
     fn due(&self) -> Vec<ProgressDeadline> {
         // A backup waits this long for its uploads before it finishes. Pruning follows each backup.
-        let cycle = self.settings.retention.backup_interval.length() + MAX_BACKUP_DURATION / 2;
+        let wait = self.working_time + MAX_BACKUP_STALL / 2;
+        let cycle = self.settings.retention.backup_interval.length() + wait;
         let backup = self.backup_progress.deadline_for("the next backup");
         let retention = self
             .retention_progress

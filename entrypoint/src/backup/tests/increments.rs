@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read as _;
+use std::time::Duration;
 
 use planner::names::ShardId;
 use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::time::Utc;
 use qdrant_api::KnownFiles;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::repository::{manifest, read};
-use super::sample::{PEER, SET, backup};
+use super::sample::{PEER, SET, backup, now};
 use super::{Bench, LONG, bench};
 use crate::backup::file::{FileWriter, StoredShard};
 use crate::backup::{FileError, LocalShard};
@@ -24,7 +26,8 @@ const SIZE: u64 = 100_001;
 /// A simulated Qdrant shard with one segment.
 struct Shard {
     folder: TempDir,
-    is_stopping: bool,
+    now: Utc,
+    is_scheduled: bool,
     files: BTreeMap<String, (u64, Vec<u8>)>,
 }
 
@@ -32,7 +35,8 @@ impl Shard {
     fn of(files: &[&str]) -> Self {
         let mut shard = Self {
             folder: TempDir::new().unwrap(),
-            is_stopping: false,
+            now: now(),
+            is_scheduled: true,
             files: BTreeMap::new(),
         };
         files.iter().for_each(|file| shard.put(file, 1, SIZE));
@@ -77,7 +81,8 @@ impl Shard {
     async fn begin(&self, bench: &Bench) -> FileWriter {
         let folder = Some(LocalShard {
             folder: self.folder.path().to_owned(),
-            is_final_backup: self.is_stopping,
+            planned_at: self.now,
+            is_scheduled: self.is_scheduled,
         });
         let store = &bench.backup_store;
         let file = store.begin_shard_upload(
@@ -114,10 +119,7 @@ impl Shard {
     }
 }
 
-async fn send(
-    mut file: FileWriter,
-    entries: Vec<(String, Vec<u8>)>,
-) -> Result<StoredShard, FileError> {
+fn archive(entries: Vec<(String, Vec<u8>)>) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, content) in entries {
         let mut header = tar::Header::new_gnu();
@@ -125,7 +127,21 @@ async fn send(
         header.set_mtime(rand::random::<u32>().into());
         tar.append_data(&mut header, path, &content[..]).unwrap();
     }
-    for chunk in tar.into_inner().unwrap().chunks(777) {
+    tar.into_inner().unwrap()
+}
+
+/// Sends an archive up to the middle of its `nth` large file, and waits until the writer has given it up.
+async fn break_off(mut file: FileWriter, mut archive: Vec<u8>, nth: u64) {
+    archive.truncate((nth * SIZE - SIZE / 2) as usize);
+    file.push(archive.into()).await.unwrap();
+    file.finish().await.unwrap_err();
+}
+
+async fn send(
+    mut file: FileWriter,
+    entries: Vec<(String, Vec<u8>)>,
+) -> Result<StoredShard, FileError> {
+    for chunk in archive(entries).chunks(777) {
         file.push(chunk.to_vec().into()).await?;
     }
     file.finish().await
@@ -153,7 +169,7 @@ async fn replica_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
     let entries = shard.entries(file.omittable_segment_files().unwrap());
     let why = error_chain(&send(file, entries).await.unwrap_err());
     assert!(why.contains("was replaced during the backup"), "{why}");
-    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 2);
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
 }
 
 #[tokio::test]
@@ -208,21 +224,64 @@ async fn only_changed_files_are_read() {
 }
 
 #[tokio::test]
+async fn an_upload_goes_on_from_the_files_that_a_broken_one_has_stored() {
+    let (bench, shard) = (bench(LONG), Shard::of(&["a", "b", "c", "d", "e"]));
+    for _ in 0..2 {
+        let file = shard.begin(&bench).await;
+        let entries = shard.entries(file.omittable_segment_files().unwrap());
+        break_off(file, archive(entries), 3).await;
+    }
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
+}
+
+#[tokio::test]
+async fn the_end_of_a_replaced_replicas_stream_is_not_taken_for_its_successor() {
+    let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
+    let file = shard.begin(&bench).await;
+    let entries = shard.entries(&KnownFiles::new());
+    fs::remove_dir_all(shard.folder.path().join("segments")).unwrap();
+    shard.put("a", 1, SIZE);
+    shard.put("b", 1, SIZE);
+    break_off(file, archive(entries), 2).await;
+    assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 2);
+}
+
+#[tokio::test]
+async fn scheduled_backups_share_the_reading_of_every_file_in_a_day() {
+    let files = ["a", "b", "c", "d"];
+    let (bench, mut shard) = (bench(LONG), Shard::of(&files));
+    shard.back_up(&bench).await;
+    let (mut due, mut read) = (Vec::new(), Vec::new());
+    for _ in 0..8 {
+        shard.now = shard.now.plus(Duration::from_secs(3 * 3600));
+        let file = shard.begin(&bench).await;
+        let known = file.omittable_segment_files().unwrap().clone();
+        due.extend(
+            files
+                .into_iter()
+                .filter(|name| known.keys().all(|it| it.1 != *name)),
+        );
+        read.push(
+            send(file, shard.entries(&known))
+                .await
+                .unwrap()
+                .bytes_from_qdrant
+                / SIZE,
+        );
+    }
+    assert_eq!((due, read), (files.into(), vec![0, 1, 0, 1, 0, 1, 0, 1]));
+}
+
+#[tokio::test]
 async fn a_final_backup_that_interrupts_an_upload_reads_only_changed_files() {
     let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b", "c"]));
     shard.back_up(&bench).await;
-    drop(shard.begin(&bench).await);
-    // The next regular backup reads the whole shard, and is interrupted too.
-    assert!(
-        shard
-            .begin(&bench)
-            .await
-            .omittable_segment_files()
-            .unwrap()
-            .is_empty()
-    );
+    shard.now = shard.now.plus(Duration::from_secs(24 * 3600));
+    let interrupted = shard.begin(&bench).await;
+    assert!(interrupted.omittable_segment_files().unwrap().is_empty());
+    drop(interrupted);
     shard.put("a", 1, SIZE);
-    shard.is_stopping = true;
+    shard.is_scheduled = false;
     assert_eq!(shard.back_up(&bench).await.bytes_from_qdrant / SIZE, 1);
 }
 

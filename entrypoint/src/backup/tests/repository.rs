@@ -269,6 +269,7 @@ async fn all_tasks_keep_the_same_lock_and_restore_it() {
 pub(crate) fn no_shard() -> crate::backup::LocalShard {
     crate::backup::LocalShard {
         folder: "nowhere".into(),
-        is_final_backup: false,
+        planned_at: super::sample::now(),
+        is_scheduled: true,
     }
 }

@@ -15,7 +15,7 @@ use planner::backup::write_log::upkeep::{HINDSIGHT, newest_full_backup_by, windo
 use planner::ids::{StoreId, TaskId};
 use planner::names::{CollectionName, ShardId};
 use planner::records::FOLDED;
-use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
 use planner::records::backup::{
     BackupManifest, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription,
     ManifestCollection, ManifestSnapshotEntry, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
@@ -60,6 +60,15 @@ pub(crate) enum StaleCatalog {
     IdTaken(BackupId),
     #[error("backup {0} has just been deleted")]
     BaseDeleted(BackupId),
+}
+
+/// One shard, folded for a test restore.
+pub(crate) struct ShardFold {
+    pub file: ManifestSnapshotEntry,
+    /// The tree of the file that it begins with, if any.
+    pub base: Option<Sha256>,
+    /// The entries that may have been logged since the given time.
+    pub recent_entries: Vec<u8>,
 }
 
 /// The log and the backups, as read for one fold.
@@ -200,14 +209,13 @@ impl FoldBuilder {
         Ok(())
     }
 
-    /// Writes one shard into the repository, for a test restore. Also returns the entries that may have been logged
-    /// since `time`. Returns `None` if the log does not lead from a base to `end`.
+    /// Writes one shard into the repository, for a test restore. Returns `None` if the log does not lead from a base to `end`.
     pub(crate) async fn write_for_verification(
         &self,
         (name, shard): (&CollectionName, ShardId),
         (time, end): (Millis, Millis),
         max_bytes: u64,
-    ) -> Result<Option<(ManifestSnapshotEntry, Vec<u8>)>> {
+    ) -> Result<Option<ShardFold>> {
         const MAX_RECENT_BYTES: u64 = 64 << 20;
         let fold = self.plan();
         let Some(Folded::FromLog(listed, chains)) =
@@ -244,7 +252,11 @@ impl FoldBuilder {
             );
         }
         match self.file(listed, chain, index, shard).await {
-            Ok(file) => Ok(Some((file, entries))),
+            Ok(file) => Ok(Some(ShardFold {
+                file,
+                base: chain.base.file().and_then(|it| it.restic_tree_id),
+                recent_entries: entries,
+            })),
             Err(FoldError::Other(why)) => Err(why),
             Err(FoldError::CorruptBase(_)) => Ok(None),
             Err(FoldError::CorruptBlock(at)) => Err(anyhow!("{} is corrupt", at.object.path)),

@@ -67,6 +67,30 @@ fn empty_log(
     Ok(None)
 }
 
+fn end_after_log(output: &mut Vec<u8>) -> anyhow::Result<()> {
+    for (name, content) in [
+        ("replica_state.json", REPLICA_STATE),
+        ("shard_config.json", SHARD_CONFIG),
+    ] {
+        append(output, name, EntryType::Regular, content.as_bytes())?;
+    }
+    finish(output);
+    Ok(())
+}
+
+/// The entries that make a snapshot of the segments before them.
+pub(crate) fn end_with_empty_log() -> anyhow::Result<Vec<u8>> {
+    let mut output = Vec::new();
+    append(
+        &mut output,
+        "wal/closed-1",
+        EntryType::Regular,
+        &WalFile::new().bytes,
+    )?;
+    end_after_log(&mut output)?;
+    Ok(output)
+}
+
 impl Log {
     async fn on_repository<T: Send + 'static>(
         &self,
@@ -165,13 +189,7 @@ impl Log {
             close(&mut file, &mut output)?;
         }
         close(&mut file, &mut output)?;
-        for (name, content) in [
-            ("replica_state.json", REPLICA_STATE),
-            ("shard_config.json", SHARD_CONFIG),
-        ] {
-            append(&mut output, name, EntryType::Regular, content.as_bytes())?;
-        }
-        finish(&mut output);
+        end_after_log(&mut output)?;
         let writer = self.push(writer, output).await?;
         Ok(self.on_repository(move |_| writer.finish(SHARD)).await?)
     }

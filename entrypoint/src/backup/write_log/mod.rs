@@ -41,6 +41,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use planner::records::write_log::Millis;
 
+pub(crate) use self::fold_shard::end_with_empty_log;
 pub(super) use self::storage::collection_uuid;
 
 fn now_millis() -> Millis {

@@ -7,7 +7,9 @@ mod pressure;
 mod process;
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use planner::alarms::{ActiveAlarm, AlarmName};
@@ -172,8 +174,12 @@ impl Sampler {
     }
 }
 
+/// The vCPUs of this task.
+pub(crate) static CPUS: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
+
 fn cpu_count() -> f64 {
-    std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64)
+    *CPUS as f64
 }
 
 /// Anonymous memory relative to the limit. Only anonymous memory causes OOM kills: the page cache is reclaimable.

@@ -20,7 +20,7 @@ async fn a_stall_asks_for_a_decision_until_loading_advances() {
     recovery.fail_next_read();
     restorer.step().await;
     assert!(!needs_decision(&restorer));
-    restorer.stalled -= STALL_TIMEOUT;
+    *restorer.failing_since.as_mut().unwrap() -= STALL_TIMEOUT;
     recovery.fail_next_read();
     restorer.step().await;
     assert!(needs_decision(&restorer));

@@ -14,7 +14,6 @@ use crate::restore::request::RequestError;
 use crate::runtime::operation_records;
 
 const POLL: Duration = Duration::from_millis(250);
-const LONGEST_WAIT: Duration = Duration::from_secs(6 * 3600);
 /// How long the answer waits for the leader to note it. The client's next upload must not pass for a repeat.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,13 +64,12 @@ async fn failure_at_end(
     qdrant: &Client,
     upload: &QueuedUpload,
 ) -> Result<Option<String>, RequestError> {
-    let (began, mut last_read) = (Instant::now(), Instant::now());
+    let mut last_read = Instant::now();
     let why = loop {
         match operation_records::read(qdrant, &upload.token).await {
             Ok(Some(end)) if end.has_ended() => {
                 return Ok((end.phase == OperationPhase::Failed).then_some(end.outcome));
             }
-            Ok(_) if began.elapsed() > LONGEST_WAIT => break "it takes too long".to_owned(),
             Ok(_) => last_read = Instant::now(),
             Err(error) if last_read.elapsed() > FAILURE_TIMEOUT => break error_chain(&error),
             Err(_retried) => {}

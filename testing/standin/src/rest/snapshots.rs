@@ -24,8 +24,8 @@ use crate::error::ApiError;
 use crate::model::{Op, ReplicaState};
 use crate::raft::message::Payload;
 
-/// Timeout for downloading a snapshot.
-const DOWNLOAD: Duration = Duration::from_secs(600);
+/// A download has no deadline (upstream snapshots/download_tar.rs). That Qdrant ends one after a silent minute is left out.
+const DOWNLOAD: Duration = Duration::MAX;
 /// Chunks per snapshot stream; more than one, so that a stream can be interrupted midway.
 const PIECES: usize = 16;
 

@@ -10,9 +10,10 @@
 //!    backup ends. Nor does it stream its points to another shard, because Qdrant refuses its snapshot until that ends.
 //! 5. The previous source. Each replica builds its own segments, so another one would be uploaded almost in full.
 //! 6. A replica that is not the source of a running transfer.
-//! 7. The task with the fewest bytes, then the fewest shards, to spread network and disk load.
-//! 8. A peer other than the leader, which also runs Raft.
-//! 9. The lowest peer id.
+//! 7. A task that a rolling update is not about to replace.
+//! 8. The task with the fewest bytes, then the fewest shards, to spread network and disk load.
+//! 9. A peer other than the leader, which also runs Raft.
+//! 10. The lowest peer id.
 //!
 //! The largest shards are assigned first, which gives a better balance. Availability Zones are ignored, because the
 //! store is equally close to all of them.
@@ -321,6 +322,7 @@ fn assign_sources(
                     || transfers_from(view, &of, *peer).any(|t| !t.keeps_source || !t.is_snapshot),
                 previous(&of) != Some(*peer),
                 transfers_from(view, &of, *peer).next().is_some(),
+                view.service.is_task_outdated(&node.details) == Some(true),
                 load.get(*task).copied().unwrap_or_default(),
                 *peer == view.local_peer,
                 *peer,
@@ -377,6 +379,7 @@ fn shard_to_rebalance(
                 .is_some_and(|replica| replica.missing_data.is_some());
             !incomplete
                 && !is_leaving(view, *peer, node)
+                && view.service.is_task_outdated(&node.details) != Some(true)
                 && !order
                     .previously_failed_replicas
                     .contains(&(of.clone(), *peer))

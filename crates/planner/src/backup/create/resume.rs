@@ -10,6 +10,7 @@ use derive_more::Display;
 
 use crate::backup::create::manifest::upload_result;
 use crate::backup::create::plan::{eligible_source_replicas, is_source_lost};
+use crate::cluster::liveness::Liveness;
 use crate::cluster::view::ClusterView;
 use crate::ids::GenerationId;
 use crate::names::{CollectionName, ShardRef};
@@ -18,10 +19,13 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{
     BackupPlan, BackupTrigger, PlannedCollection, ShardUploadOutcome, UploadResultRecord,
 };
+use crate::time::Utc;
 
-/// A backup that has not finished within this time is aborted. By then, later backups are due and its files only waste
-/// space.
-pub const MAX_BACKUP_DURATION: Duration = Duration::from_secs(60 * 60);
+/// A backup that makes no progress for this long is aborted, and after half of it, it ends without the missing shards.
+/// One that makes progress takes as long as its data needs.
+pub const MAX_BACKUP_STALL: Duration = Duration::from_secs(60 * 60);
+/// The time in which the tasks resume their uploads after an election.
+const RESUMPTION_GRACE: Duration = Duration::from_secs(60);
 
 /// An unfinished backup and the current state of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -30,15 +34,57 @@ pub struct UnfinishedBackup<'a> {
     pub plan: &'a BackupPlan,
     /// The records of the shard uploads that have ended so far.
     pub upload_results: &'a [UploadResultRecord],
-    /// The age of the plan by the wall clock, or the time since this controller first saw it, whichever is longer.
-    pub age: Duration,
+    /// The result of [`BackupProgress::stalled_for`].
+    pub stalled_for: Duration,
     /// The newest backup in the store, excluding manual backups.
     pub newest_automatic_backup: BackupId,
     pub current_generation: &'a GenerationId,
     /// The current peers and replicas.
     pub view: &'a ClusterView,
-    /// The age at which the backup is aborted, normally [`MAX_BACKUP_DURATION`].
-    pub max_age: Duration,
+}
+
+/// What one controller has seen of a backup's progress.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupProgress {
+    /// The time since this controller started or adopted the backup.
+    pub followed_for: Duration,
+    /// The time since it last saw an upload running, if it has.
+    pub since_running_upload: Option<Duration>,
+}
+
+impl BackupProgress {
+    /// How long the backup has made no progress. The wall clock counts too, so that elections do not prolong it forever.
+    pub fn stalled_for(
+        self,
+        plan: &BackupPlan,
+        results: &[UploadResultRecord],
+        now: Utc,
+    ) -> Duration {
+        let ends = results.iter().filter_map(|it| match &it.outcome {
+            ShardUploadOutcome::Stored(stored) => Some(stored.ended),
+            ShardUploadOutcome::Failed(_) => None,
+        });
+        // A time in the future comes from a wrong clock.
+        let ends = ends.filter(|ended| *ended <= now);
+        let by_wall_clock = ends.max().map(|ended| now.since(ended));
+        let by_wall_clock =
+            by_wall_clock.unwrap_or(now.since(plan.planned_at).max(self.followed_for));
+        match self.since_running_upload {
+            Some(since) => since.min(by_wall_clock),
+            None if self.followed_for < RESUMPTION_GRACE => self.followed_for,
+            None => by_wall_clock,
+        }
+    }
+}
+
+/// Whether a task that responds reports an upload for this backup.
+pub fn has_running_upload(plan: &BackupPlan, view: &ClusterView) -> bool {
+    let alive = view
+        .peers
+        .values()
+        .filter(|it| it.liveness == Liveness::Alive);
+    let mut uploads = alive.filter_map(|it| it.details.running_upload.as_ref());
+    uploads.any(|it| it.backup == plan.backup)
 }
 
 /// What to do with an unfinished backup.
@@ -55,11 +101,8 @@ pub enum AbandonReason {
     PlannedInOtherGeneration,
     /// Its manifest would say that no write came after it, but the cluster serves again.
     InterruptedFinalBackup,
-    /// The backup exceeded its time limit.
-    TooOld {
-        /// The age of the backup's plan.
-        age: Duration,
-    },
+    /// The backup has made no progress for this long.
+    Stalled(Duration),
     NewerBackupPlanned {
         /// The ID of the newer backup.
         by: BackupId,
@@ -100,8 +143,8 @@ pub fn finish_or_abandon(backup: UnfinishedBackup<'_>) -> ResumeDecision {
             by: backup.newest_automatic_backup,
         });
     }
-    if backup.age > backup.max_age {
-        return ResumeDecision::Abandon(AbandonReason::TooOld { age: backup.age });
+    if backup.stalled_for > MAX_BACKUP_STALL {
+        return ResumeDecision::Abandon(AbandonReason::Stalled(backup.stalled_for));
     }
     let mut lost = Vec::new();
     for planned in &backup.plan.collections {
@@ -189,7 +232,9 @@ impl fmt::Display for AbandonReason {
             Self::InterruptedFinalBackup => {
                 f.write_str("it is a final backup, and the cluster has started again")
             }
-            Self::TooOld { age } => write!(f, "timed out after {} s", age.as_secs()),
+            Self::Stalled(time) => {
+                write!(f, "timed out after {} s without progress", time.as_secs())
+            }
             Self::NewerBackupPlanned { by } => write!(f, "superseded by backup {by}"),
             Self::NoCompletableCollection(lost) => {
                 f.write_str("no collection can be completed any more")?;

@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use crate::backup::catalog::{BackupState, CatalogedBackup};
-use crate::backup::create::resume::MAX_BACKUP_DURATION;
+use crate::backup::create::resume::MAX_BACKUP_STALL;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
@@ -15,7 +15,7 @@ const SLOTS: u32 = 4;
 /// writer times out much earlier, and every task has learned by then that the backup has ended.
 pub fn late_write_window(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
-    scheduled_times.min(MAX_BACKUP_DURATION)
+    scheduled_times.min(MAX_BACKUP_STALL)
 }
 
 /// Whether the leftovers in this backup's directory may be removed. `since` is how long its state has been unchanged.

@@ -136,7 +136,7 @@ fn replicate(
         let mut can_transfer = false;
         for from in candidate_sources(
             builder.view,
-            degraded.shard,
+            (&degraded.name, degraded.shard),
             &degraded.health.healthy,
             place.peer,
         ) {
@@ -219,7 +219,8 @@ fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
         {
             continue;
         }
-        for from in candidate_sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
+        let shard = (&degraded.name, degraded.shard);
+        for from in candidate_sources(builder.view, shard, &degraded.health.healthy, *to) {
             if !builder.can_transfer(&degraded.name, from, *to, Priority::Urgent) {
                 continue;
             }

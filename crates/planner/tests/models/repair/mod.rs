@@ -3,6 +3,7 @@
 //! `UPDATE_GOLDEN=1` rewrites the golden files `repair/scripts/*.out`. `MODEL_LONG=1` and `MODEL_DEEP=1` run more
 //! random schedules ([`depth`]), and `HEAL_SEED=n` runs a single one.
 
+mod at_size;
 mod backups;
 mod concerns;
 mod content;

@@ -12,7 +12,7 @@ use planner::cluster::view::{
 use planner::ids::PeerId;
 use planner::names::{ShardId, Zone};
 use planner::observed::Observed;
-use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus};
+use planner::records::{NodeDetails, NodeResources, NodeState, RecoveryStatus, RunningUpload};
 use planner::repair::liveness_tracker::{DnsListing, PeerObservation, ProbeResult};
 
 use crate::repair::sim::{Sabotage, Sim, SimCollection, SimPeer, Task, task_of};
@@ -105,6 +105,10 @@ impl Sim {
                     task_created_unix_ms: Some(peer.0),
                     resources: self.resources(*peer, entry),
                     scale_in_protection: self.protection(*peer),
+                    running_upload: self.uploads.get(peer).map(|it| RunningUpload {
+                        backup: "20260228T091500Z".parse().unwrap(),
+                        shard: it.shard.clone(),
+                    }),
                     ..NodeDetails::default()
                 },
             };
@@ -147,6 +151,8 @@ impl Sim {
                     .map(|(peer, since)| (*peer, self.now.saturating_sub(*since)))
                     .collect(),
                 silent_peers: self.stopped_peers(),
+                backing_up: !self.uploads.is_empty(),
+                backup_sources: self.backup_sources.clone().into(),
                 ..ServiceView::default()
             },
         }

@@ -49,6 +49,27 @@ impl Sim {
                 self.dead_copies_recover(&name);
             }
         }
+        self.advance_uploads();
+    }
+
+    /// An upload waits for a transfer that has its replica's stream, and ends with that replica.
+    fn advance_uploads(&mut self) {
+        let mut uploads = std::mem::take(&mut self.uploads);
+        uploads.retain(|peer, upload| {
+            let (collection, shard) = (
+                &self.collections[&upload.shard.collection],
+                upload.shard.shard,
+            );
+            let has_stream = |it: &SimTransfer| {
+                (it.shard, it.from) == (shard, *peer) && it.left < self.transfer_time
+            };
+            if !collection.transfers.iter().any(has_stream) {
+                upload.left = upload.left.saturating_sub(self.round);
+            }
+            let exists = self.raft_works(*peer) && collection.shards[&shard].contains_key(peer);
+            exists && !upload.left.is_zero()
+        });
+        self.uploads = uploads;
     }
 
     fn elect(&mut self) {
@@ -87,7 +108,19 @@ impl Sim {
         let mut kept = Vec::new();
         for mut transfer in transfers {
             let (from, to) = (transfer.from, transfer.to);
+            let upload = self.uploads.get(&from).map(|it| &it.shard);
+            let is_read =
+                upload.is_some_and(|it| it.collection == *name && it.shard == transfer.shard);
             match (self.raft_works(from), self.raft_works(to)) {
+                // A replica has one stream, and a download ends after a silent minute (slow_streams.rs).
+                (true, true) if is_read && transfer.left == self.transfer_time => {
+                    if now >= transfer.moved + Duration::from_secs(60) {
+                        self.log(format!("the transfer to {to} times out behind a backup"));
+                        self.abort(name, &transfer);
+                    } else {
+                        kept.push(transfer);
+                    }
+                }
                 (true, true) => {
                     transfer.left = transfer.left.saturating_sub(round);
                     transfer.moved = now;

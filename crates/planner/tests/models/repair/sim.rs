@@ -115,6 +115,13 @@ pub struct SimTransfer {
     pub moved: Duration,
 }
 
+/// A backup reading a replica.
+#[derive(Clone, Debug)]
+pub struct SimUpload {
+    pub shard: ShardRef,
+    pub left: Duration,
+}
+
 /// The complete state of the simulation.
 #[derive(Clone, Debug)]
 pub struct Sim {
@@ -125,6 +132,8 @@ pub struct Sim {
     pub peers: BTreeMap<PeerId, SimPeer>,
     pub collections: BTreeMap<CollectionName, SimCollection>,
     pub losses: BTreeSet<ShardRef>,
+    pub uploads: BTreeMap<PeerId, SimUpload>,
+    pub backup_sources: BTreeMap<ShardRef, PeerId>,
     /// The record of extra replicas, which survives a change of controller.
     pub extra: ExtraReplicas,
     /// The initial formation has finished, so tasks need permission to join and to become ready.
@@ -185,6 +194,8 @@ impl Sim {
             peers: BTreeMap::new(),
             collections: BTreeMap::new(),
             losses: BTreeSet::new(),
+            uploads: BTreeMap::new(),
+            backup_sources: BTreeMap::new(),
             extra: ExtraReplicas::new(),
             complete: false,
             orders: AdmissionAndDrain::default(),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use planner::records::backup::ids::Sha256;
 use planner::records::backup::{ManifestSnapshotEntry, PointCount};
 use planner::verify::samples::{
-    SampleMismatch, SampledPointId, SampledPointState, SampledPoints, SampledSearch, SearchHit,
-    SimilarityScore, TestRestoreVerdict, VerificationSamples, compare_with_samples,
-    evaluate_test_restore, unchanged_samples,
+    RestoredPart, SampleMismatch, SampledPointId, SampledPointState, SampledPoints, SampledSearch,
+    SearchHit, SimilarityScore, TestRestoreVerdict, VerificationSamples, compare_with_samples,
+    evaluate_parts, evaluate_test_restore, unchanged_samples,
 };
 use planner::verify::scratch::{ObservedFolder, ScratchRemovalRefusal, may_remove};
 use proptest::prelude::*;
@@ -309,4 +309,33 @@ fn only_our_own_folder_is_removed() {
             why == ScratchRemovalRefusal::NoValidMarkerFile
         );
     }
+}
+
+#[test]
+fn a_shard_in_parts_must_have_each_sample_in_some_part() {
+    let all = sampled_points();
+    let samples = samples(&all, &all);
+    let part = |points: &[(u64, u8)], searches| RestoredPart {
+        points: points.len() as u64,
+        sampled: SampledPoints {
+            points: (points.iter())
+                .map(|(n, content)| (id(*n), point(*content, 10 + n)))
+                .collect(),
+            searches,
+        },
+    };
+    let first = part(&[(1, 1), (3, 1)], vec![search(1, &[(1, 1.0), (3, 0.25)])]);
+    let verdict = |points, parts: &[RestoredPart]| {
+        evaluate_parts(&file(points, points), parts, Some(&samples), true)
+    };
+    let differs = |verdict| matches!(verdict, TestRestoreVerdict::Differs(_));
+    let whole = [first.clone(), part(&[(2, 1)], vec![])];
+    assert_eq!(verdict(3, &whole), TestRestoreVerdict::Matches);
+    assert!(differs(verdict(
+        3,
+        &[first.clone(), part(&[(2, 9)], vec![])]
+    )));
+    assert!(differs(verdict(3, &[first, part(&[(4, 1)], vec![])])));
+    let misses_a_hit = part(&[(1, 1), (3, 1)], vec![search(1, &[(1, 1.0)])]);
+    assert!(differs(verdict(3, &[misses_a_hit, whole[1].clone()])));
 }

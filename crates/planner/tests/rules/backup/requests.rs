@@ -48,6 +48,7 @@ fn known(latest: Option<&str>, asked: &[(&str, &str)]) -> Observed<StoredBackups
     Observed::Known(StoredBackups {
         latest_used_id: latest.map(backup_id),
         latest_end: None,
+        runs: Vec::new(),
         by_request_token: asked
             .map(|(token, id)| ((*token).into(), backup_id(id)))
             .collect(),
@@ -109,6 +110,25 @@ fn a_backup_that_has_waited_for_another_is_dated_after_its_end() {
     let ahead = RequestWaitReason::BackupIdInFuture(backup_id("20260228T092502Z"));
     assert_eq!(after("2026-02-28T09:25:02Z"), waits(ahead));
     assert_eq!(after("2027-02-28T09:25:00Z"), start("20260228T092007Z"));
+}
+
+#[test]
+fn a_request_does_not_expire_while_it_waits_for_a_backup() {
+    let is_dropped = |now: &str, end: &str| {
+        let mut input = quiet(now);
+        input.backups = Observed::Known(StoredBackups {
+            runs: vec![(at(end), std::time::Duration::from_secs(4 * 3600))],
+            ..StoredBackups::default()
+        });
+        matches!(
+            decide_request(&request(), &input),
+            RequestDecision::Dropped(_)
+        )
+    };
+    assert!(!is_dropped("2026-02-28T13:00:00Z", "2026-02-28T12:00:00Z"));
+    assert!(is_dropped("2026-02-28T13:00:01Z", "2026-02-28T12:00:00Z"));
+    assert!(is_dropped("2026-02-28T10:30:00Z", "2026-02-28T09:00:00Z"));
+    assert!(is_dropped("2026-02-28T10:30:00Z", "2027-02-28T09:00:00Z"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use planner::backup::create::resume::{
-    AbandonReason, IncompleteCollectionCause, MAX_BACKUP_DURATION, ResumeDecision,
+    AbandonReason, BackupProgress, IncompleteCollectionCause, MAX_BACKUP_STALL, ResumeDecision,
     UnfinishedBackup, can_retry_from_other_replicas, finish_or_abandon,
 };
 use planner::cluster::view::ClusterView;
@@ -47,11 +47,10 @@ impl Scene {
         UnfinishedBackup {
             plan: &self.plan,
             upload_results: &self.parts,
-            age: self.age,
+            stalled_for: self.age,
             newest_automatic_backup: self.newest,
             current_generation: &self.generation,
             view: &self.view,
-            max_age: MAX_BACKUP_DURATION,
         }
     }
 
@@ -73,17 +72,17 @@ fn recent_plan_with_healthy_sources_is_finished() {
     assert_eq!(scene.resume(), ResumeDecision::Finish);
     scene.parts = parts(&scene.plan);
     assert_eq!(scene.resume(), ResumeDecision::Finish);
-    scene.age = MAX_BACKUP_DURATION;
+    scene.age = MAX_BACKUP_STALL;
     assert_eq!(scene.resume(), ResumeDecision::Finish);
 }
 
 #[test]
 fn expired_superseded_or_other_generation_backup_is_aborted() {
     let mut scene = Scene::new();
-    scene.age = MAX_BACKUP_DURATION + Duration::from_secs(1);
+    scene.age = MAX_BACKUP_STALL + Duration::from_secs(1);
     assert_eq!(
         scene.resume(),
-        ResumeDecision::Abandon(AbandonReason::TooOld { age: scene.age })
+        ResumeDecision::Abandon(AbandonReason::Stalled(scene.age))
     );
     let mut scene = Scene::new();
     scene.newest = backup_id("20260228T093000Z");
@@ -97,6 +96,34 @@ fn expired_superseded_or_other_generation_backup_is_aborted() {
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::PlannedInOtherGeneration)
     );
+}
+
+#[test]
+fn a_backup_stalls_from_its_last_progress() {
+    let (scene, minutes) = (Scene::new(), |count: u64| Duration::from_secs(60 * count));
+    let now = scene.plan.planned_at.plus(minutes(300));
+    let stalled = |followed_for, since_running_upload, results: &[_]| {
+        let progress = BackupProgress {
+            followed_for,
+            since_running_upload,
+        };
+        progress.stalled_for(&scene.plan, results, now)
+    };
+    assert_eq!(stalled(minutes(300), Some(minutes(2)), &[]), minutes(2));
+    assert_eq!(stalled(minutes(300), None, &[]), minutes(300));
+    // A new leader gives the tasks a minute, and then believes the wall clock.
+    assert_eq!(stalled(minutes(0), None, &[]), minutes(0));
+    assert_eq!(stalled(minutes(1), None, &[]), minutes(300));
+    // Tasks of earlier releases show their progress only by the shards that they finish.
+    for (ended, expected) in [(now.minus(minutes(3)), 3), (now.plus(minutes(3)), 300)] {
+        let mut results = parts(&scene.plan);
+        results.truncate(1);
+        let ShardUploadOutcome::Stored(stored) = &mut results[0].outcome else {
+            panic!("{results:?}");
+        };
+        stored.ended = ended;
+        assert_eq!(stalled(minutes(300), None, &results), minutes(expected));
+    }
 }
 
 #[test]

@@ -15,7 +15,9 @@ use planner::records::verification::{
 };
 use planner::records::{DrainOrder, DrainReason};
 use planner::time::Utc;
-use planner::verify::capacity::largest_restorable_file;
+use planner::verify::capacity::{
+    largest_restorable_file, test_restore_disk_limit, test_restore_part_bytes,
+};
 use planner::verify::plan::{
     ReadFailures, VerifiableBackup, VerifiableFile, VerificationIntervals, choose_verifier,
     due_verification, last_run_per_task, verification_ages,
@@ -127,6 +129,29 @@ fn unread_backups_are_read_newest_first_before_test_restores() {
         &[(1, true)],
     ));
     assert_eq!(next(&[old, new]), None);
+}
+
+#[test]
+fn with_a_write_log_the_backup_before_the_newest_is_restored_unless_a_file_has_failed() {
+    let pace = VerificationIntervals {
+        tests_write_log: true,
+        ..pace()
+    };
+    let next = |backups: &[VerifiableBackup]| {
+        let (none, untried) = (&BTreeSet::new(), &BTreeSet::new());
+        due_verification(&pace, backups, none, RUNNING, at(NOW), u64::MAX, untried)
+    };
+    let (mut old, mut new) = (of(OLD), of(NEW));
+    read(&mut old, "2026-02-28T09:16:00Z");
+    read(&mut new, "2026-02-28T09:31:00Z");
+    assert_eq!(next(&[new.clone()]), restoring(NEW, 0));
+    assert_eq!(next(&[old.clone(), new.clone()]), restoring(OLD, 0));
+    let failure = verification(VerificationLevel::L2, "2026-02-28T09:32:00Z", &[(0, false)]);
+    old.verifications.push(failure);
+    let both = [(1, true)];
+    let passed = verification(VerificationLevel::L2, "2026-02-28T09:33:00Z", &both);
+    old.verifications.push(passed);
+    assert_eq!(next(&[old, new]), restoring(NEW, 0));
 }
 
 #[test]
@@ -438,20 +463,23 @@ const GIB: u64 = 1 << 30;
 
 #[test]
 fn the_disk_alone_bounds_the_size_of_a_test_restore() {
-    assert_eq!(largest_restorable_file(0, u64::MAX), 0);
+    assert_eq!(test_restore_disk_limit(0, u64::MAX), 0);
     assert_eq!(
-        largest_restorable_file(u64::MAX, GIB / 4),
+        test_restore_disk_limit(u64::MAX, GIB / 4),
         0,
         "no Qdrant fits"
     );
     assert_eq!(
-        largest_restorable_file(GIB / 2, 100 * GIB),
+        test_restore_disk_limit(GIB / 4, 100 * GIB),
         0,
         "nothing but a Qdrant fits"
     );
-    let fits = largest_restorable_file(20 * GIB, 100 * GIB);
-    assert!(3 * fits <= 10 * GIB && fits > 3 * GIB, "{fits}");
-    assert!(largest_restorable_file(2000 * GIB, GIB) > 300 * GIB);
+    let room = test_restore_disk_limit(20 * GIB, GIB);
+    assert_eq!(room, 10 * GIB);
+    assert_eq!(test_restore_part_bytes(10 * GIB, room), None);
+    assert_eq!(test_restore_part_bytes(11 * GIB, room), Some(10 * GIB / 8));
+    // A shard that fills a disk up to the 80 % of its alarm.
+    assert!(largest_restorable_file(room) > 80 * GIB);
 }
 
 fn minutes(count: u64) -> Utc {
@@ -547,7 +575,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert_eq!(alarm_at(tests, &backups, GIB, 20 * 60), None);
     let text = alarm_at(tests, &backups, GIB, 22 * 60).unwrap();
     assert!(text.contains("for shard 1 of articles; "), "{text}");
-    assert!(text.contains("61 GiB of free disk"), "{text}");
+    assert!(text.contains("20 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
     // A new leader raises the alarm only after observing for an hour that no task has room for the shard.
     let tests = &mut TestRestoreHistory::default();

@@ -7,8 +7,8 @@ use std::thread;
 use super::{Case, Opener};
 use crate::testing::key;
 use crate::{
-    CreateOutcome, ListedBlob, MAX_RECORD_BYTES, Prefix, Store, StoreError, StoredBlob,
-    read_and_checksum, sha256,
+    CreateOutcome, HashingWriter, ListedBlob, MAX_RECORD_BYTES, Prefix, Store, StoreError,
+    StoredBlob, read_and_checksum, sha256,
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -41,7 +41,7 @@ fn bytes(length: usize) -> Vec<u8> {
 }
 
 fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<StoredBlob, StoreError> {
-    let mut writer = store.begin(&key(name))?;
+    let mut writer = HashingWriter::new(store.begin(&key(name))?);
     // Use an odd chunk size, so that writes do not align with the store's part or window boundaries.
     for part in content.chunks(70_001) {
         writer.write(part)?;
@@ -164,7 +164,12 @@ fn never_replaced(open: &Opener) {
         assert!(is_taken(&error), "{name}: {error:?}");
         let error = two.begin(&key(name)).map(drop).unwrap_err();
         assert!(is_taken(&error), "{name}: {error:?}");
+        let error = two.create_blob(&key(name), second.clone()).unwrap_err();
+        assert!(is_taken(&error), "{name}: {error:?}");
         assert_eq!(read(two.as_ref(), name).unwrap().0.sha256, sha256(&first));
+        let whole = format!("{name}-whole");
+        one.create_blob(&key(&whole), second.clone()).unwrap();
+        assert!(read(two.as_ref(), &whole).unwrap().1 == second, "{name}");
     }
     assert_eq!(one.leftovers(&Prefix::root()).unwrap(), []);
 }
@@ -177,7 +182,7 @@ fn one_winner(open: &Opener) {
             .map(|me| {
                 let (start, store) = (&start, open());
                 scope.spawn(move || {
-                    let mut writer = store.begin(&key("sets/1/a")).unwrap();
+                    let mut writer = HashingWriter::new(store.begin(&key("sets/1/a")).unwrap());
                     writer.write(format!("writer {me}").as_bytes()).unwrap();
                     start.wait();
                     writer.finish()

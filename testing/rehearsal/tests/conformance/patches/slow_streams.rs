@@ -103,7 +103,18 @@ async fn a_stream_creates_no_files_after_its_shard_is_removed(lab: Lab) {
     assert!(!node.has_folder());
 }
 
+/// Backups and transfers therefore wait for each other, and the repair planner keeps them apart.
+async fn a_second_stream_is_silent_until_the_first_has_ended(lab: Lab) {
+    let node = loaded(&lab).await;
+    let first = Stream::start(&node).await;
+    let mut second = std::pin::pin!(Stream::queue(&node).await.begun());
+    assert!(tokio::time::timeout(s(3), &mut second).await.is_err());
+    first.finish().await;
+    promptly(second).await;
+}
+
 super::proofs!("yielding-streams": [
+    a_second_stream_is_silent_until_the_first_has_ended,
     a_stream_creates_no_files_after_its_shard_is_removed,
     new_settings_do_not_block_writes_during_a_stream,
     a_deletion_does_not_wait_for_a_stream,
