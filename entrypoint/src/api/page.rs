@@ -61,6 +61,12 @@ impl Page {
     }
 }
 
+/// The page shows one section of the runbook at a time, and never its introduction.
+fn sections(runbook: &str) -> &str {
+    let first = runbook.find("\n## ").and_then(|at| runbook.get(at..));
+    first.unwrap_or_default()
+}
+
 /// Leaves out indentation and the lines that are only comments, which are a fifth of the source. No literal in the
 /// scripts spans lines.
 fn compact(source: &str) -> String {
@@ -85,7 +91,7 @@ pub fn html(assets: Assets, charts: &str) -> String {
         "</style>\n",
         assets.body,
         "<script id=\"runbook-source\" type=\"text/markdown\">",
-        assets.runbook,
+        sections(assets.runbook),
         "</script>\n<script>",
         charts,
         "</script>\n<script type=\"module\">",

@@ -31,11 +31,17 @@ pub(super) enum ReplicaError {
     #[error("this node's replica is {0}, not Active")]
     NotActive(String),
     #[error("cannot read the shard from Qdrant")]
-    Qdrant(#[from] qdrant_api::Error),
+    Qdrant(#[source] Box<qdrant_api::Error>),
     #[error("Qdrant's snapshot stream stalled for {}s", _0.as_secs())]
     Stalled(Duration),
     #[error("cannot measure the replica, whose snapshot stream has stalled")]
     Unmeasured(#[from] std::io::Error),
+}
+
+impl From<qdrant_api::Error> for ReplicaError {
+    fn from(error: qdrant_api::Error) -> Self {
+        Self::Qdrant(error.into())
+    }
 }
 
 #[derive(Clone, Copy)]

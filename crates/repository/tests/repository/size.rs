@@ -161,27 +161,27 @@ fn index_files(dir: &Path) -> BTreeSet<Id> {
 }
 
 #[test]
-fn four_packs_are_written_and_four_ranges_are_read_at_once() {
+fn six_packs_are_written_and_four_ranges_are_read_at_once() {
     let dir = TempDir::new().unwrap();
     let (files, ours) = Metered {
-        pack_writes: Meter::of(4),
+        pack_writes: Meter::of(6),
         data_reads: Meter::of(4),
         ..Metered::new(dir.path())
     }
     .open();
-    let content = noise(30, 48 * MIB);
+    let content = noise(30, 64 * MIB);
     let tree = write_chunks(&ours, &content, MIB / 4);
-    assert_eq!(files.pack_writes.calls().most, 4);
+    assert_eq!(files.pack_writes.calls().most, 6);
     assert!(read(&ours, tree).unwrap() == content);
-    // There are 192 chunks in six packs. Each pack is slightly too large for two range reads, so it needs three.
+    // There are 256 chunks in eight packs. Each pack is slightly too large for two range reads, so it needs three.
     let reads = files.data_reads.calls();
-    assert_eq!((reads.total, reads.most), (18, 4));
+    assert_eq!((reads.total, reads.most), (24, 4));
 
     // A reader that stops early prefetches no more than its limit.
     let mut reader = ours.read(tree).unwrap();
     reader.read(&mut [0]).unwrap();
     drop(reader);
-    assert_eq!(files.data_reads.calls().total, 18 + 4);
+    assert_eq!(files.data_reads.calls().total, 24 + 4);
 }
 
 #[test]

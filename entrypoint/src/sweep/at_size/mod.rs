@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
+use planner::backup::create::beside_restore::was_being_replaced;
 use planner::backup::folder::RecordRead;
 use planner::records::backup::{BackupManifest, VerificationLevel};
 use planner::records::{OperationKind, OperationPhase};
@@ -137,7 +138,9 @@ impl Run<'_> {
                 aborted.is_none(),
                 "backup {backup} was aborted: {aborted:?}"
             );
-            if let RecordRead::Valid(manifest) = store.read_manifest(backup).await {
+            if let RecordRead::Valid(mut manifest) = store.read_manifest(backup).await {
+                // Between its deletion and the end of its restore, a collection has nothing to back up.
+                manifest.collections.retain(|it| !was_being_replaced(it));
                 let missing = crate::backup::run::incomplete_collection_messages(&manifest);
                 ensure!(
                     missing.is_empty(),
