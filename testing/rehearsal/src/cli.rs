@@ -25,7 +25,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering`, `bench-snapshot`, `bench-upload`, `bench-log` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-restic`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering`, `bench-snapshot`, `bench-upload`, `bench-log` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -106,7 +106,7 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-snapshot`, `bench-upload`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
+    /// Points of `bench-backup`, `bench-restore`, `bench-restic`, `bench-snapshot`, `bench-upload`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: Option<u64>,
     /// Vector dimensions of those points
@@ -232,6 +232,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         "bench-idle" => return bench::idle::main(&plan, tasks, runs).await,
         "bench-rollout" => return bench::rollout::main(&plan, tasks, runs, amount).await,
         "bench-backup" => return bench::backup::main(&plan, tasks, runs, amount, json).await,
+        "bench-restic" => return bench::backup::restic::main(&plan, runs, amount).await,
         "bench-restore" => return bench::backup::restore::main(&plan, tasks, runs, amount).await,
         _ => {}
     }

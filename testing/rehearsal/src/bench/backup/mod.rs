@@ -6,6 +6,7 @@ pub(crate) mod large;
 mod latency;
 mod plain;
 mod publish;
+pub(crate) mod restic;
 pub(crate) mod restore;
 pub(crate) mod small;
 
