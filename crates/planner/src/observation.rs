@@ -260,6 +260,9 @@ pub enum Probe {
     /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
     /// service or a malformed response. Holds a description.
     Inconclusive(String),
+    /// The address accepts connections, but neither an entrypoint nor Qdrant responds. A task may be there with its data,
+    /// so this is as inconclusive, except to the failure detector, which needs a second signal anyway.
+    Frozen(String),
     /// The probe failed for a local reason, so nothing is known about the address, not even that it is unreachable.
     /// Holds the error message.
     FailedLocally(String),

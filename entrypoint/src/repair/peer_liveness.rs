@@ -207,7 +207,7 @@ fn probe_result(
         None => unclear("the node was not probed"),
         Some(Probe::FailedLocally(why)) => unclear(why),
         Some(Probe::Inconclusive(why)) => both(ProbeResult::UnusableResponse, why),
-        Some(Probe::Unreachable) => (
+        Some(Probe::Unreachable | Probe::Frozen(_)) => (
             ProbeResult::Unreachable,
             ProbeResult::Unreachable,
             Observed::Known(false),

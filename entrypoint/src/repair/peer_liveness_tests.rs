@@ -183,6 +183,17 @@ fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
 }
 
 #[test]
+fn a_frozen_peer_is_dead_only_if_its_heartbeat_has_stopped() {
+    for heartbeats in [true, false] {
+        let mut fixture = Fixture::new();
+        let frozen = Probe::Frozen("it does not respond".to_owned());
+        fixture.seen.probes.insert(address(3), frozen);
+        fixture.heartbeats = heartbeats;
+        assert_eq!(fixture.wait().liveness.is_dead(), heartbeats);
+    }
+}
+
+#[test]
 fn unread_heartbeats_are_not_evidence_of_death() {
     let mut fixture = Fixture::new();
     fixture.seen.probes.insert(address(3), Probe::Unreachable);

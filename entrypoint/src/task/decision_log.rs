@@ -142,7 +142,7 @@ fn stored(store: &Store) -> Value {
 fn peer(probe: &Probe) -> Value {
     match probe {
         Probe::Unreachable => json!("silent"),
-        Probe::Inconclusive(what) => json!({ "alive": what }),
+        Probe::Inconclusive(what) | Probe::Frozen(what) => json!({ "alive": what }),
         Probe::FailedLocally(why) => json!({ "not_asked": why }),
         Probe::Reported {
             report,

@@ -68,7 +68,7 @@ fn blocking_reason(
         None | Some(Probe::Unreachable) => {
             listed.then(|| format!("{address} is listed in DNS but unreachable"))
         }
-        Some(Probe::Inconclusive(what) | Probe::FailedLocally(what)) => {
+        Some(Probe::Inconclusive(what) | Probe::Frozen(what) | Probe::FailedLocally(what)) => {
             Some(format!("{address}: {what}"))
         }
         Some(Probe::Reported { report, .. }) if report.service != settings.service => {
@@ -85,7 +85,7 @@ pub(crate) fn find_inconclusive_probe(observation: &Observation) -> Option<(IpAd
         .probes
         .iter()
         .find_map(|(address, probe)| match probe {
-            Probe::Inconclusive(what) | Probe::FailedLocally(what) => {
+            Probe::Inconclusive(what) | Probe::Frozen(what) | Probe::FailedLocally(what) => {
                 Some((*address, what.as_str()))
             }
             _ => None,

@@ -179,7 +179,7 @@ fn is_gone(silence: Duration, task: &TaskId, seen: DeadTaskEvidence<'_>) -> Resu
             refuse("it is reachable".to_owned())
         }
         Probe::Reported { .. } => Ok(()),
-        Probe::Inconclusive(why) => refuse(format!(
+        Probe::Inconclusive(why) | Probe::Frozen(why) => refuse(format!(
             "an unidentified server responds at its address: {why}"
         )),
         Probe::FailedLocally(why) => refuse(format!("its address could not be probed: {why}")),

@@ -66,6 +66,9 @@ pub fn planner_probe_without_identity(probe: Probe) -> Seen {
             "it rejects this node's API key with HTTP {status} (was the key changed?)"
         )),
         Probe::Malformed(what) => Seen::Inconclusive(what),
+        Probe::Frozen(why) => Seen::Frozen(format!(
+            "it accepts connections but does not respond: {why}"
+        )),
         Probe::OnlyQdrantPortOpen { port } => Seen::Inconclusive(format!(
             "Qdrant port {port} is open but the control port does not respond"
         )),

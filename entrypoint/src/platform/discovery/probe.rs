@@ -16,8 +16,10 @@ use std::time::Duration;
 
 use axum::http::{HeaderValue, Request};
 use bytes::Bytes;
+use futures::future::{Either, join3, ready, select};
 use futures::{StreamExt, stream};
 use qdrant_api::wire::{Broken, Connections, Tls, Wire};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -67,6 +69,9 @@ pub enum Probe {
     },
     /// Something is alive, but its response is unusable. The text describes it.
     Malformed(String),
+    /// The kernel accepts connections, but neither the entrypoint nor Qdrant responds. The text is
+    /// the reason that the request failed.
+    Frozen(String),
     /// The control port is closed or unresponsive, but a Qdrant port accepts connections, so something is alive.
     OnlyQdrantPortOpen {
         /// The port that is open.
@@ -102,6 +107,7 @@ impl Probe {
             Self::Report(_)
             | Self::Unauthorized { .. }
             | Self::Malformed(_)
+            | Self::Frozen(_)
             | Self::OnlyQdrantPortOpen { .. } => true,
             Self::UnrelatedServer | Self::NoResponse { .. } | Self::FailedLocally(_) => false,
         }
@@ -138,6 +144,8 @@ enum ReportOutcome {
 /// The outcome of one TCP connection attempt.
 enum PortAnswer {
     Open(u16),
+    /// Takes the place of the control port's answer if ports are open, but Qdrant does not respond to a request either.
+    Frozen,
     Unreachable(ConnectFailure),
     Failed(String),
 }
@@ -337,12 +345,42 @@ impl Prober {
 
     async fn connect_to_all_ports(&self, address: IpAddr) -> [PortAnswer; 3] {
         let Ports { control, http, p2p } = self.ports;
-        tokio::join!(
-            self.connect_to_port(address, control),
-            self.connect_to_port(address, http),
-            self.connect_to_port(address, p2p),
-        )
-        .into()
+        let connect = |port| self.connect_to_port(address, port);
+        let answers = pin!(join3(connect(control), connect(http), connect(p2p)));
+        let silence = pin!(self.is_silent(address, http));
+        let (answers, is_silent) = match select(answers, silence).await {
+            Either::Left((answers, silence)) => (answers, Either::Left(silence)),
+            Either::Right((is_silent, answers)) => (answers.await, Either::Right(ready(is_silent))),
+        };
+        let mut answers: [PortAnswer; 3] = answers.into();
+        // Connections wait in the backlog of a frozen process, and get no answer once that is full.
+        let is_listening = matches!(
+            answers,
+            [
+                PortAnswer::Open(_) | PortAnswer::Unreachable(ConnectFailure::Timeout),
+                ..
+            ]
+        );
+        if is_listening
+            && answers.iter().any(|it| matches!(it, PortAnswer::Open(_)))
+            && is_silent.await
+        {
+            answers[0] = PortAnswer::Frozen;
+        }
+        answers
+    }
+
+    /// Whether no process reacts to a request. Any reaction counts, also that of a server that expects TLS.
+    async fn is_silent(&self, address: IpAddr, port: u16) -> bool {
+        let ask = async {
+            let mut stream = TcpStream::connect((address, port)).await?;
+            stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await?;
+            stream.read(&mut [0]).await
+        };
+        match timeout(self.timeout, ask).await {
+            Ok(reaction) => reaction.is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused),
+            Err(_elapsed) => true,
+        }
     }
 
     async fn connect_to_port(&self, address: IpAddr, port: u16) -> PortAnswer {
@@ -379,6 +417,7 @@ impl Prober {
                         "its control port accepts connections but does not respond: {why}"
                     ));
                 }
+                PortAnswer::Frozen => return Probe::Frozen(why.to_owned()),
                 PortAnswer::Open(port) => open = open.or(Some(port)),
                 PortAnswer::Unreachable(how) => silence = silence.max(how),
                 PortAnswer::Failed(why) => failed = Some(why),

@@ -175,11 +175,24 @@ async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
 async fn a_stopped_process_counts_as_alive() {
     let (_listener, port) = unresponsive().await;
     let dead = closed().await;
-    let what = malformed(
-        quick_prober(port, dead, dead)
+    let (_qdrant, stopped) = unresponsive().await;
+    for qdrant in [dead, stopped] {
+        let probe = quick_prober(port, qdrant, dead)
             .probe(HOST, AddressTrust::Confirmed)
-            .await,
-    );
+            .await;
+        assert!(
+            matches!(probe, Probe::Frozen(_)) && probe.is_alive(),
+            "{probe:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_stopped_entrypoint_beside_a_running_qdrant_is_not_frozen() {
+    let (_listener, port) = unresponsive().await;
+    let (qdrant, _requests) = canned(http("200 OK", "")).await;
+    let prober = quick_prober(port, qdrant, closed().await);
+    let what = malformed(prober.probe(HOST, AddressTrust::Confirmed).await);
     assert!(what.contains("accepts connections"), "{what}");
 }
 
@@ -229,6 +242,12 @@ async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
         .probe(HOST, AddressTrust::Confirmed)
         .await;
     assert_eq!(probe, Probe::NoResponse { why });
+    // The backlog of a frozen task's control port fills before that of its Qdrant.
+    let (_qdrant, stopped) = unresponsive().await;
+    let probe = quick_prober(full.port(), stopped, dead)
+        .probe(HOST, AddressTrust::Confirmed)
+        .await;
+    assert!(matches!(probe, Probe::Frozen(_)), "{probe:?}");
 }
 
 /// Linux rejects TCP to the broadcast address locally with ENETUNREACH, so no packet is sent.

@@ -247,10 +247,10 @@ async fn frozen_for_good(world: &World) -> Result<(), Failure> {
     world.ecs.permit_stop_task();
     let frozen = repairing::follower(world)?;
     let _never_back = world.send_away(std::slice::from_ref(&frozen), Away::Frozen)?;
-    // It counts as dead only once its ports accept no more connections, and Qdrant's backlog holds 1,024.
-    let backlog_fills = Duration::from_secs(300);
     world
-        .aim("the frozen task to exit", backlog_fills, || frozen.ended())
+        .aim("the frozen task to exit", timing::REST * 2, || {
+            frozen.ended()
+        })
         .await?;
     world
         .repaired("a task froze", world.timeline.now(), world.size())

@@ -115,7 +115,7 @@ fn find_sign_of_life(
             // A survivor that died after the claim may stay in DNS for a while, and must not block the recovery.
             None | Some(Probe::Unreachable) => (in_dns && !named.contains(address))
                 .then(|| format!("{address} is listed in DNS but unreachable")),
-            Some(Probe::Inconclusive(what) | Probe::FailedLocally(what)) => {
+            Some(Probe::Inconclusive(what) | Probe::Frozen(what) | Probe::FailedLocally(what)) => {
                 Some(format!("{address}: {what}"))
             }
             Some(Probe::Reported { report, .. }) if report.service != settings.service => {

@@ -143,8 +143,12 @@ impl SharedShutdownTracker {
         let unreachable = qdrant.peers.iter().copied();
         let unreachable = unreachable.filter(|peer| *peer != us && !others.contains_key(peer));
         self.unreachable = count(&self.unreachable, unreachable, passed);
-        let doubt =
-            |probe: &Probe| matches!(probe, Probe::Inconclusive(_) | Probe::FailedLocally(_));
+        let doubt = |probe: &Probe| {
+            matches!(
+                probe,
+                Probe::Inconclusive(_) | Probe::Frozen(_) | Probe::FailedLocally(_)
+            )
+        };
         let grace_period = match observation.probes.values().any(doubt) {
             true => capped_heartbeat_interval(settings) * GRACE_WAITS_IN_DOUBT,
             false => grace_period,
