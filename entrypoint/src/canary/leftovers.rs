@@ -2,7 +2,7 @@
 //! preconditions of `planner::canary`.
 
 use anyhow::{Result, anyhow};
-use planner::canary::{KeepCollectionReason, SuspectedCanary, may_delete};
+use planner::canary::{CanaryName, KeepCollectionReason, SuspectedCanary, may_delete};
 use qdrant_api::Client;
 
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -11,13 +11,20 @@ use crate::qdrant::metadata::COMMIT_TIMEOUT;
 /// create request may still commit during a later run.
 const REMEMBERED: usize = 16;
 
-/// Records in the cluster metadata that this collection is a canary.
-pub(super) async fn register_canary_collection(client: &Client, name: &str) -> Result<()> {
+/// A name that the cluster metadata records as a canary's. It is that of the last run, because Qdrant keeps the metrics
+/// of every name until it restarts. After a failure it is new, because that run's requests may still commit.
+pub(super) async fn name_for_next_run(client: &Client, failed: u32) -> Result<CanaryName> {
     let client = client.with_timeout(COMMIT_TIMEOUT);
     let mut recorded = client.recorded_canaries().await?;
-    recorded.push(name.to_owned());
+    let last = recorded.last().and_then(|name| CanaryName::parse(name));
+    if let Some(last) = last.filter(|_| failed == 0) {
+        return Ok(last);
+    }
+    let name = CanaryName::new(rand::random());
+    recorded.push(name.as_str().to_owned());
     recorded.drain(..recorded.len().saturating_sub(REMEMBERED));
-    Ok(client.record_canaries(recorded).await?)
+    client.record_canaries(recorded).await?;
+    Ok(name)
 }
 
 /// Deletes all canary collections.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use futures::future::join_all;
 use jiff::Timestamp;
-use planner::canary::{CanaryName, POINTS_PER_RUN};
+use planner::canary::POINTS_PER_RUN;
 use planner::ids::PeerId;
 use qdrant_api::{
     Client, Cluster, CreateCollection, Distance, Nearest, Payload, Point, PointId, UpdateStatus,
@@ -33,7 +33,7 @@ pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
     let mut steps = Vec::new();
     let nodes = match nodes(client).await {
         Ok(nodes) => {
-            run_steps(client, &nodes, &mut steps).await;
+            run_steps(client, &nodes, failed, &mut steps).await;
             nodes.len()
         }
         Err(why) => {
@@ -54,10 +54,13 @@ pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
     outcome
 }
 
-async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
-    let name = CanaryName::new(rand::random());
-    let name = name.as_str();
+async fn run_steps(client: &Client, nodes: &[Node], failed: u32, steps: &mut Vec<Step>) {
     let began = Instant::now();
+    let name = match leftovers::name_for_next_run(client, failed).await {
+        Ok(name) => name,
+        Err(why) => return steps.push(step(StepName::Create, began, [why])),
+    };
+    let name = name.as_str();
     let created = create(client, name, nodes.len()).await;
     let exists = created.is_ok();
     steps.push(step(StepName::Create, began, created.err()));
@@ -128,7 +131,6 @@ async fn nodes(client: &Client) -> Result<Vec<Node>> {
 }
 
 async fn create(client: &Client, name: &str, nodes: usize) -> Result<()> {
-    leftovers::register_canary_collection(client, name).await?;
     let replicas = u32::try_from(nodes.clamp(1, MAX_REPLICAS)).unwrap_or(1);
     let with = CreateCollection {
         vectors: VectorParams {

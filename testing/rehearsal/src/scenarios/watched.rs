@@ -58,8 +58,23 @@ async fn run(world: &World) -> Result<(), Failure> {
         .repaired("the collection was created", since, world.size())
         .await?;
     canary(world).await?;
-
     let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
+    let names = async || {
+        direct
+            .get(&host, "/cluster/metadata/keys/entrypoint.canary")
+            .await
+    };
+    let before = names().await?;
+    canary(world).await?;
+    let after = names().await?;
+    if after != before {
+        let detail = format!("{before} became {after}");
+        return Err(Failure::new(
+            "a canary adds no name to Qdrant's metrics",
+            detail,
+        ));
+    }
+
     let record = json!({"format": 1, "collections": [LEFT_OVER]});
     direct
         .put(
