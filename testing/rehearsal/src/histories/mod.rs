@@ -6,6 +6,9 @@
 //! * Requests, over REST and gRPC: dense, sparse and multi-vectors; every write by id and by filter, with conditions
 //!   and in batches; settings; vectors, indexes, shard keys, aliases and collections that are deleted and created
 //!   again; tenant promotion under writes; mistakes that must be refused.
+//! * Reads, over both protocols and at every `consistency`: points by id, pages, orders, counts, facets, groups, exact
+//!   searches by a vector, by a point or by a lookup in another collection, and fusions. `check::reads` has the
+//!   tolerances.
 //! * Meanwhile: constant optimization, backups, stalled snapshot streams, transfers, dropped replicas, and `kill -9` of
 //!   one Qdrant or of all. Most transfers meet a burst of schema changes, or of writes whose results depend on their
 //!   order.

@@ -1,42 +1,47 @@
-//! Checks that the generator knows every route of Qdrant that can change something, so that a new release cannot add
-//! one unnoticed.
+//! Checks that the generator knows every route of Qdrant, so that a new release cannot add one unnoticed.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use prost_reflect::DescriptorPool;
+use serde_json::Value;
 
 use super::generate::{Generator, Scope};
-use super::model::request::{Change, Request};
+use super::model::read::Read;
+use super::model::request::Request;
 use super::step::{Step, Via};
-use super::wire::proto;
+use super::wire::{proto, reads};
 
-const READS: &str = "it only reads";
+const SCHEMA: &str = "it reads the schema or the layout, which every check compares over REST";
+const NODE: &str = "it describes one node, or its files";
+const MATRIX: &str = "it draws a random sample, and searches as a batch of queries does";
 const FILES: &str = "it changes only snapshot files";
 const LAYOUT: &str = "transfers, dropped replicas and promotions use its REST form";
 
 /// The gRPC methods that are not generated, by the start of their name, and why.
 const OTHER_METHODS: &[(&str, &[&str])] = &[
     (
-        READS,
+        SCHEMA,
         &[
-            "Qdrant/HealthCheck",
-            "Health/",
             "Collections/Get",
             "Collections/List",
             "Collections/CollectionClusterInfo",
             "Collections/CollectionExists",
-            "Points/Get",
-            "Points/Scroll",
-            "Points/Count",
-            "Points/Facet",
-            "Points/Search",
-            "Points/Query",
-            "Points/Recommend",
-            "Points/Discover",
+        ],
+    ),
+    (
+        NODE,
+        &[
+            "Qdrant/HealthCheck",
+            "Health/",
             "Snapshots/List",
             "StorageRead/",
         ],
+    ),
+    (MATRIX, &["Points/SearchMatrix"]),
+    (
+        "it differs from Points/Recommend only in how a segment scores",
+        &["Points/Discover"],
     ),
     (FILES, &["Snapshots/Create", "Snapshots/Delete"]),
     (LAYOUT, &["Collections/UpdateCollectionClusterSetup"]),
@@ -54,10 +59,17 @@ const OTHER_METHODS: &[(&str, &[&str])] = &[
 
 /// Enough generated requests to have each kind.
 fn samples() -> impl Iterator<Item = (Request, Via)> {
-    let steps = (0..10).flat_map(|seed| Generator::new(seed, "", Scope::Everything).take(300));
+    let steps = (0..10).flat_map(|seed| Generator::new(seed, "", Scope::Requests).take(300));
     steps.filter_map(|step| match step {
-        Step::Send(Request::Change(_, Change::Promote(_)), _) => None,
         Step::Send(request, via) => Some((request, via)),
+        _ => None,
+    })
+}
+
+fn sample_reads() -> impl Iterator<Item = Read> {
+    let steps = (0..10).flat_map(|seed| Generator::new(seed, "", Scope::Everything).take(1000));
+    steps.filter_map(|step| match step {
+        Step::Read(read, _) => Some(read),
         _ => None,
     })
 }
@@ -65,7 +77,8 @@ fn samples() -> impl Iterator<Item = (Request, Via)> {
 /// Fails if Qdrant has a gRPC method that is neither generated nor listed.
 pub(crate) fn check_grpc(types: &DescriptorPool) -> Result<()> {
     let generated = samples().map(|(request, via)| Ok(proto::encode(&request, &via)?.0));
-    let generated: BTreeSet<&str> = generated.collect::<Result<_>>()?;
+    let mut generated: BTreeSet<&str> = generated.collect::<Result<_>>()?;
+    generated.extend(sample_reads().map(|read| reads::grpc_call(&read, &Value::Null).0));
     let mut unknown = Vec::new();
     for service in types.services() {
         unknown.extend(
@@ -89,27 +102,48 @@ pub(crate) fn check_grpc(types: &DescriptorPool) -> Result<()> {
 mod tests {
     use std::path::PathBuf;
 
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::histories::wire::rest;
 
-    /// The REST operations other than `GET` that are not generated, by their `operationId`, and why.
+    /// The REST operations that are not generated, by their `operationId`, and why.
     const OTHER_OPERATIONS: &[(&str, &[&str])] = &[
         (
-            READS,
+            SCHEMA,
             &[
-                "get_points",
-                "scroll_points",
-                "count_points",
-                "facet",
-                "query_points",
-                "query_batch_points",
-                "query_points_groups",
-                "search_matrix_pairs",
-                "search_matrix_offsets",
+                "get_collections",
+                "get_collection",
+                "collection_exists",
+                "collection_cluster_info",
+                "list_shard_keys",
+                "get_collection_aliases",
+                "get_collections_aliases",
+                "cluster_status",
             ],
         ),
+        (
+            NODE,
+            &[
+                "root",
+                "telemetry",
+                "cluster_telemetry",
+                "metrics",
+                "healthz",
+                "livez",
+                "readyz",
+                "get_issues",
+                "get_quotas",
+                "get_optimizations",
+                "list_snapshots",
+                "get_snapshot",
+                "list_full_snapshots",
+                "get_full_snapshot",
+                "list_shard_snapshots",
+                "get_shard_snapshot",
+            ],
+        ),
+        (MATRIX, &["search_matrix_pairs", "search_matrix_offsets"]),
         (
             FILES,
             &[
@@ -136,6 +170,7 @@ mod tests {
         (
             "it is a step of its own",
             &[
+                "stream_shard_snapshot",
                 "recover_from_uploaded_snapshot",
                 "recover_shard_from_uploaded_snapshot",
             ],
@@ -150,6 +185,7 @@ mod tests {
     fn unknown(description: &Value) -> Vec<&str> {
         let calls = samples().map(|(request, via)| rest::encode(&request, &via).unwrap());
         let calls: BTreeSet<_> = calls
+            .chain(sample_reads().map(|read| reads::rest_call(&read, &Value::Null)))
             .map(|call| (call.method.as_str().to_lowercase(), call.path))
             .collect();
         let fits = |template: &str, path: &str| {
@@ -170,7 +206,7 @@ mod tests {
                 let is_generated = calls
                     .iter()
                     .any(|(sent, path)| sent == method && fits(template, path));
-                if method != "get" && !is_listed && !is_generated {
+                if !is_listed && !is_generated {
                     unknown.push(id);
                 }
             }
@@ -184,18 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_changing_route_is_noticed() {
+    fn a_new_route_is_noticed() {
         let description = json!({"paths": {
             "/collections/{name}": {
                 "get": {"operationId": "read"}, "put": {"operationId": "create"}, "post": {"operationId": "rename"},
             },
             "/collections/{name}/points/merge": {"post": {"operationId": "merge"}},
         }});
-        assert_eq!(unknown(&description), ["rename", "merge"]);
+        assert_eq!(unknown(&description), ["read", "rename", "merge"]);
     }
 
     #[test]
-    fn every_changing_route_of_the_real_qdrant_is_generated_or_listed() {
+    fn every_route_of_the_real_qdrant_is_generated_or_listed() {
         let beside = |binary| PathBuf::from(binary).with_file_name("static/openapi.json");
         let path = (std::env::var_os("QDRANT_OPENAPI").map(PathBuf::from)).or(std::env::var_os(
             "QDRANT_BIN",

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+use super::model::read::Read;
 use super::model::request::Request;
 
 /// Numbers of nodes and shards are taken modulo the number that exists, so any step is possible in any state.
@@ -10,6 +11,8 @@ use super::model::request::Request;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Step {
     Send(Request, Via),
+    /// Compares the answer to a read with the model.
+    Read(Read, Via),
     /// Compares every replica with the model.
     Check,
     /// Requests a backup, which runs during the next steps.

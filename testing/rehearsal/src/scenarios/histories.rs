@@ -7,6 +7,7 @@ mod held;
 mod older_file;
 mod partition;
 mod player;
+mod reader;
 mod recoveries;
 
 use std::path::{Path, PathBuf};
@@ -40,6 +41,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             generated,
             Scope::Everything
         ),
+        // A node lacks some shards, and a dropped replica may come back on another.
+        case!("four", |four| setup(four, 4), generated, Scope::Everything),
         case!(
             "recoveries-one",
             |one| with_recoveries(one, 1),
@@ -64,6 +67,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             generated,
             Scope::Recoveries
         ),
+        case!("rolling-update", rolling_six, reads_during_an_update),
         case!("regressions-one", |one| setup(one, 1), regressions),
         case!("regressions-three", |three| setup(three, 3), regressions),
     ],
@@ -160,6 +164,40 @@ fn with_backups_off(off: &mut Setup) {
     with_recoveries(off, 1);
     off.env.retain(|(name, _)| *name != BACKUP_INTERVAL);
     off.env.push((BACKUP_INTERVAL, "off".into()));
+}
+
+fn rolling_six(six: &mut Setup) {
+    super::rolling::setup(six, 100, 117);
+    (six.size, six.real, six.patch) = (6, true, Some("whole-reads"));
+}
+
+/// Every read that the cluster has answered before is answered the same while all its tasks are replaced.
+async fn reads_during_an_update(world: &World) -> Result<(), Failure> {
+    let mut player = begin(world).await?;
+    let mut generator = Generator::new(world.seed, "", Scope::Requests);
+    let requests = Vec::from_iter(generator.by_ref().take(REQUESTS / 3));
+    if let Some(stop) = player.play(&requests).await? {
+        return Err(stop.failure);
+    }
+    let begun = world.rolls("a new revision")?;
+    world.ecs.deploy(Default::default());
+    let reads = async {
+        loop {
+            match generator.read() {
+                Some(read) => player.step(&read).await?,
+                None => tokio::task::yield_now().await,
+            }
+        }
+    };
+    tokio::select! {
+        rolled = world.rolled(begun, world.size()) => rolled?,
+        failed = reads => return failed,
+    }
+    world.step(player.tally.to_string());
+    match player.tally.reads {
+        0 => Err(Failure::missed("a read during the update")),
+        _ => player.step(&Step::Check).await,
+    }
 }
 
 async fn make_first_backup(player: &mut Player<'_>) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ pub(crate) mod layout;
 mod objects;
 pub(crate) mod past;
 mod queries;
+pub(crate) mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,9 +117,13 @@ async fn read(world: &World, client: &Client, include: Include<'_>) -> Result<St
     let tasks = world.ecs.running();
     let layouts = read_layouts(client, &tasks, include).await?;
     if let Some((task, layout)) = tasks.first().zip(layouts.first()) {
-        finish_writes(client, task, layout)
-            .await
-            .map_err(unserved)?;
+        let collections = layout.collections.iter();
+        for (name, collection) in collections.filter(|(_, it)| !it.shards.is_empty()) {
+            let keys = collection.keys.values().cloned().collect();
+            finish_writes(client, task, name, keys)
+                .await
+                .map_err(unserved)?;
+        }
     }
     let replicas = content::read(client, &tasks, &layouts).await;
     Ok(State {
@@ -129,18 +134,16 @@ async fn read(world: &World, client: &Client, include: Include<'_>) -> Result<St
 }
 
 /// Waits until every replica has applied the writes with `wait=false`, by deleting no point behind them.
-async fn finish_writes(client: &Client, task: &Task, layout: &Layout) -> Result<(), Error> {
-    for (name, collection) in &layout.collections {
-        if collection.shards.is_empty() {
-            continue;
-        }
-        let keys: BTreeSet<_> = collection.keys.values().cloned().collect();
-        let keys = (!keys.is_empty()).then(|| Keys::Each(keys.into_iter().collect()));
-        let nothing = Selector::Filter(Filter::HasId(vec![FIRST_UUID - 1]));
-        let request = Request::write(name, keys, true, Write::Edit(nothing, Edit::Delete));
-        client.send(task, &request, &Via::default(), HANG).await?;
-    }
-    Ok(())
+pub(crate) async fn finish_writes(
+    client: &Client,
+    task: &Task,
+    name: &str,
+    keys: BTreeSet<String>,
+) -> Result<(), Error> {
+    let keys = (!keys.is_empty()).then(|| Keys::Each(keys.into_iter().collect()));
+    let nothing = Selector::Filter(Filter::HasId(vec![FIRST_UUID - 1]));
+    let request = Request::write(name, keys, true, Write::Edit(nothing, Edit::Delete));
+    client.send(task, &request, &Via::default(), HANG).await
 }
 
 impl State {

@@ -28,6 +28,11 @@ const WORDS: [&str; 5] = ["red", "green", "blue", "black", "white"];
 /// The number of indices of sparse vectors.
 const SPARSE: u32 = 12;
 
+/// Whether the values of a key have this type.
+pub(crate) fn has_kind(key: &str, kind: &str) -> bool {
+    KEYS.contains(&(key, kind))
+}
+
 /// One of a few values of a type, so that conditions match.
 pub(super) fn value(dice: &mut Dice, kind: &str) -> Value {
     let n = dice.number(0..=5);

@@ -5,6 +5,7 @@
 
 mod dice;
 pub(crate) mod fields;
+mod reads;
 mod schema;
 mod writes;
 
@@ -63,6 +64,7 @@ enum Kind {
     CreateCollection,
     DeleteCollection,
     Promote,
+    Read,
     Check,
     Backup,
     Upload,
@@ -109,8 +111,9 @@ const OTHER_REQUESTS: [(Kind, usize); 11] = [
     (Kind::CreateCollection, 4),
     (Kind::DeleteCollection, 2),
 ];
-const OTHER_STEPS: [(Kind, usize); 9] = [
+const OTHER_STEPS: [(Kind, usize); 10] = [
     (Kind::Promote, 3),
+    (Kind::Read, 1500),
     (Kind::Check, 14),
     (Kind::Backup, 2),
     (Kind::Upload, 2),
@@ -153,6 +156,9 @@ const BEHIND_A_QUEUE: [(Kind, usize); 3] = [
 /// Enough to last until the target has become Partial.
 const REQUESTS_BEHIND_A_QUEUE: u64 = 80;
 
+/// How many reads are drawn after each request of a burst, at most.
+const READS_IN_A_BURST: usize = 12;
+
 /// The next steps, which all go to one collection.
 struct Burst {
     collection: String,
@@ -187,7 +193,7 @@ impl Generator {
             );
         let kinds = WRITES.into_iter().chain(OTHER_REQUESTS).chain(others);
         let weights = kinds.map(|(kind, weight)| match kind {
-            Kind::Upsert | Kind::CreateCollection | Kind::Check => (kind, 4 * weight),
+            Kind::Upsert | Kind::CreateCollection | Kind::Check | Kind::Read => (kind, 4 * weight),
             _ => (kind, dice.one([1, 4, 4, 8]) * weight),
         });
         Self {
@@ -208,6 +214,22 @@ impl Generator {
         }
     }
 
+    /// A read of the current state, unless the model cannot tell the answer of the one that was drawn.
+    pub(crate) fn read(&mut self) -> Option<Step> {
+        let dice = &mut self.dice;
+        let of_burst = self.burst.as_ref().map(|it| &it.collection);
+        let name = of_burst.or(dice.any(self.model.schema.collections.keys()))?;
+        let via = Via {
+            node: dice.below(6),
+            protocol: dice.one([Protocol::Rest, Protocol::Grpc]),
+            ordering: None,
+        };
+        Some(Step::Read(
+            reads::read(dice, &self.model, name, self.habits)?,
+            via,
+        ))
+    }
+
     /// A step of this kind, unless the model has nothing to apply it to.
     fn step(&mut self, kind: Kind) -> Option<Step> {
         let dice = &mut self.dice;
@@ -222,6 +244,8 @@ impl Generator {
         };
         Some(match kind {
             Kind::Check => Step::Check,
+            Kind::Read if self.scope != Scope::Everything => return None,
+            Kind::Read => self.read()?,
             Kind::Backup => Step::Backup,
             Kind::Restore => {
                 let schema = &self.model.schema;
@@ -425,7 +449,10 @@ impl Generator {
         } else {
             return None;
         };
-        kinds.extend((0..count).filter_map(|_| dice.weighted(mix)));
+        let reads = dice.one([0, 2, READS_IN_A_BURST]);
+        for _ in 0..count {
+            kinds.extend(std::iter::repeat_n(Kind::Read, reads).chain(dice.weighted(mix)));
+        }
         Some(Burst {
             collection: replica.collection.clone(),
             kinds,
@@ -491,7 +518,7 @@ mod tests {
 
     fn steps(seed: u64) -> Vec<Step> {
         Generator::new(seed, "", Scope::Everything)
-            .take(500)
+            .take(1000)
             .collect()
     }
 

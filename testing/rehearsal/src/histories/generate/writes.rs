@@ -133,7 +133,7 @@ impl Writer<'_> {
     }
 
     /// Every fifth id is a UUID.
-    fn id(&mut self) -> Id {
+    pub(super) fn id(&mut self) -> Id {
         let id = self.dice.number(1..=self.habits.ids);
         if id.is_multiple_of(5) {
             FIRST_UUID + id
@@ -189,7 +189,7 @@ impl Writer<'_> {
             .collect()
     }
 
-    fn filter(&mut self, depth: usize) -> Filter {
+    pub(super) fn filter(&mut self, depth: usize) -> Filter {
         let (key, kind) = self.dice.one(fields::KEYS);
         let several = |this: &mut Self| vec![this.filter(depth + 1), this.filter(depth + 1)];
         match self.dice.below(if depth < 2 { 10 } else { 6 }) {

@@ -85,7 +85,7 @@ fn field<'p>(point: &'p Point, key: &str) -> Option<&'p Value> {
 }
 
 /// The value at a key, or its elements if it is a list.
-fn values<'p>(point: &'p Point, key: &str) -> &'p [Value] {
+pub(crate) fn values<'p>(point: &'p Point, key: &str) -> &'p [Value] {
     match field(point, key) {
         None => &[],
         Some(Value::Array(values)) => values,

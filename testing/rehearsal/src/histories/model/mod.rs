@@ -2,6 +2,7 @@
 
 pub(crate) mod filter;
 pub(crate) mod point;
+pub(crate) mod read;
 pub(crate) mod request;
 pub(crate) mod schema;
 #[cfg(test)]

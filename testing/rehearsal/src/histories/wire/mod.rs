@@ -3,6 +3,8 @@
 pub(crate) mod client;
 pub(crate) mod grpc;
 pub(crate) mod proto;
+mod proto_answers;
+pub(crate) mod reads;
 pub(crate) mod rest;
 
 use std::time::Duration;

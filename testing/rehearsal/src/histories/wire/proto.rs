@@ -190,7 +190,7 @@ fn write(write: &Write) -> Value {
     }
 }
 
-fn keys(keys: &Keys) -> Value {
+pub(super) fn keys(keys: &Keys) -> Value {
     let key = |key: &String| json!({"keyword": key});
     match keys {
         Keys::One(one) => json!({"shard_keys": [key(one)]}),
@@ -201,7 +201,7 @@ fn keys(keys: &Keys) -> Value {
     }
 }
 
-fn id(id: Id) -> Value {
+pub(super) fn id(id: Id) -> Value {
     match rest::id(id) {
         Value::String(uuid) => json!({"uuid": uuid}),
         number => json!({"num": number}),
@@ -212,15 +212,18 @@ fn ids(ids: &[Id]) -> Value {
     ids.iter().copied().map(id).collect()
 }
 
-fn vectors(vectors: &Vectors) -> Value {
+pub(super) fn vector(vector: &Vector) -> Value {
     let dense = |row: &Vec<f32>| json!({"data": row});
-    let vector = |vector: &Vector| match vector {
+    match vector {
         Vector::Dense(row) => json!({"dense": dense(row)}),
         Vector::Multi(rows) => {
             json!({"multi_dense": {"vectors": Vec::from_iter(rows.iter().map(dense))}})
         }
         Vector::Sparse { .. } => json!({"sparse": vector}),
-    };
+    }
+}
+
+fn vectors(vectors: &Vectors) -> Value {
     match vectors.get("") {
         Some(unnamed) if vectors.len() == 1 => json!({"vector": vector(unnamed)}),
         _ => {
@@ -253,7 +256,7 @@ fn value(field: &Value) -> Value {
     }
 }
 
-fn filter(filter: &Filter) -> Value {
+pub(super) fn filter(filter: &Filter) -> Value {
     rest::clauses(filter, condition)
 }
 
@@ -284,7 +287,7 @@ fn test(test: &Test) -> Value {
     }
 }
 
-fn capitalized(word: &str) -> String {
+pub(super) fn capitalized(word: &str) -> String {
     let mut letters = word.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()

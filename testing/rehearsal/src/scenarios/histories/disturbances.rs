@@ -1,5 +1,6 @@
 //! What goes on while the requests of a history are sent: backups, uploads, snapshot streams, transfers and crashes.
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Context as _, ensure};
@@ -28,6 +29,8 @@ use crate::world::{backups, uploads};
 const OPENING: Duration = Duration::from_secs(2);
 /// Ids that the generator does not use.
 const BALLAST_IDS: Range<u64> = 900..904;
+/// The replication factor of a cluster with enough nodes.
+const REPLICAS: usize = 3;
 const BALLAST_BLOCK: usize = 128 << 10;
 const BALLAST_BLOCKS: usize = 16;
 
@@ -36,6 +39,8 @@ pub(super) struct Disturbances {
     streams: JoinSet<()>,
     /// The crashes since the cluster was last seen healthy. Each returns its time.
     crashes: JoinSet<Timestamp>,
+    /// The names of their tasks.
+    crashed: BTreeSet<String>,
     /// From each earlier crash until all nodes were back.
     pub(super) past_crashes: Vec<RangeInclusive<Timestamp>>,
 }
@@ -53,11 +58,16 @@ impl Disturbances {
         !self.crashes.is_empty()
     }
 
+    pub(super) fn has_crashed(&self, task: &Task) -> bool {
+        self.crashed.contains(&task.name())
+    }
+
     /// Waits until the pending crashes have happened and all nodes are back.
     pub(super) async fn recover(&mut self, application: &Application<'_>) -> Result<(), Failure> {
         if self.is_crashing() {
             let times = std::mem::take(&mut self.crashes).join_all().await;
             settled(application.world).await?;
+            self.crashed.clear();
             let until_now = times.into_iter().map(|it| it..=Timestamp::now());
             self.past_crashes.extend(until_now);
         }
@@ -78,6 +88,7 @@ impl Disturbances {
     ) -> Result<(), Failure> {
         let (count, begun) = match step {
             Step::Send(..)
+            | Step::Read(..)
             | Step::Check
             | Step::Snapshot(_)
             | Step::Restore { .. }
@@ -133,6 +144,7 @@ impl Disturbances {
         }
         let victims: Vec<_> = tasks.iter().collect();
         (application.world).fault(&victims, format!("kill -9 of Qdrant in {delay:?}"));
+        self.crashed.extend(tasks.iter().map(|task| task.name()));
         self.crashes.spawn(async move {
             tokio::time::sleep(delay).await;
             let time = Timestamp::now();
@@ -306,7 +318,8 @@ async fn change_replica(
         .map(|(peer, _)| *peer)
         .collect();
     let source = active.iter().find(|peer| **peer != layout.peer);
-    let Some(source) = source.filter(|_| active.len() == application.world.size()) else {
+    let Some(source) = source.filter(|_| active.len() == application.world.size().min(REPLICAS))
+    else {
         return Ok(false);
     };
     let body = match method {

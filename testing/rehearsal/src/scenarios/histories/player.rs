@@ -6,6 +6,7 @@ use super::disturbances::{Disturbances, ballast};
 use super::held::has_write_log;
 use super::older_file::OlderFile;
 use super::partition::Partition;
+use super::reader::Reader;
 use super::recoveries::Recoveries;
 use crate::efs::Fault;
 use crate::histories::application::{Answer, Application};
@@ -22,6 +23,7 @@ pub(super) struct Player<'w> {
     pub(super) application: Application<'w>,
     pub(super) tally: Tally,
     disturbances: Disturbances,
+    reader: Reader,
     recoveries: Recoveries,
 }
 
@@ -36,6 +38,7 @@ pub(super) struct Stop {
 pub(super) struct Tally {
     pub(super) requests: usize,
     unanswered: usize,
+    pub(super) reads: usize,
     checks: usize,
     /// Points that a write without an answer left different, and that were written again.
     rewritten: usize,
@@ -55,6 +58,7 @@ impl std::fmt::Display for Tally {
         let Self {
             requests,
             unanswered,
+            reads,
             checks,
             rewritten,
             backups,
@@ -68,7 +72,7 @@ impl std::fmt::Display for Tally {
         } = self;
         write!(
             f,
-            "{requests} requests, {unanswered} without an answer, {rewritten} points written again; {checks} checks; \
+            "{requests} requests, {unanswered} without an answer, {rewritten} points written again; {reads} reads, {checks} checks; \
              {backups} backups, {uploads} uploads, {streams} streams, {transfers} transfers, {crashes} crashes; \
              {restores} restores, {recoveries} recoveries, {short} short"
         )
@@ -81,6 +85,7 @@ impl<'w> Player<'w> {
             application: Application::new(world, "")?,
             tally: Tally::default(),
             disturbances: Disturbances::default(),
+            reader: Reader::default(),
             recoveries: Recoveries::default(),
         })
     }
@@ -103,7 +108,7 @@ impl<'w> Player<'w> {
         Ok(None)
     }
 
-    async fn step(&mut self, step: &Step) -> Result<(), Failure> {
+    pub(super) async fn step(&mut self, step: &Step) -> Result<(), Failure> {
         let world = self.application.world;
         if !matches!(
             step,
@@ -154,6 +159,13 @@ impl<'w> Player<'w> {
                     None => self.send(request, via).await,
                 };
             }
+            Step::Read(read, via) => {
+                let read = self
+                    .reader
+                    .read(&self.application, &self.disturbances, (read, via));
+                self.tally.reads += usize::from(read.await?);
+                return Ok(());
+            }
             Step::Check => return self.check().await,
             // The snapshot must have every write, whichever replica it comes from.
             Step::Upload { .. } | Step::Snapshot(_) => {
@@ -180,6 +192,8 @@ impl<'w> Player<'w> {
             self.recoveries.mend_store(self.application.world);
             self.disturbances.recover(&self.application).await?;
         }
+        self.reader
+            .note(lock(&self.application.history).model(), request);
         let began = Timestamp::now();
         let answer = self.application.send(request, via).await?;
         let applied = match &answer {
