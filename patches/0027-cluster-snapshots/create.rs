@@ -1,7 +1,7 @@
 //! Creates a collection snapshot that holds every shard, also those of which this node has no Active replica.
 
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +43,15 @@ pub async fn create(toc: &TableOfContent, pass: &CollectionPass<'_>) -> StorageR
     }
     let _running = toc.count_snapshot_creation(collection.name());
     collection::holders::until_deleted(collection.name(), gather(toc, &collection, &state)).await
+}
+
+/// Where the parts of a full snapshot are put together. All collections may not fit on this node's disk.
+pub fn directory_for_full_snapshot(toc: &TableOfContent) -> StorageResult<PathBuf> {
+    let is_local = matches!(toc.get_snapshots_storage_manager()?, SnapshotStorageManager::LocalFS(_));
+    match is_local && super::has_entrypoint() {
+        true => Ok(toc.snapshots_temp_path()?),
+        false => Ok(toc.optional_temp_or_storage_temp_path()?),
+    }
 }
 
 fn is_active(shard: &ShardInfo, peer: PeerId) -> bool {

@@ -60,6 +60,9 @@ fn read_or_default<T: DeserializeOwned + Default>(file: &Path) -> StorageResult<
     }
     serde_json::from_slice(&fs_err::read(file)?).map_err(|error| {
         let name = file.file_name().unwrap_or_default().display();
-        StorageError::bad_input(format!("The snapshot's {name} is invalid: {error}"))
+        StorageError::bad_input(format!(
+            "The snapshot's {name} is invalid ({error}). It may be from a Qdrant version that is too old: open it in that \
+             version, and copy its points with the tool qdrant/migration"
+        ))
     })
 }

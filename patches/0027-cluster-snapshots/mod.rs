@@ -11,7 +11,7 @@ mod receive;
 mod repack;
 mod shard_keys;
 
-pub use create::create;
+pub use create::{create, directory_for_full_snapshot};
 pub use hand_over::{Accepted, Caller, Upload, has_entrypoint, outcome, report_unheard, stream_shard};
 pub use peers::{set_client_factory, with_rest_port};
 pub use placement::{pass_on, until_listed};

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::peers::{cluster, place};
+use super::peers::{cluster, cluster_with, place};
 use crate::cluster::points;
 use crate::subject::{Answer, Lab, Node, s, until};
 
@@ -109,6 +109,26 @@ async fn a_snapshot_from_any_node_opens_in_a_single_qdrant(lab: Lab) {
         let info = single.get(&format!("/collections/{name}")).await.result();
         assert_eq!(info["payload_schema"]["n"]["data_type"], "integer");
     }
+}
+
+/// Beside an entrypoint, which this test never makes it call, the file must not pass through the data disk.
+async fn a_full_snapshot_holds_every_shard(lab: Lab) {
+    let url = format!("http://{}:6336/", lab.node(1).ip);
+    let peers: [_; 2] = cluster_with(&lab, |_, spec| spec.env("QDRANT_UPLOADS_URL", &url)).await;
+    place(&peers, &[2]).await;
+    peers[0].write(IN_SNAPSHOT).await;
+    let taken = peers[0].post("/snapshots", json!({})).await.result();
+    let path = format!("/snapshots/{}", taken["name"].as_str().unwrap());
+    let (_, full) = peers[0].bytes(&path).await;
+    let (mut archive, mut file) = (tar::Archive::new(&full[..]), Vec::new());
+    let mut entries = archive.entries().unwrap().map(Result::unwrap);
+    let entry = entries.find(|it| it.path_bytes().starts_with(b"c-"));
+    std::io::Read::read_to_end(&mut entry.unwrap(), &mut file).unwrap();
+    assert_eq!(
+        ids(&single(&lab, &file).await, "c").await,
+        IN_SNAPSHOT.collect()
+    );
+    assert!(!peers[0].spec.dir.join("storage/tmp/c").exists());
 }
 
 async fn peers_may_have_different_rest_ports(lab: Lab) {
@@ -244,6 +264,20 @@ async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
     let refusal = upload(&node, "c", "?wait=false", &corrupt).await;
     assert!(refusal.error().contains("does not load"), "{refusal:?}");
 
+    // Until December 2023 at least, this file held a map.
+    let old = edited(&file, |path, data| {
+        Some(if path.ends_with("shard_key_mapping.json") {
+            b"{}".to_vec()
+        } else {
+            data
+        })
+    });
+    let refusal = upload(&node, "c", "", &old).await;
+    assert!(
+        refusal.error().contains("version that is too old"),
+        "{refusal:?}"
+    );
+
     // The client leaves while the file is being downloaded.
     let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let source = json!({"location": format!("http://{}/", server.local_addr().unwrap())});
@@ -365,6 +399,7 @@ async fn shard_keys_survive_the_way_to_a_single_qdrant_and_back(lab: Lab) {
 
 super::proofs!("cluster-snapshots": [
     a_snapshot_from_any_node_opens_in_a_single_qdrant,
+    a_full_snapshot_holds_every_shard,
     peers_may_have_different_rest_ports,
     no_snapshot_is_made_while_a_shard_is_unreachable,
     without_an_entrypoint_a_whole_snapshot_comes_back_whole,
