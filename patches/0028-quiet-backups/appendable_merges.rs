@@ -2,6 +2,8 @@
 //!
 //! A merge needs three segments. With two appendable ones, the smallest indexed segment would be the third.
 
+pub mod leftover_merges;
+
 use segment::entry::ReadSegmentEntry as _;
 
 use crate::optimizers::segment_optimizer::OptimizationPlanner;

@@ -1,7 +1,7 @@
 //! Loads one snapshot into the temporary Qdrant, which downloads it from this process as in a real restore.
 //!
 //! The temporary collection has a single shard, so every request reads the restored data, whatever its original shard
-//! number and key. Optimizers are disabled, so the comparison sees exactly the file's contents.
+//! number and key. Optimizers are disabled, so no index is built or rebuilt before the comparison.
 
 use std::convert::Infallible;
 use std::future::IntoFuture as _;

@@ -52,25 +52,52 @@ async fn settled(node: &Node) -> BTreeSet<PathBuf> {
     directories(node).into_iter().filter(is_sealed).collect()
 }
 
+async fn write_during_a_snapshot(node: &Node, id: u64) {
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let url = format!(
+        "http://{}:6333/collections/c/shards/0/snapshot",
+        node.spec.ip
+    );
+    // The stream is larger than the buffers on its way, so it lasts until it is read.
+    let mut stream = client.get(&url).send().await.unwrap();
+    stream.chunk().await.unwrap();
+    write(node, id..id + 1).await;
+    stream.bytes().await.unwrap();
+    // A write wakes the optimizers.
+    write(node, id..id + 1).await;
+}
+
+async fn snapshots_leave_few_segments_with_the_optimizers_off(lab: Lab) {
+    let node = lab.founder().await;
+    create(&node).await;
+    let off = json!({"optimizers_config": {"max_optimization_threads": 0}});
+    (node
+        .call("PATCH", "/collections/c", Some(off))
+        .await
+        .unwrap())
+    .result();
+    write(&node, 0..INDEXED).await;
+    for id in INDEXED..INDEXED + 8 {
+        write_during_a_snapshot(&node, id).await;
+    }
+    let info = until("the segments are merged", s(30), async || {
+        let info = node.get("/collections/c").await.result();
+        ensure!(info["segments_count"].as_u64() <= Some(3), "{info}");
+        Ok(info)
+    })
+    .await;
+    assert_eq!(info["indexed_vectors_count"], 0);
+    assert_eq!(node.count().await.unwrap(), INDEXED + 8);
+}
+
 async fn a_write_during_a_snapshot_rebuilds_no_indexed_segment(lab: Lab) {
     let node = lab.founder().await;
     create(&node).await;
     write(&node, 0..INDEXED).await;
     let before = settled(&node).await;
     assert!(!before.is_empty());
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
-    let url = format!(
-        "http://{}:6333/collections/c/shards/0/snapshot",
-        node.spec.ip
-    );
     for id in INDEXED..INDEXED + 4 {
-        // The stream is larger than the buffers on its way, so it lasts until it is read.
-        let mut stream = client.get(&url).send().await.unwrap();
-        stream.chunk().await.unwrap();
-        write(&node, id..id + 1).await;
-        stream.bytes().await.unwrap();
-        // A write wakes the optimizers.
-        write(&node, id..id + 1).await;
+        write_during_a_snapshot(&node, id).await;
         assert_eq!(settled(&node).await, before);
         assert!(directories(&node).len() <= before.len() + 2);
     }
@@ -108,5 +135,6 @@ async fn writes_do_not_wait_for_the_deletion_of_merged_segments(lab: Lab) {
 
 super::proofs!("quiet-backups": [
     a_write_during_a_snapshot_rebuilds_no_indexed_segment,
+    snapshots_leave_few_segments_with_the_optimizers_off,
     writes_do_not_wait_for_the_deletion_of_merged_segments,
 ]);
