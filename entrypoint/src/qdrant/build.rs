@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
 /// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
-const EFFECTS_IF_MISSING: [(&str, &str); 33] = [
+const EFFECTS_IF_MISSING: [(&str, &str); 35] = [
     (
         "no-accidental-founder",
         "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
@@ -152,6 +152,14 @@ const EFFECTS_IF_MISSING: [(&str, &str); 33] = [
     (
         "bounded-replays",
         "a recovery can run out of memory while it replays the write log, and then restores the backup alone",
+    ),
+    (
+        "whole-reads",
+        "a read with consistency=majority or all fails while a replica is being built, one with any consistency can lack hits, and exact facets can have wrong counts",
+    ),
+    (
+        "deleted-metrics",
+        "each deleted collection leaves ten series in Qdrant's own metrics until it restarts",
     ),
 ];
 

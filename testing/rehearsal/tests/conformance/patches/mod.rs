@@ -10,6 +10,7 @@ mod bounded_replays;
 mod cluster_snapshots;
 mod concurrent_clients;
 mod crash_recovery;
+mod deleted_metrics;
 mod fence;
 mod fenced_transfers;
 mod filters;
@@ -37,6 +38,7 @@ mod tap;
 mod unindexed_filters;
 mod unlocked_transfers;
 mod waiting_writes;
+mod whole_reads;
 
 /// Generates a real-binary test for each `async fn(Lab)`, grouped by the patch that it needs.
 macro_rules! proofs {

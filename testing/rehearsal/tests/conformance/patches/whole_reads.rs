@@ -1,0 +1,120 @@
+//! Reads that several replicas or shards answer (patch `whole-reads`).
+
+use anyhow::ensure;
+use qdrant_api::PointId;
+use serde_json::json;
+
+use super::peers::{Peer, cluster, place};
+use crate::one_replica::client;
+use crate::subject::{Answer, Lab, Node, s, until};
+
+const LEVELS: [&str; 5] = ["majority", "quorum", "all", "2", "3"];
+
+async fn with_ten_points(lab: &Lab) -> [Peer; 3] {
+    let peers = cluster(lab).await;
+    place(&peers, &[1, 2, 3]).await;
+    peers[0].write(0..10).await;
+    peers
+}
+
+async fn count(node: &Node, level: &str) -> Answer {
+    let path = format!("/collections/c/points/count?consistency={level}");
+    node.post(&path, json!({"exact": true})).await
+}
+
+async fn every_level_is_answered_without_a_dead_replica(lab: Lab) {
+    let [first, _second, mut third] = with_ten_points(&lab).await;
+    third.node.kill();
+    assert_eq!(count(&first, "majority").await.result()["count"], 10);
+    assert_eq!(count(&first, "all").await.status, 500);
+    until("written without it", s(60), async || {
+        ensure!(first.try_write(10..20).await, "not acknowledged");
+        Ok(())
+    })
+    .await;
+    for level in LEVELS {
+        assert_eq!(count(&first, level).await.result()["count"], 20, "{level}");
+    }
+}
+
+async fn a_hit_that_one_replica_has_alone_displaces_no_other(lab: Lab) {
+    let peers = with_ten_points(&lab).await;
+    let third = client(&peers[2], 6335);
+    let stored = third.stored_points("c", 0, &[PointId::Num(0)]).await;
+    let deletion = json!({"points": [0]});
+    (peers[0]
+        .post("/collections/c/points/delete?wait=true", deletion)
+        .await)
+        .result();
+    third
+        .overwrite_points("c", 0, &stored.unwrap())
+        .await
+        .unwrap();
+    for (peer, level) in peers.iter().flat_map(|it| [(it, "majority"), (it, "all")]) {
+        let path = format!("/collections/c/points/scroll?consistency={level}");
+        let page = peer.post(&path, json!({"limit": 3})).await.result();
+        let ids = page["points"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| &it["id"]);
+        assert_eq!(Vec::from_iter(ids), [1, 2, 3], "{level}");
+        assert_eq!(page["next_page_offset"], 4, "{level}");
+    }
+}
+
+async fn a_read_of_all_replicas_outlasts_the_removal_of_one(lab: Lab) {
+    let [first, second, third] = with_ten_points(&lab).await;
+    let lag = second.lag();
+    first
+        .change("drop_replica", json!({"shard_id": 0, "peer_id": 3}))
+        .await;
+    third.catch_up().await;
+    let mut reads = third.tap.hold(|call| call.is("Count"));
+    let catch_up = async move {
+        reads.next().await.pass().await;
+        drop((lag, reads));
+    };
+    let (answer, ()) = tokio::join!(count(&second, "all"), catch_up);
+    assert_eq!(answer.result()["count"], 10);
+}
+
+async fn a_shard_without_replicas_is_not_read_as_empty(lab: Lab) {
+    let mut peers: [Peer; 3] = cluster(&lab).await;
+    place(&peers, &[3]).await;
+    peers[0].write(0..10).await;
+    peers[2].node.kill();
+    peers[0].force_out(3).await;
+    for level in LEVELS {
+        assert_eq!(count(&peers[0], level).await.status, 500, "{level}");
+    }
+}
+
+async fn an_exact_facet_counts_every_shard(lab: Lab) {
+    let nodes = lab.cluster(3).await;
+    nodes[0].create(3, 1, 30).await;
+    let index = json!({"field_name": "k", "field_schema": "integer"});
+    (nodes[0].put("/collections/c/index?wait=true", index).await).result();
+    let point = |id: u64| json!({"id": id, "vector": [1.0], "payload": {"k": id % 10}});
+    let points = json!({"points": Vec::from_iter((0..300).map(point))});
+    (nodes[0]
+        .put("/collections/c/points?wait=true", points)
+        .await)
+        .result();
+    for node in &nodes {
+        let facet = json!({"key": "k", "limit": 2, "exact": true});
+        let found = node.post("/collections/c/facet", facet).await.result();
+        assert_eq!(
+            found["hits"],
+            json!([{"value": 0, "count": 30}, {"value": 1, "count": 30}])
+        );
+    }
+}
+
+super::proofs!("whole-reads": [
+    every_level_is_answered_without_a_dead_replica,
+    a_hit_that_one_replica_has_alone_displaces_no_other,
+    a_read_of_all_replicas_outlasts_the_removal_of_one,
+    a_shard_without_replicas_is_not_read_as_empty,
+    an_exact_facet_counts_every_shard,
+]);
