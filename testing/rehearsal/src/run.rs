@@ -215,7 +215,8 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         ));
         return report;
     }
-    if setup.env.iter().any(|(name, _)| *name == disks::SIZE)
+    let is_disk_size = |name| [disks::SIZE, disks::SCRATCH_SIZE].contains(name);
+    if setup.env.iter().any(|(name, _)| is_disk_size(name))
         && let Some(why) = disks::cannot_limit()
     {
         report.outcome = Outcome::Skipped(format!("cannot limit disks on this machine: {why}"));

@@ -1,5 +1,6 @@
 //! Tests the backup store on a real directory, through a store wrapper that injects faults.
 
+mod ageing;
 mod backups;
 mod by_collection;
 mod check;

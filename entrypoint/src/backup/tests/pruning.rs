@@ -63,7 +63,7 @@ async fn made(bench: &Bench, id: &str) {
     finished(bench, id).await;
 }
 
-async fn reload(bench: &Bench, catalog: &mut BackupCatalog) {
+pub(super) async fn reload(bench: &Bench, catalog: &mut BackupCatalog) {
     let reader = CatalogReadContext {
         backup_store: &bench.backup_store,
         store_id: &"store".into(),

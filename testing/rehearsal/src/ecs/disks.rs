@@ -11,12 +11,15 @@ use super::task::Task;
 
 /// The variable of a task definition that limits the task's storage, in bytes. Only the harness reads it.
 pub(crate) const SIZE: &str = "DISK_OF_THE_REHEARSAL";
+/// Like [`SIZE`], but limits only the directory of test restores.
+pub(crate) const SCRATCH_SIZE: &str = "SCRATCH_DISK_OF_THE_REHEARSAL";
 const UNSHARE: &str = "unshare";
 
 /// The arguments with which `unshare` mounts a disk of `bytes` at `storage`, mounts the directory `cgroup` if it exists,
 /// and then becomes `program`.
 fn arguments(bytes: &str, [storage, cgroup, program]: [&Path; 3]) -> Vec<OsString> {
     let script = r#"set -e
+        mkdir -p "$2"
         mount -t tmpfs -o "size=$1" tmpfs "$2"
         if [ -d "$3" ]; then mount --bind "$3" /sys/fs/cgroup; fi
         exec "$4""#;
@@ -51,9 +54,10 @@ pub(crate) fn cannot_limit() -> Option<String> {
 impl Task {
     /// The program and arguments that start the task.
     pub(super) fn command(&self) -> (PathBuf, Vec<OsString>) {
-        match self.variable(SIZE) {
-            Some(bytes) => {
-                let (storage, cgroup) = (self.disk.join("storage"), self.cgroup());
+        let limited = |variable, folder| Some((self.variable(variable)?, folder));
+        match limited(SIZE, "storage").or_else(|| limited(SCRATCH_SIZE, "storage.proof")) {
+            Some((bytes, folder)) => {
+                let (storage, cgroup) = (self.disk.join(folder), self.cgroup());
                 (
                     UNSHARE.into(),
                     arguments(bytes, [&storage, &cgroup, &self.program]),

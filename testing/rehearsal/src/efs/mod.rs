@@ -247,15 +247,7 @@ impl Efs {
 
     /// The paths of the store's files, relative to its folder.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
-        fn below(root: &Path, folder: &Path) -> Vec<PathBuf> {
-            let entries = std::fs::read_dir(root.join(folder)).into_iter().flatten();
-            let of_entry = |entry: std::fs::DirEntry| match entry.file_type() {
-                Ok(kind) if kind.is_dir() => below(root, &folder.join(entry.file_name())),
-                _ => vec![folder.join(entry.file_name())],
-            };
-            entries.flatten().flat_map(of_entry).collect()
-        }
-        below(&self.records(), Path::new(""))
+        files_below(&self.records())
     }
 
     /// The ids of the tasks that have a heartbeat record in the store's `members` directory.
@@ -292,6 +284,19 @@ impl Drop for Efs {
             let _ = session.umount_and_join();
         }
     }
+}
+
+/// The paths of the files below `root`, relative to it. Those that disappear meanwhile are left out.
+pub(crate) fn files_below(root: &Path) -> Vec<PathBuf> {
+    fn below(root: &Path, folder: &Path) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(root.join(folder)).into_iter().flatten();
+        let of_entry = |entry: std::fs::DirEntry| match entry.file_type() {
+            Ok(kind) if kind.is_dir() => below(root, &folder.join(entry.file_name())),
+            _ => vec![folder.join(entry.file_name())],
+        };
+        entries.flatten().flat_map(of_entry).collect()
+    }
+    below(root, Path::new(""))
 }
 
 #[cfg(test)]

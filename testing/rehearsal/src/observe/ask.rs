@@ -65,17 +65,16 @@ pub(crate) async fn overview(client: &reqwest::Client, task: &Task) -> Option<Va
     get(client, url, &task.api_key).await
 }
 
+/// The entrypoint's metrics, as Prometheus reads them.
+pub(crate) async fn metrics(client: &reqwest::Client, task: &Task) -> Option<String> {
+    let scrape = client.get(format!("http://{}:{CONTROL}/metrics", task.address));
+    let answer = scrape.header("api-key", &task.api_key).send().await.ok()?;
+    answer.text().await.ok()
+}
+
 /// The value of one metric. `figure` is its name including labels.
 pub(crate) async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Option<f64> {
-    let scrape = client.get(format!("http://{}:{CONTROL}/metrics", task.address));
-    let text = scrape
-        .header("api-key", &task.api_key)
-        .send()
-        .await
-        .ok()?
-        .text()
-        .await
-        .ok()?;
+    let text = metrics(client, task).await?;
     text.lines()
         .find_map(|line| line.strip_prefix(figure)?.strip_prefix(' ')?.parse().ok())
 }

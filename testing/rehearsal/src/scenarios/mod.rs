@@ -1,5 +1,6 @@
 //! The list of all scenarios, in the order of `--list`. Small related scenarios share a file.
 
+mod ageing;
 mod backups_store;
 mod balancer;
 mod bootstrap;
@@ -59,6 +60,7 @@ mod smoke_test;
 mod stops;
 mod store_faults;
 mod tenants;
+mod test_restore_in_parts;
 mod thousand;
 mod tls;
 mod two_versions;
@@ -219,7 +221,9 @@ pub(crate) const ALL: &[&Scenario] = &[
     &first_write::SCENARIO,
     &early_writes::SCENARIO,
     &tenants::SCENARIO,
+    &ageing::SCENARIO,
     &increments::SCENARIO,
+    &test_restore_in_parts::SCENARIO,
     &recoveries::SCENARIO,
     &random_collections::SCENARIO,
     &shared_snapshots::SCENARIO,

@@ -100,6 +100,8 @@ impl JobMaker<'_> {
         if self.tier == Tier::Full {
             let sweep = "--package entrypoint --lib sweep";
             jobs.push(test("the whole sweep", Load::Machine, sweep).env("SWEEP", ""));
+            let ageing = "cargo test --locked --package entrypoint --lib ageing -- --ignored";
+            jobs.push(Job::new("fifteen months of backups", Load::Core, ageing));
         }
         jobs
     }
