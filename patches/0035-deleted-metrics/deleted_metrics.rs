@@ -1,14 +1,19 @@
-//! Removes the counters of a deleted collection.
+//! Removes the counters of deleted collections.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use crate::content_manager::toc::TableOfContent;
 
 impl TableOfContent {
-    pub(in crate::content_manager::toc) fn forget_metrics(&self, collection: &str) {
-        self.collection_hw_metrics.remove(collection);
-        self.telemetry.snapshots.remove_if(collection, |_, it| {
-            it.running_snapshots.get(Ordering::Relaxed) + it.running_snapshot_recovery.get(Ordering::Relaxed) == 0
+    /// It takes every name that is gone, because a request that arrives after a deletion brings the counters back.
+    pub(in crate::content_manager::toc) async fn forget_metrics(&self) {
+        let collections: HashSet<String> = self.collections.read().await.keys().cloned().collect();
+        let aliases = self.alias_persistence.read().await;
+        let exists = |name: &String| collections.contains(name) || aliases.check_alias_exists(name);
+        self.collection_hw_metrics.retain(|name, _| exists(name));
+        self.telemetry.snapshots.retain(|name, it| {
+            exists(name) || it.running_snapshots.get(Ordering::Relaxed) + it.running_snapshot_recovery.get(Ordering::Relaxed) > 0
         });
     }
 }

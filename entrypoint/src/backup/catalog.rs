@@ -13,6 +13,7 @@ use planner::ids::{StoreId, Token};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupPlan, BackupTrigger};
+use planner::time::Utc;
 use planner::verify::plan::VerifiableBackup;
 use tokio::time::Instant;
 
@@ -71,6 +72,7 @@ struct Details {
     origin: Option<BackupTrigger>,
     /// The token of the manual backup request that triggered this backup, whether or not the backup has finished.
     requested: Option<Token>,
+    tombstoned_at: Option<Utc>,
     unfinished: Option<BackupPlan>,
     verifiable: Option<VerifiableBackup>,
 }
@@ -202,6 +204,10 @@ impl BackupCatalog {
                 .as_ref()
                 .filter(|_| kind != BackupStage::EmptyUnreadableOrForeign)
                 .map(|plan| plan.trigger),
+            tombstoned_at: match &folder.tombstone {
+                RecordRead::Valid(tombstone) => Some(tombstone.at),
+                _ => None,
+            },
             unfinished: plan.filter(|_| kind == BackupStage::Unfinished),
             verifiable: match (folder.manifest, folder.verifications) {
                 (RecordRead::Valid(manifest), Observed::Known(verifications))
@@ -318,7 +324,7 @@ impl BackupCatalog {
         })
     }
 
-    pub(crate) fn latest_end(&self) -> Option<planner::time::Utc> {
+    pub(crate) fn latest_end(&self) -> Option<Utc> {
         self.backups.iter().filter_map(CatalogedBackup::ended).max()
     }
 
@@ -334,10 +340,16 @@ impl BackupCatalog {
                 Duration::from_secs(it.contents()?.duration_seconds),
             ))
         };
+        // A request may have waited for a backup that was then aborted.
+        let newest = self.details.iter().max_by_key(|(id, _)| **id);
+        let aborted = newest.and_then(|(id, it)| {
+            let end = it.tombstoned_at?;
+            Some((end, end.since(id.time())))
+        });
         Observed::Known(request::StoredBackups {
-            runs: self.backups.iter().filter_map(run).collect(),
+            runs: self.backups.iter().filter_map(run).chain(aborted).collect(),
             latest_used_id: self.backups.iter().map(|seen| seen.id).max(),
-            latest_end: self.latest_end(),
+            latest_end: self.latest_end().max(aborted.map(|(end, _)| end)),
             by_request_token: self
                 .details
                 .iter()

@@ -29,6 +29,8 @@ use crate::store::StoreError;
 
 /// The number of files listed at a time. Listing is slow, because each file's size is a separate request.
 const BATCH: usize = 500;
+/// An interval of a few seconds allows no delay, but its backups must be deleted too.
+const SHORTEST_PASS: Duration = Duration::from_millis(500);
 const PINNED: &str = "the backup has been pinned, or its pin cannot be read";
 /// The maximum number of retained backups from which one pass removes leftover temporary files.
 const MAX_SWEPT_PER_PASS: usize = 4;
@@ -80,7 +82,8 @@ impl Pruner {
         now: Utc,
     ) -> Vec<String> {
         let mut problems = Vec::new();
-        let end = Instant::now() + self.settings.backup_interval.max_start_delay() / 2;
+        let delay = self.settings.backup_interval.max_start_delay();
+        let end = Instant::now() + SHORTEST_PASS.max(delay / 2);
         self.behind = false;
         let mut decisions = decide_retention(
             &self.settings,

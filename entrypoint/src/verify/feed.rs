@@ -87,8 +87,9 @@ impl<'a> Feed<'a> {
         self.part_bytes += bytes.len() as u64;
         if self.part_bytes > self.room {
             let room = self.room >> 20;
-            let why =
-                anyhow!("a segment of the shard needs more than {room} MiB, half of the free disk");
+            let why = anyhow!(
+                "a segment of the shard needs more than {room} MiB, half of the free disk; give the tasks a larger disk, or lower the collection's max_segment_size"
+            );
             return Err(why.into());
         }
         self.throttle.acquire(bytes.len()).await;

@@ -156,6 +156,43 @@ async fn aborted_backup_keeps_its_scheduled_time_reserved() {
 }
 
 #[tokio::test]
+async fn a_request_that_has_waited_for_an_aborted_backup_is_dated_after_it() {
+    let (bench, mut catalog) = (bench(LONG), BackupCatalog::default());
+    planned(&bench, OLD).await;
+    let (took, store, task) = (Duration::from_secs(7200), "store".into(), "task-1".into());
+    let end = backup(OLD).time().plus(took);
+    let tombstone = crate::backup::tombstone(backup(OLD), &store, &task, end, "its source died");
+    assert_eq!(
+        bench.backup_store.create_record(&tombstone).await.unwrap(),
+        CreateOutcome::OursStored
+    );
+    reload(&bench, &mut catalog).await;
+    let input = catalog.request_decision_input();
+    let input = input.known().unwrap();
+    assert_eq!(
+        (input.latest_end, &input.runs[..]),
+        (Some(end), &[(end, took)][..])
+    );
+}
+
+#[tokio::test]
+async fn backups_expire_at_the_shortest_interval_too() {
+    let (bench, mut catalog) = (bench(LONG), BackupCatalog::default());
+    made(&bench, OLD).await;
+    made(&bench, NEW).await;
+    reload(&bench, &mut catalog).await;
+    let settings = RetentionSettings {
+        backup_interval: Interval::new(Duration::from_secs(2)).unwrap(),
+        ..settings()
+    };
+    let mut pruner = Pruner::new(bench.backup_store.clone(), "task-1".into(), settings);
+    let (store, no_suspects) = ("store".into(), Default::default());
+    let problems = pruner.prune(&catalog, &store, "1.19.0", &no_suspects, now());
+    assert_eq!(problems.await, [""; 0]);
+    assert!(of(&bench, OLD).contains(&"tombstone.json".to_owned()));
+}
+
+#[tokio::test]
 async fn backup_that_changed_since_the_decision_is_kept() {
     for change in ["pin", "manifest", "proof", "unread"] {
         let bench = bench(LONG);

@@ -1,10 +1,11 @@
 //! Drives a week of routine work as fast as it goes, over a constant amount of data, and checks that nothing grows.
 //!
-//! The repository frees space only after days, so `backup::tests::ageing` in the entrypoint covers that on its own clock.
+//! The repository, the write log and tombstones are deleted only after hours or days, so their size is not compared.
+//! `backup::tests::ageing` in the entrypoint covers the repository and the tombstones, on a clock of its own.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
@@ -24,7 +25,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 /// `--times` gives another number.
 const DAYS: usize = 7;
 const BACKUPS_A_DAY: u64 = 96;
-const CANARIES_FOR_EACH_BACKUP: u64 = 3;
 const POINTS: u64 = 960;
 const WEIGHT: Weight = Weight {
     dimensions: 16,
@@ -48,6 +48,8 @@ fn setup(setup: &mut Setup) {
     let shortened = [
         ("ENTRYPOINT_BACKUP_INTERVAL", "2s"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "32s"),
+        // That is the shortest. With the requested one, there are almost three runs for each backup.
+        ("ENTRYPOINT_CANARY", "1s"),
         ("ENTRYPOINT_BACKUP_VERIFY", "1s"),
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "1s"),
         ("ENTRYPOINT_WRITE_LOG_KEEP", "60s"),
@@ -126,11 +128,9 @@ async fn quarter_of_an_hour(
     direct
         .upsert(&host, COLLECTION, ids.clone(), WEIGHT, "wait=true")
         .await?;
-    for _ in 0..CANARIES_FOR_EACH_BACKUP {
-        let answer = ask::canary(task).await?;
-        let outcome: ask::Canary = serde_json::from_str(&answer).context(answer)?;
-        ensure!(outcome.succeeded(), "a canary has failed: {outcome:?}");
-    }
+    let answer = ask::canary(task).await?;
+    let outcome: ask::Canary = serde_json::from_str(&answer).context(answer)?;
+    ensure!(outcome.succeeded(), "a canary has failed: {outcome:?}");
     let name = format!("of-day-{day}-hour-{}", quarter / 4);
     match quarter % 4 {
         0 => {
@@ -202,14 +202,25 @@ async fn measure(world: &World, direct: &Direct, tasks: &[Arc<Task>]) -> Result<
             20,
         );
     }
-    for file in world.efs.files() {
-        let folder = Vec::from_iter(file.iter().take(2).map(|it| it.to_string_lossy()));
-        match folder.iter().map(|it| &**it).collect::<Vec<_>>()[..] {
-            ["restic", "data" | "index"] => {}
-            [first, ..] => add(&format!("files in the store's {first}"), 1, 40),
-            [] => {}
-        }
-    }
+    let is_record = |file: &&PathBuf| {
+        !["sets", "restic", "log"]
+            .iter()
+            .any(|it| file.starts_with(it))
+    };
+    add(
+        "records in the store",
+        world.efs.files().iter().filter(is_record).count() as u64,
+        20,
+    );
+    // Retention keeps the last backup of each deleted collection.
+    let manifests = backups::all(world)?
+        .into_iter()
+        .filter_map(|it| it.manifest);
+    add(
+        "backups of the lasting collection alone",
+        manifests.filter(|it| it.collections.len() == 1).count() as u64,
+        10,
+    );
     Ok(figures)
 }
 
