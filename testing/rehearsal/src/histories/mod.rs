@@ -26,6 +26,8 @@
 //! A run fails if Qdrant has a gRPC method that is neither generated nor listed with a reason in `routes`. A unit test
 //! does the same for the REST routes, if `QDRANT_OPENAPI` names Qdrant's API description.
 //!
+//! In `histories/four`, each node lacks some shards. `histories/rolling-update` only reads while six tasks are replaced.
+//!
 //! `histories/recoveries-one`, `-three` and `-four` add the write log. They restore with `--until` to random moments,
 //! let the store hang or fill up, kill any of the tasks, also twice in a row, and kill the holders of a shard that was
 //! just created while another task lacks the store. They end all tasks: by a kill, also during the recovery, during the
@@ -37,7 +39,8 @@
 //! comes from a backup alone, its shards may be from different moments of that backup, and its settings from the start
 //! of it. These cases need FUSE, and their saved files do not run as regression tests.
 //!
-//! The histories leave out `prevent_unoptimized`, strict mode, resharding and crashes during a promotion.
+//! The histories leave out `prevent_unoptimized`, strict mode, resharding, crashes during a promotion, and reads through
+//! a node that has crashed since the last check.
 
 pub(crate) mod application;
 pub(crate) mod check;
