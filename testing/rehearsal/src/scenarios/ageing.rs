@@ -45,7 +45,7 @@ fn setup(setup: &mut Setup) {
             "ENTRYPOINT_BACKUP_INTERVAL" | "ENTRYPOINT_BACKUP_KEEP_ALL"
         )
     });
-    let shortened = [
+    let settings = [
         ("ENTRYPOINT_BACKUP_INTERVAL", "2s"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "32s"),
         // That is the shortest. With the requested one, there are almost three runs for each backup.
@@ -53,10 +53,12 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_VERIFY", "1s"),
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "1s"),
         ("ENTRYPOINT_WRITE_LOG_KEEP", "60s"),
+        // An alarm compares the slowest backups with this.
+        ("ENTRYPOINT_STOP_TIMEOUT", "120s"),
     ];
     setup
         .env
-        .extend(shortened.map(|(name, value)| (name, value.to_owned())));
+        .extend(settings.map(|(name, value)| (name, value.to_owned())));
     // A backup can meet the creation or the deletion of a short-lived collection.
     setup.allowed.events.push("set.incomplete");
 }
