@@ -54,10 +54,12 @@ async fn run(world: &World) -> Result<(), Failure> {
     let backup = made(world).await?;
     finished(world, &asked(world, &backup, under("restored")).await?).await?;
     let tested = || {
-        let records = backup.verifications().ok()?;
+        // With the write log, the tested backup may be an earlier one.
+        let backups = crate::world::backups::all(world).ok()?;
+        let records = backups.iter().filter_map(|it| it.verifications().ok());
         let published = world.efs.records().join("peers.json").exists();
         records
-            .into_iter()
+            .flatten()
             .find(|record| published && record.level == VerificationLevel::L2)
     };
     world
