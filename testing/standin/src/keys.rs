@@ -71,13 +71,14 @@ impl Collection {
         }
     }
 
-    /// The shards that a read queries. Without a key, shards of a custom-sharded collection that have no readable
-    /// replica are silently skipped.
+    /// The shards that a read queries. Without a key, shards of a custom-sharded collection whose replicas are all
+    /// unreadable are silently skipped. One without any is not (patch `whole-reads`).
     pub(crate) fn read_from(&self, keys: Option<&Selector>) -> Result<Vec<u32>, ApiError> {
         let Some(keys) = keys else {
             let is_active = |replica: (&u64, &ReplicaState)| *replica.1 == ReplicaState::Active;
             let shards = self.shards.iter();
-            let readable = shards.filter(|(_, of)| !self.is_custom() || of.iter().any(is_active));
+            let readable = shards
+                .filter(|(_, of)| !self.is_custom() || of.is_empty() || of.iter().any(is_active));
             return Ok(readable.map(|(id, _)| *id).collect());
         };
         let mut shards = Vec::new();

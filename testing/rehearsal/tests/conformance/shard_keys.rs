@@ -12,7 +12,7 @@ const SHARDS: &str = "/collections/c/shards";
 
 impl Node {
     /// Create the collection `c` with custom sharding.
-    async fn create_custom(&self, factor: u64) {
+    pub(crate) async fn create_custom(&self, factor: u64) {
         let body = json!({
             "vectors": {"size": 1, "distance": "Dot"},
             "sharding_method": "custom",
@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// Create a shard key, and assert that the request succeeds.
-    async fn key(&self, request: Value) {
+    pub(crate) async fn key(&self, request: Value) {
         assert_eq!(self.ask_key(request).await.result(), json!(true));
     }
 
@@ -39,14 +39,14 @@ impl Node {
     }
 
     /// Write points under a shard key, and wait until they are applied.
-    async fn write_to(&self, key: Value, ids: std::ops::Range<u64>) -> Answer {
+    pub(crate) async fn write_to(&self, key: Value, ids: std::ops::Range<u64>) -> Answer {
         let mut request = points(ids);
         request["shard_key"] = key;
         self.put("/collections/c/points?wait=true", request).await
     }
 
     /// Count the points under a shard key.
-    async fn count_of(&self, key: Value) -> Answer {
+    pub(crate) async fn count_of(&self, key: Value) -> Answer {
         let request = json!({"exact": true, "shard_key": key});
         self.post("/collections/c/points/count", request).await
     }
@@ -333,7 +333,7 @@ async fn a_key_without_any_replica(lab: Lab) {
     nodes[0].force_out(gone).await;
     let keys = nodes[0].keys_of_shards().await;
     assert_eq!(keys, (2, [(2, json!("kept"))].into()));
-    assert_eq!(nodes[0].count().await.unwrap(), 5);
+    assert_eq!(nodes[0].count_of(json!("kept")).await.result()["count"], 5);
     let request = Some(json!({"exact": true, "shard_key": "lost"}));
     let path = "/collections/c/points/count";
     let answer = nodes[0].call("POST", path, request).await;

@@ -29,6 +29,21 @@ pub(crate) async fn count(
     Ok(count)
 }
 
+/// The count in a collection's description, which leaves out the shard keys without a replica.
+pub(crate) async fn described_count(node: &Arc<Node>, name: &str) -> Result<usize, ApiError> {
+    let (collection, mut count) = (look(node, name)?, 0);
+    for shard_id in collection.read_from(None)? {
+        let is_lost = collection
+            .shards
+            .get(&shard_id)
+            .is_some_and(BTreeMap::is_empty);
+        if !(is_lost && collection.is_custom()) {
+            count += read_shard(node, name, shard_id, Select::Count).await?.count;
+        }
+    }
+    Ok(count)
+}
+
 /// Returns up to `limit` points in id order, starting at `offset`.
 pub(crate) async fn scroll(
     node: &Arc<Node>,

@@ -90,6 +90,26 @@ async fn a_shard_without_replicas_is_not_read_as_empty(lab: Lab) {
     }
 }
 
+async fn a_lost_shard_key_is_not_read_as_empty(lab: Lab) {
+    let mut peers: [Peer; 3] = cluster(&lab).await;
+    peers[0].create_custom(1).await;
+    for (key, peer, ids) in [("lost", 3, 0..10), ("kept", 1, 10..15)] {
+        let request = json!({"shard_key": key, "placement": [peer]});
+        peers[0].key(request).await;
+        peers[0].write_to(json!(key), ids).await.result();
+    }
+    peers[2].node.kill();
+    peers[0].force_out(3).await;
+    let with_fallback = |target: &str| json!({"target": target, "fallback": "kept"});
+    for keys in [json!(null), with_fallback("lost")] {
+        assert_eq!(peers[0].count_of(keys.clone()).await.status, 500, "{keys}");
+    }
+    let of_no_key = peers[0].count_of(with_fallback("none")).await;
+    assert_eq!(of_no_key.result()["count"], 5);
+    let described = peers[0].get("/collections/c").await.result();
+    assert_eq!(described["points_count"], 5);
+}
+
 async fn an_exact_facet_counts_every_shard(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(3, 1, 30).await;
@@ -116,5 +136,6 @@ super::proofs!("whole-reads": [
     a_hit_that_one_replica_has_alone_displaces_no_other,
     a_read_of_all_replicas_outlasts_the_removal_of_one,
     a_shard_without_replicas_is_not_read_as_empty,
+    a_lost_shard_key_is_not_read_as_empty,
     an_exact_facet_counts_every_shard,
 ]);
