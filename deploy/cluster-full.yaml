@@ -1591,7 +1591,7 @@ Resources:
   QdrantQuorumLost:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Raft cannot commit: a majority of the voters is not reachable. docs/runbook.md#quorum_lost"
+      AlarmDescription: "Raft cannot commit, usually because half of the nodes or more are unreachable. docs/runbook.md#quorum_lost"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_lost
       Statistic: Maximum
@@ -2047,7 +2047,7 @@ Resources:
   QdrantBackupOverdue:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The newest recoverable state is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes. docs/runbook.md#backup_overdue"
+      AlarmDescription: "The latest restore point is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes. docs/runbook.md#backup_overdue"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_backup_overdue
       Statistic: Maximum
@@ -2062,7 +2062,7 @@ Resources:
   QdrantBackupsNeedAttention:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Backups are failing or degraded. docs/runbook.md#backups_need_attention"
+      AlarmDescription: "Something is wrong with the backups, or a recovery has lost data. docs/runbook.md#backups_need_attention"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_backups_need_attention
       Statistic: Maximum
@@ -2077,7 +2077,7 @@ Resources:
   QdrantVerificationFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The most recently verified backup is corrupt, or the write log does not lead to it. docs/runbook.md#verification_fails"
+      AlarmDescription: "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result. docs/runbook.md#verification_fails"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_verification_fails
       Statistic: Maximum

@@ -65,7 +65,7 @@ groups:
           severity: critical
           alarm: quorum_lost
         annotations:
-          summary: "Raft cannot commit: a majority of the voters is not reachable."
+          summary: "Raft cannot commit, usually because half of the nodes or more are unreachable."
           description: "Writes fail, collections cannot be changed and no repairs run. Reads of available shards continue."
           action: "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it."
           runbook: docs/runbook.md#quorum_lost
@@ -99,7 +99,7 @@ groups:
           alarm: cluster_lost
         annotations:
           summary: "All members were lost, and a new cluster is replacing them."
-          description: "The last seconds of writes are lost, or without the write log all since the latest backup. Without a backup, all data is lost."
+          description: "The last seconds of writes may be lost. If the write log is off, all writes since the latest backup are lost. If the store has neither, all data is lost."
           action: "Follow the restore on the status page, then find out what stopped all tasks at once."
           runbook: docs/runbook.md#cluster_lost
       - alert: QdrantRestoreWaits
@@ -242,7 +242,7 @@ groups:
           alarm: disk_full
         annotations:
           summary: "Less than 512 MiB, or 2 %, of the disk is free."
-          description: "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default)."
+          description: "Qdrant rejects writes once free space falls to 64 MiB by default, which is twice the size of its write-ahead log."
           action: "Delete points or collections, or give the task a larger disk. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_full
       - alert: QdrantDiskHigh
@@ -331,7 +331,7 @@ groups:
         annotations:
           summary: "A node is unreachable, or its Qdrant is not serving."
           description: "Its replicas are unavailable until it returns or is replaced. No data is lost while each shard has another replica."
-          action: "Usually none: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes."
+          action: "No action is needed: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes."
           runbook: docs/runbook.md#node_silent
       - alert: QdrantCopiesMissing
         expr: "max by (name) (entrypoint_alarm{name=\"copies_missing\"}) == 1"
@@ -342,7 +342,7 @@ groups:
         annotations:
           summary: "A shard has fewer reachable Active replicas than its replication factor."
           description: "Reads and writes continue, but another failure may cause an outage or data loss."
-          action: "None while a repair is in progress. The status page shows what the repair is waiting for."
+          action: "No action is needed while a repair is in progress. `entrypoint plan` shows what the repair is waiting for."
           runbook: docs/runbook.md#copies_missing
       - alert: QdrantCopiesDiverged
         expr: "max by (name) (entrypoint_alarm{name=\"copies_diverged\"}) == 1"
@@ -353,7 +353,7 @@ groups:
         annotations:
           summary: "The Active replicas of a shard differ in their logical clocks or points."
           description: "Reads return different results depending on the node."
-          action: "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`."
+          action: "No action is needed while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`."
           runbook: docs/runbook.md#copies_diverged
       - alert: QdrantRepairBlind
         expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"
@@ -395,7 +395,7 @@ groups:
           severity: critical
           alarm: backup_overdue
         annotations:
-          summary: "The newest recoverable state is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes."
+          summary: "The latest restore point is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes."
           description: "If the cluster is lost now, all writes since that state are lost."
           action: "Check the status page to see what blocks the backup."
           runbook: docs/runbook.md#backup_overdue
@@ -406,7 +406,7 @@ groups:
           severity: critical
           alarm: backups_need_attention
         annotations:
-          summary: "Backups are failing or degraded."
+          summary: "Something is wrong with the backups, or a recovery has lost data."
           description: "The alarm message states what is at risk."
           action: "Follow the instructions in the alarm message."
           runbook: docs/runbook.md#backups_need_attention
@@ -417,7 +417,7 @@ groups:
           severity: critical
           alarm: verification_fails
         annotations:
-          summary: "The most recently verified backup is corrupt, or the write log does not lead to it."
+          summary: "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result."
           description: "The corrupt collections are not restored from that backup. Older backups remain usable."
           action: "Check the store. The next backup writes all data again."
           runbook: docs/runbook.md#verification_fails
@@ -462,7 +462,7 @@ groups:
           alarm: not_protected
         annotations:
           summary: "This task holds data, but ECS has not confirmed its scale-in protection."
-          description: "Only readiness paces deployments."
+          description: "During a deployment, ECS may stop this task before its replicas have moved."
           action: "Allow ecs:UpdateTaskProtection in the task role, and make sure that the task can reach the ECS API."
           runbook: docs/runbook.md#not_protected
       - alert: QdrantNoTaskWanted

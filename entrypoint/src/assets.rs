@@ -19,6 +19,7 @@ pub(crate) const ASSETS: Assets = Assets {
         include_str!("api/page/dialog.js"),
         include_str!("api/page/operations.js"),
         include_str!("api/page/runbook.js"),
+        include_str!("api/page/verdict.js"),
         include_str!("api/page/summary.js"),
         include_str!("api/page/alarms.js"),
         include_str!("api/page/nodes.js"),

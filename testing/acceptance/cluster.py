@@ -42,8 +42,10 @@ def points(count: int) -> list[Value]:
 class Cluster:
     """A running cluster. `stack` removes everything that it creates."""
 
-    def __init__(self, stack: ExitStack, folder: Path) -> None:
+    def __init__(self, stack: ExitStack, folder: Path, variables: dict[str, str]) -> None:
         self.tasks: list[str] = []
+        self._variables = VARIABLES | variables
+        self._zones: dict[str, str] = {}
         self._numbers = itertools.count()
         # The tasks can reach nothing outside their network.
         for kind, *options in (("network", "--internal"), ("volume",)):
@@ -56,11 +58,13 @@ class Cluster:
         self._start_tasks()
         self.wait_until_ready()
 
-    def request(self, method: str, path: str, body: Value = None, key: str = KEY) -> requests.Response:
+    def request(
+        self, method: str, path: str, body: Value = None, key: str = KEY, timeout: int = 60
+    ) -> requests.Response:
         """Sends a request through the load balancer."""
         trusted = str(self.balancer.certificate)
         return requests.request(
-            method, self.url + path, json=body, headers={"api-key": key}, verify=trusted, timeout=60
+            method, self.url + path, json=body, headers={"api-key": key}, verify=trusted, timeout=timeout
         )
 
     def call(self, method: str, path: str, body: Value = None) -> Value:
@@ -117,11 +121,19 @@ class Cluster:
     def replace_exited(self, container: str) -> None:
         """Waits until a container has exited by itself, and starts a new one, as ECS would."""
         until("the task has exited", lambda: docker("inspect", "--format={{.State.Status}}", container) == "exited")
-        zone = "abc"[self.tasks.index(container)]
-        docker("rm", "--volumes", container)
-        self.tasks.remove(container)
-        self._start_tasks(zone)
+        self.kill(container)
+        self.start_missing_tasks()
         self.wait_until_ready()
+
+    def kill(self, *containers: str) -> None:
+        """Destroys containers with their disks."""
+        docker("rm", "--force", "--volumes", *containers)
+        self.tasks = [task for task in self.tasks if task not in containers]
+
+    def start_missing_tasks(self) -> None:
+        """Starts an empty task in each zone that has none."""
+        used = {self._zones[task] for task in self.tasks}
+        self._start_tasks("".join(zone for zone in "abc" if zone not in used))
 
     def lose_everything_after(self, backup: str | None) -> None:
         """Loses all tasks and damages every later backup (all, for None), so that the recovery waits for a decision."""
@@ -136,9 +148,10 @@ class Cluster:
 
     def _start_tasks(self, zones: str = "abc") -> None:
         container = json.loads(os.environ["CONTAINER"])
-        container["Secrets"] += [{"Name": name, "Value": value} for name, value in VARIABLES.items()]
+        container["Secrets"] += [{"Name": name, "Value": value} for name, value in self._variables.items()]
         for zone in zones:
             task = f"{NAME}-{next(self._numbers)}"
+            self._zones[task] = zone
             place = [f"--network={NAME}", "--network-alias=qdrant", f"--env=ENTRYPOINT_ZONE={zone}"]
             docker("create", f"--name={task}", *place, *run_arguments(container), IMAGE)
             self.tasks.append(task)

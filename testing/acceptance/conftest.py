@@ -1,18 +1,40 @@
 """Each test gets its own cluster, in the state that an operator finds it in."""
 
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Page, sync_playwright
 
+from browser import DESKTOP, SCREENSHOTS
 from cluster import Cluster
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """A test can give it further variables, as an indirect parameter."""
     with ExitStack() as stack:
-        yield Cluster(stack, tmp_path)
+        yield Cluster(stack, tmp_path, getattr(request, "param", {}))
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    """A tab in which no script fails and nothing violates the content security policy."""
+    problems: list[str] = []
+    with (
+        sync_playwright() as playwright,
+        playwright.chromium.launch(executable_path=shutil.which("chromium")) as browser,
+    ):
+        # The load balancer's certificate is self-signed.
+        tab = browser.new_page(viewport=DESKTOP, ignore_https_errors=True)
+        tab.set_default_timeout(60_000)
+        tab.on("pageerror", lambda error: problems.append(str(error)))
+        tab.on("console", lambda line: problems.append(line.text) if "Content Security Policy" in line.text else None)
+        yield tab
+        tab.screenshot(path=SCREENSHOTS / "last.png")
+    assert problems == []
 
 
 @pytest.fixture

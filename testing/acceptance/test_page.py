@@ -1,64 +1,15 @@
 """An operator works in Chromium, by clicks alone."""
 
-import os
 import re
-import shutil
 import tarfile
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, Page, ViewportSize, expect, sync_playwright
+from playwright.sync_api import Locator, Page, expect
 
+from browser import OPERATOR, button, screenshots, sign_in
 from cluster import READ_ONLY_KEY, Cluster, points
-from containers import KEY, TIMEOUT_SECONDS, docker, until
-
-SCREENSHOTS = Path(os.environ["SCREENSHOTS"])
-DESKTOP = ViewportSize(width=1280, height=900)
-PHONE = ViewportSize(width=375, height=740)
-# Must stay text wherever the page shows it.
-OPERATOR = "<i>on-call</i>"
-
-expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
-
-
-@pytest.fixture
-def page() -> Iterator[Page]:
-    """A tab in which no script fails and nothing violates the content security policy."""
-    problems: list[str] = []
-    with (
-        sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=shutil.which("chromium")) as browser,
-    ):
-        # The load balancer's certificate is self-signed.
-        tab = browser.new_page(viewport=DESKTOP, ignore_https_errors=True)
-        tab.set_default_timeout(60_000)
-        tab.on("pageerror", lambda error: problems.append(str(error)))
-        tab.on("console", lambda line: problems.append(line.text) if "Content Security Policy" in line.text else None)
-        yield tab
-        tab.screenshot(path=SCREENSHOTS / "last.png")
-    assert problems == []
-
-
-def _screenshots(page: Page, name: str) -> None:
-    """Saves the page in light, in dark and at a phone's width, where it must not scroll sideways."""
-    whole = not page.get_by_role("dialog").is_visible()
-    for variant, size in (("phone", PHONE), ("dark", DESKTOP), ("light", DESKTOP)):
-        page.set_viewport_size(size)
-        page.emulate_media(color_scheme="dark" if variant == "dark" else "light")
-        page.screenshot(path=SCREENSHOTS / f"{name}-{variant}.png", full_page=whole)
-        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], (name, variant)
-
-
-def _button(within: Page | Locator, name: str) -> Locator:
-    return within.get_by_role("button", name=name, exact=True)
-
-
-def _sign_in(page: Page, cluster: Cluster, key: str) -> None:
-    page.goto(f"{cluster.url}/status")
-    page.get_by_label("Qdrant's API key").fill(key)
-    _button(page, "Show cluster status").click()
+from containers import KEY, docker, until
 
 
 def _expand(page: Page, name: str) -> None:
@@ -75,9 +26,9 @@ def _open_backup(page: Page, backup: str) -> None:
 def _begin_to_replace(page: Page, cluster: Cluster, backup: str) -> Locator:
     """Gives `notes` 150 points, and returns the dialog that replaces it from the backup."""
     cluster.write("notes", 150)
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     _open_backup(page, backup)
-    _button(page, "Restore notes").click()
+    button(page, "Restore notes").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
     dialog.get_by_role("radio", name="Under its own name").check()
@@ -90,22 +41,22 @@ def _operations(page: Page) -> Locator:
 
 @pytest.mark.usefixtures("deleted_notes")
 def test_a_deleted_collection_is_restored(cluster: Cluster, backup: str, page: Page) -> None:
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     _open_backup(page, backup)
-    _screenshots(page, "backup")
-    _button(page, "Restore notes").click()
+    screenshots(page, "backup")
+    button(page, "Restore notes").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
-    expect(_button(dialog, "Restore")).to_be_enabled()
-    _screenshots(page, "restore-dry-run")
+    expect(button(dialog, "Restore")).to_be_enabled()
+    screenshots(page, "restore-dry-run")
     assert cluster.call("GET", "/v1/restores")["job"] is None
 
-    _button(dialog, "Restore").click()
+    button(dialog, "Restore").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert cluster.read("notes") == points(100)
     _expand(page, "Changes")
     expect(page.locator("#changes")).to_contain_text(OPERATOR)
-    _screenshots(page, "restored")
+    screenshots(page, "restored")
 
 
 def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str, page: Page) -> None:
@@ -113,11 +64,11 @@ def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str,
     expect(dialog.locator("#plan")).to_contain_text("150")
     confirmation = dialog.get_by_role("textbox", name=re.compile("to confirm$"))
     confirmation.fill("tags")
-    expect(_button(dialog, "Replace")).to_be_disabled()
+    expect(button(dialog, "Replace")).to_be_disabled()
     confirmation.fill("notes")
-    _screenshots(page, "replace-dry-run")
+    screenshots(page, "replace-dry-run")
 
-    _button(dialog, "Replace").click()
+    button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert cluster.read("notes") == points(100)
 
@@ -139,17 +90,19 @@ def test_a_wrong_delete_is_undone_to_the_second(cluster: Cluster, page: Page) ->
         ),
     )
 
-    _sign_in(page, cluster, KEY)
-    _button(page, "Restore to a time").click()
+    sign_in(page, cluster, KEY)
+    button(page, "Restore to a time").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Collection, also a deleted one").fill("notes")
     dialog.get_by_role("textbox", name="Time", exact=True).fill(f"{moment:%a %b %d %H:%M:%S} UTC {moment:%Y}")
     dialog.get_by_label("Your name").fill(OPERATOR)
     dialog.get_by_role("radio", name="Under its own name").check()
-    expect(dialog.locator("#plan")).to_contain_text(re.compile(f"writes after ({reached}|{second})Z are lost"))
+    expect(dialog.locator("#plan")).to_contain_text(
+        re.compile(f"writes after ({reached}|{second}) UTC are lost".replace("T", " ", 2))
+    )
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("notes")
-    _screenshots(page, "restore-to-a-time")
-    _button(dialog, "Replace").click()
+    screenshots(page, "restore-to-a-time")
+    button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     expect(_operations(page)).to_contain_text(f"{moment:%Y-%m-%d %H:%M:%S} UTC")
     assert cluster.read("notes") == points(150)
@@ -165,17 +118,48 @@ def test_a_deletion_at_an_unknown_time_is_found_and_undone(cluster: Cluster, pag
     cluster.call("POST", "/collections/notes/points/delete?wait=true", {"points": list(range(40))})
     until("the log has the deletion", lambda: cluster.call("GET", "/v1/overview/deletions?name=notes")["deletions"])
 
-    _sign_in(page, cluster, KEY)
-    _button(page, "Backups of notes").click()
+    sign_in(page, cluster, KEY)
+    button(page, "Backups of notes").click()
     deletions = page.get_by_role("list", name="Deletions in notes")
     expect(deletions).to_contain_text("Deleted")
-    _screenshots(page, "deletions")
-    deletions.get_by_role("button", name="Restore to just before").last.click()
+    screenshots(page, "deletions")
+    deletions.get_by_role("button", name="Put the points back").last.click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
-    _button(dialog, "Restore").click()
-    expect(_operations(page)).to_contain_text("Restore finished")
-    assert (cluster.read("notes-restored"), cluster.read("notes")) == (points(100), points(100)[40:])
+    expect(dialog.locator("#plan")).to_contain_text("About 40 points return")
+    screenshots(page, "put-back")
+    rewritten = points(1)[0] | {"payload": {"text": "since"}}
+    cluster.call("PUT", "/collections/notes/points?wait=true", {"points": [rewritten]})
+    button(dialog, "Put back").click()
+    expect(_operations(page)).to_contain_text("Put 39 missing points back into notes")
+    assert cluster.read("notes") == [rewritten, *points(100)[1:]]
+    assert len(cluster.call("GET", "/collections")["result"]["collections"]) == len(["notes", "tags"])
+
+    # Whatever time an operator copies from the page, `--until` reads it.
+    page.evaluate("document.querySelectorAll('details').forEach((it) => (it.open = true))")
+    text = page.locator("body").inner_text()
+    assert re.findall(r"(?<!\d{4}-\d\d-\d\d )\d\d:\d\d:\d\d(?!\S*Z)", text) == []
+    latest = max(re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC", text))
+    pasted = cluster.command("restore", "--collection", "notes", "--until", latest, "--put-back", "--dry-run")
+    assert pasted.returncode == 0
+
+
+@pytest.mark.usefixtures("deleted_notes")
+def test_a_deleted_collection_says_when_and_has_one_offer(cluster: Cluster, page: Page) -> None:
+    sign_in(page, cluster, KEY)
+    button(page, "Backups of notes").click()
+    expect(page.locator("#collection")).to_contain_text(re.compile(r"It was deleted at about .* UTC"))
+    expect(page.locator("#collection .act")).to_have_text(["Restore its last state"])
+    screenshots(page, "deleted-collection")
+
+
+def test_a_new_collection_and_its_backup_appear_within_seconds(cluster: Cluster, page: Page) -> None:
+    sign_in(page, cluster, KEY)
+    expect(page.get_by_text("There are no collections.")).to_be_visible()
+    cluster.write("notes", 100)
+    backup = cluster.back_up()
+    # Far less than the five minutes after which the list is read anyway.
+    expect(page.get_by_role("row", name=re.compile(rf"notes.* 100 .*{backup[:4]}-"))).to_be_visible(timeout=30_000)
 
 
 def test_a_collection_keeps_its_name(cluster: Cluster, backup: str, page: Page) -> None:
@@ -183,8 +167,8 @@ def test_a_collection_keeps_its_name(cluster: Cluster, backup: str, page: Page) 
     dialog.get_by_role("checkbox", name="Keep it a collection").check()
     expect(dialog.locator("#plan")).to_contain_text("503")
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("notes")
-    _screenshots(page, "keep-name")
-    _button(dialog, "Replace").click()
+    screenshots(page, "keep-name")
+    button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert {"name": "notes"} in cluster.call("GET", "/collections")["result"]["collections"]
     assert cluster.read("notes") == points(100)
@@ -193,25 +177,25 @@ def test_a_collection_keeps_its_name(cluster: Cluster, backup: str, page: Page) 
 def test_a_manual_backup_is_downloaded_given_an_expiry_and_deleted(cluster: Cluster, backup: str, page: Page) -> None:
     # A test cannot operate the browser's file picker.
     page.add_init_script("window.showSaveFilePicker = undefined")
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     _open_backup(page, backup)
     dialog = page.get_by_role("dialog")
-    _button(page, "Download notes").click()
+    button(page, "Download notes").click()
     dialog.get_by_label("Your name").fill(OPERATOR)
     with page.expect_download() as download:
-        _button(dialog, "Download").click()
+        button(dialog, "Download").click()
     served = cluster.request("GET", f"/v1/catalog/{backup}/snapshot?collection=notes").content
     assert download.value.path().read_bytes() == served
 
-    _button(page, "Set expiry").click()
-    _button(dialog, "Set expiry").click()
+    button(page, "Set expiry").click()
+    button(dialog, "Set expiry").click()
     expect(_operations(page)).to_contain_text("is deleted after")
     expect(page.get_by_text("expires", exact=True)).to_be_visible()
-    _screenshots(page, "expiry")
+    screenshots(page, "expiry")
 
-    _button(page, "Delete").click()
+    button(page, "Delete").click()
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill(backup)
-    _button(dialog, "Delete").click()
+    button(dialog, "Delete").click()
     expect(_operations(page)).to_contain_text("Backup deleted")
     assert cluster.request("GET", f"/v1/catalog/{backup}").status_code == 409
 
@@ -226,57 +210,57 @@ def test_a_collection_that_crashes_every_task_is_set_aside(cluster: Cluster, pag
         # PID 1 does not get these signals, so they reach only Qdrant.
         docker("exec", task, "sh", "-c", f"kill -STOP -1; {corrupt}; kill -KILL -1")
     until("no task is ready", cluster.balancer.has_no_healthy_target)
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     rescue = page.get_by_role("region", name="Rescue")
     expect(rescue.get_by_text('keeps failing while loading the data of collection "tags"')).to_have_count(3)
-    _screenshots(page, "rescue")
-    _button(rescue, "Set tags aside").click()
+    screenshots(page, "rescue")
+    button(rescue, "Set tags aside").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("tags")
-    _screenshots(page, "rescue-dry-run")
+    screenshots(page, "rescue-dry-run")
 
-    _button(dialog, "Apply").click()
+    button(dialog, "Apply").click()
     cluster.wait_until_ready()
     assert cluster.read("notes") == points(100)
-    expect(_button(rescue, "Load tags again")).to_be_visible()
+    expect(button(rescue, "Load tags again")).to_be_visible()
 
 
 @pytest.mark.usefixtures("waiting_recovery")
 def test_a_waiting_recovery_is_decided(cluster: Cluster, backup: str, page: Page) -> None:
-    _sign_in(page, cluster, KEY)
-    expect(_operations(page)).to_contain_text("Disaster recovery needs a decision")
-    _screenshots(page, "recovery-waits")
-    _button(page, "Choose a backup").click()
+    sign_in(page, cluster, KEY)
+    expect(page.locator("#verdict")).to_contain_text("disaster recovery waits for an operator")
+    screenshots(page, "recovery-waits")
+    button(page, "Choose a backup").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("combobox", name="Backup", exact=True).select_option(backup)
     dialog.get_by_label("Your name").fill(OPERATOR)
-    expect(_button(dialog, "Restore this backup")).to_be_enabled()
-    _screenshots(page, "recovery-dry-run")
+    expect(button(dialog, "Restore this backup")).to_be_enabled()
+    screenshots(page, "recovery-dry-run")
     assert cluster.balancer.has_no_healthy_target()
 
-    _button(dialog, "Restore this backup").click()
-    expect(_operations(page)).to_contain_text("Disaster recovery finished")
+    button(dialog, "Restore this backup").click()
+    expect(button(page, "Acknowledge")).to_be_visible()
     cluster.wait_until_ready()
     assert (cluster.read("notes"), cluster.read("tags")) == (points(100), points(7))
-    _screenshots(page, "recovered")
+    screenshots(page, "recovered")
 
 
 @pytest.mark.usefixtures("backup")
 def test_the_loss_is_accepted_when_no_backup_is_intact(cluster: Cluster, page: Page) -> None:
     cluster.lose_everything_after(None)
-    _sign_in(page, cluster, KEY)
-    _button(page, "Accept the loss").click()
+    sign_in(page, cluster, KEY)
+    button(page, "Accept the loss").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
     confirmation = dialog.get_by_role("textbox", name=re.compile("to confirm$"))
     expect(confirmation).to_be_visible()
-    expect(_button(dialog, "Accept the loss")).to_be_disabled()
+    expect(button(dialog, "Accept the loss")).to_be_disabled()
     confirmation.fill(dialog.locator("#typed-name").inner_text())
-    _screenshots(page, "accept-loss-dry-run")
+    screenshots(page, "accept-loss-dry-run")
 
-    _button(dialog, "Accept the loss").click()
-    expect(_operations(page)).to_contain_text("Disaster recovery finished")
+    button(dialog, "Accept the loss").click()
+    expect(page.locator("#verdict")).not_to_contain_text("is not serving")
     cluster.wait_until_ready()
     assert cluster.call("GET", "/collections")["result"]["collections"] == []
 
@@ -284,17 +268,17 @@ def test_the_loss_is_accepted_when_no_backup_is_intact(cluster: Cluster, page: P
 def test_the_read_only_key_sees_no_actions(cluster: Cluster, backup: str, page: Page) -> None:
     names = ("Restore notes", "Back up now", "Verify", "Pin", "Pause repairs", "Run canary")
     actions = page.get_by_role("button", name=re.compile(f"^({'|'.join(names)})$"))
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     _open_backup(page, backup)
     _expand(page, "Canary")
     expect(actions).to_have_count(len(names))
 
-    _button(page, "Forget key").click()
-    _sign_in(page, cluster, READ_ONLY_KEY)
+    button(page, "Forget key").click()
+    sign_in(page, cluster, READ_ONLY_KEY)
     _open_backup(page, backup)
     _expand(page, "Canary")
     assert (actions.count(), page.locator(".act").count()) == (0, 0)
-    _screenshots(page, "read-only")
+    screenshots(page, "read-only")
 
 
 def test_the_last_good_backup_among_200_collections(cluster: Cluster, good_backup: str, page: Page) -> None:
@@ -302,15 +286,15 @@ def test_the_last_good_backup_among_200_collections(cluster: Cluster, good_backu
     assert f"The last backup before a drop is {good_backup}." in shown
     assert len(cluster.command("collections", "tenant-13").stdout.splitlines()) == 1 + 11
 
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     page.get_by_label("Search collections").fill("137")
-    _button(page, "Backups of tenant-137").click()
+    button(page, "Backups of tenant-137").click()
     expect(page.get_by_text("It has 100 points, and 3 were left afterwards.")).to_be_visible()
-    _screenshots(page, "collection")
-    _button(page, f"Restore this backup {good_backup}").click()
+    screenshots(page, "collection")
+    button(page, f"Restore this backup {good_backup}").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
-    _button(dialog, "Restore").click()
+    button(dialog, "Restore").click()
     expect(_operations(page)).to_contain_text("Restore finished")
     assert cluster.read("tenant-137-restored") == points(100)
 
@@ -323,24 +307,24 @@ def _has_latency(cluster: Cluster) -> bool:
 def test_an_unwell_cluster_says_why_and_a_node_is_replaced(cluster: Cluster, backup: str, page: Page) -> None:
     page.add_init_script("window.showSaveFilePicker = undefined")
     victim, dialog, verdict = cluster.tasks[0], page.get_by_role("dialog"), page.locator("#verdict")
-    _sign_in(page, cluster, KEY)
+    sign_in(page, cluster, KEY)
     expect(verdict).to_contain_text("The cluster is healthy")
     assert cluster.command("pause", "--reason", "a move", "--for", "1h").returncode == 0
     docker("pause", victim)
     expect(verdict).to_contain_text("The cluster is degraded, and is not being repaired")
-    _screenshots(page, "unwell")
+    screenshots(page, "unwell")
     for task in cluster.tasks[1:]:
         assert "is not being repaired" in docker("exec", task, "entrypoint", "status").splitlines()[0]
     docker("unpause", victim)
-    _button(page, "Resume repairs").click()
+    button(page, "Resume repairs").click()
     dialog.get_by_label("Your name").fill(OPERATOR)
-    _button(dialog, "Resume").click()
+    button(dialog, "Resume").click()
     until("the verdict is ok", lambda: cluster.command("status", "--check").returncode == 0)
 
-    _button(page, f"Replace {cluster.task_id(victim)}").click()
+    button(page, f"Replace {cluster.task_id(victim)}").click()
     expect(dialog).to_contain_text("one replica short")
-    _screenshots(page, "replace-node")
-    _button(dialog, "Replace").click()
+    screenshots(page, "replace-node")
+    button(dialog, "Replace").click()
     cluster.replace_exited(victim)
     expect(verdict).to_contain_text("The cluster is healthy")
     assert cluster.read("notes") == points(100)
@@ -349,10 +333,10 @@ def test_an_unwell_cluster_says_why_and_a_node_is_replaced(cluster: Cluster, bac
     until("a latency is recorded", lambda: cluster.read("notes") and _has_latency(cluster))
     expect(page.get_by_role("img", name="Requests")).to_be_visible()
     expect(page.get_by_role("row", name=re.compile(rf"notes.* 100 .*{backup[:4]}-"))).to_be_visible()
-    _screenshots(page, "replaced-node")
-    _button(page, "Support bundle").click()
+    screenshots(page, "replaced-node")
+    button(page, "Support bundle").click()
     with page.expect_download() as download:
-        _button(dialog, "Download").click()
+        button(dialog, "Download").click()
     with tarfile.open(download.value.path()) as bundle:
         assert sum(name.endswith("/entrypoint.log") for name in bundle.getnames()) == len(cluster.tasks)
     assert [

@@ -89,7 +89,7 @@ alarms! {
         "Qdrant does not let a node join at the address of a node that still holds replicas.",
         "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
-        "Raft cannot commit: a majority of the voters is not reachable.",
+        "Raft cannot commit, usually for a lack of reachable nodes.",
         "Writes fail, collections cannot be changed and no repairs run. Reads of available shards continue.",
         "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it.";
     QuorumRecovery = "quorum_recovery", Warning,
@@ -102,7 +102,7 @@ alarms! {
         "Restore access to the store and to the node named in the alarm message.";
     ClusterLost = "cluster_lost", Critical,
         "All members were lost, and a new cluster is replacing them.",
-        "The last seconds of writes are lost, or without the write log all since the latest backup. Without a backup, all data is lost.",
+        "The last seconds of writes may be lost. If the write log is off, all writes since the latest backup are lost. If the store has neither, all data is lost.",
         "Follow the restore on the status page, then find out what stopped all tasks at once.";
     RestoreWaits = "restore_waits", Critical,
         "The cluster was lost and backups exist, but the restore needs an operator.",
@@ -154,7 +154,7 @@ alarms! {
         "Make sure that the task's shards have replicas elsewhere, then stop the task.";
     DiskFull = "disk_full", Critical,
         "Less than 512 MiB, or 2 %, of the disk is free.",
-        "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default).",
+        "Qdrant rejects writes once free space falls to 64 MiB by default, which is twice the size of its write-ahead log.",
         "Delete points or collections, or give the task a larger disk. The alarm message says whether more tasks can help.";
     DiskHigh = "disk_high", Warning,
         "Disk usage has reached 80 %. The alarm clears below 75 %.",
@@ -188,15 +188,15 @@ alarms! {
     NodeSilent = "node_silent", Warning,
         "A node is unreachable, or its Qdrant is not serving.",
         "Its replicas are unavailable until it returns or is replaced. No data is lost while each shard has another replica.",
-        "Usually none: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes.";
+        "No action is needed: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes.";
     CopiesMissing = "copies_missing", Warning,
         "A shard has fewer reachable Active replicas than its replication factor.",
         "Reads and writes continue, but another failure may cause an outage or data loss.",
-        "None while a repair is in progress. The status page shows what the repair is waiting for.";
+        "No action is needed while a repair is in progress. `entrypoint plan` shows what the repair is waiting for.";
     CopiesDiverged = "copies_diverged", Warning,
         "The Active replicas of a shard differ in their logical clocks or points.",
         "Reads return different results depending on the node.",
-        "None while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`.";
+        "No action is needed while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`.";
     RepairBlind = "repair_blind", Critical,
         "The leader has been unable to read the cluster state for two minutes.",
         "No repairs run and no node can join.",
@@ -210,15 +210,15 @@ alarms! {
         "Missing replicas are not replaced, or a deployment is stalled.",
         "Run `entrypoint plan` to see what the repair is waiting for.";
     BackupOverdue = "backup_overdue", Critical,
-        "The newest recoverable state is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes.",
+        "The latest restore point is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes.",
         "If the cluster is lost now, all writes since that state are lost.",
         "Check the status page to see what blocks the backup.";
     BackupsNeedAttention = "backups_need_attention", Critical,
-        "Backups are failing or degraded.",
+        "Backups are degraded, or a recovery lost data.",
         "The alarm message states what is at risk.",
         "Follow the instructions in the alarm message.";
     VerificationFails = "verification_fails", Critical,
-        "The most recently verified backup is corrupt, or the write log does not lead to it.",
+        "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result.",
         "The corrupt collections are not restored from that backup. Older backups remain usable.",
         "Check the store. The next backup writes all data again.";
     StoreFails = "store_fails", Warning,
@@ -235,7 +235,7 @@ alarms! {
         "Run `entrypoint canary` to see which step fails on which node.";
     NotProtected = "not_protected", Warning,
         "This task holds data, but ECS has not confirmed its scale-in protection.",
-        "Only readiness paces deployments.",
+        "During a deployment, ECS may stop this task before its replicas have moved.",
         "Allow ecs:UpdateTaskProtection in the task role, and make sure that the task can reach the ECS API.";
     NoTaskWanted = "no_task_wanted", Critical,
         "The desired count of the ECS service is zero.",
@@ -254,6 +254,36 @@ alarms! {
 }
 
 impl AlarmName {
+    /// Whether it is about the node that raises it. The others are about the cluster, or about another node.
+    pub fn is_about_its_own_node(self) -> bool {
+        matches!(
+            self,
+            Self::DataForeign
+                | Self::DataFenced
+                | Self::DataCannotRun
+                | Self::FoundingFails
+                | Self::NotAMember
+                | Self::QuarantineBlocks
+                | Self::DiskUnreadable
+                | Self::KeyRefused
+                | Self::QdrantRestarts
+                | Self::OutOfMemory
+                | Self::NotProtected
+        ) || self.is_about_capacity()
+    }
+
+    /// Whether its node is running out of disk or memory.
+    pub fn is_about_capacity(self) -> bool {
+        matches!(
+            self,
+            Self::DiskFull
+                | Self::DiskHigh
+                | Self::DiskFillsSoon
+                | Self::MemoryHigh
+                | Self::MemoryFillsSoon
+        )
+    }
+
     /// Whether this warning comes and goes in normal operation. It is logged at INFO, and notifies only if it lasts.
     pub fn is_routine_warning(self) -> bool {
         matches!(
@@ -353,7 +383,7 @@ mod tests {
     fn a_critical_alarm_asks_for_an_action() {
         for alarm in AlarmName::ALL {
             let action = alarm.entry().operator_action.to_lowercase();
-            let can_wait = ["none", "usually none", "leave", "wait"]
+            let can_wait = ["no action", "none", "leave", "wait"]
                 .iter()
                 .any(|word| action.starts_with(word));
             let is_critical = alarm.entry().severity == Severity::Critical;

@@ -1,16 +1,22 @@
 //! Decides the one verdict on the cluster that the status page, `entrypoint status` and `entrypoint_verdict` show.
 
+pub mod recovery;
+
 use core::cmp::Reverse;
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarms::headline::capitalized;
+use self::recovery::Recovery;
+use crate::alarms::headline::{beside_message, capitalized};
 use crate::alarms::{ActiveAlarm, AlarmName, Severity};
+use crate::backup::scheduler::PinnedLoss;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::view::{ClusterView, Pause};
 use crate::ids::TaskId;
 use crate::names::CollectionName;
+use crate::records::RecoveryStage;
 use crate::records::verdict::State;
 use crate::repair::report::ClusterReport;
 
@@ -65,6 +71,9 @@ pub struct Verdict {
     pub detail: String,
     /// What the operator should do, if anything.
     pub action: Option<String>,
+    /// The steps from a loss to its acknowledgement, while they last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
 }
 
 /// An alarm that is active on at least one task.
@@ -74,6 +83,27 @@ pub struct ClusterAlarm {
     pub tasks: Vec<TaskId>,
     pub headline: String,
     pub message: String,
+    /// The catalog's texts, as far as they add to the message.
+    pub impact: String,
+    pub action: String,
+}
+
+impl ClusterAlarm {
+    fn is_about_a_pinned_loss(&self) -> bool {
+        self.headline.starts_with(PinnedLoss::HEADLINE)
+    }
+
+    /// Whether the leader's view shows that it is over. An alarm outlasts its cause by an iteration or more.
+    pub fn is_outdated(&self, cluster: &Cluster<'_>) -> bool {
+        let is_all_read = cluster.view.first_read_error().is_none();
+        match self.name {
+            AlarmName::CopiesMissing => cluster.under_replicated_shards == 0,
+            AlarmName::ShardLost | AlarmName::ShardUnavailable => {
+                is_all_read && cluster.report.unavailable_shards.is_empty()
+            }
+            _ => self.is_about_a_pinned_loss() && cluster.is_every_loss_acknowledged,
+        }
+    }
 }
 
 /// Merges this task's alarms with the names that the other tasks report. The most urgent comes first.
@@ -97,6 +127,8 @@ pub fn cluster_alarms(
                 tasks,
                 headline: name.headline().to_owned(),
                 message,
+                impact: entry.impact.to_owned(),
+                action: entry.operator_action.to_owned(),
             });
             continue;
         }
@@ -109,6 +141,8 @@ pub fn cluster_alarms(
                     .message
                     .replace("this node", &format!("node {task}"))
                     .replace("this task", &format!("task {task}")),
+                impact: beside_message(entry.impact),
+                action: beside_message(entry.operator_action),
             }
         }));
     }
@@ -124,17 +158,26 @@ pub fn cluster_alarms(
 /// Everything that the verdict depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
-    /// As [`cluster_alarms`] returns them.
+    /// As [`cluster_alarms`] returns them, without the outdated ones.
     pub alarms: &'a [ClusterAlarm],
     pub is_any_task_ready: bool,
     /// The numbers of restored and of all collections, while a restore runs.
     pub restore: Option<(usize, usize)>,
+    /// The loaded and the total bytes of that restore.
+    pub restored_bytes: Option<(u64, u64)>,
+    pub restores_lost_shards: bool,
     /// The names that this restore keeps clients from using.
     pub closed_names: &'a BTreeSet<CollectionName>,
     /// Why disaster recovery waits for an operator.
     pub awaited_decision: Option<&'a str>,
     /// Why writes fail for a lack of members, as any task reports it.
     pub outage: Option<&'a str>,
+    /// The latest stage that any task reports.
+    pub stage: Option<RecoveryStage>,
+    pub joined_and_configured_tasks: (usize, usize),
+    /// A disaster recovery has just ended, and what it has lost is not known yet.
+    pub is_ending_recovery: bool,
+    pub loss: Option<&'a PinnedLoss>,
     /// The controller's view, or why this task has none.
     pub cluster: Result<Cluster<'a>, &'a str>,
 }
@@ -144,6 +187,8 @@ pub struct Cluster<'a> {
     pub view: &'a ClusterView,
     pub report: &'a ClusterReport,
     pub under_replicated_shards: usize,
+    pub shards_count_as_lost_in: Option<Duration>,
+    pub is_every_loss_acknowledged: bool,
     /// The controller only plans its repairs.
     pub is_dry_run: bool,
 }
@@ -154,9 +199,28 @@ impl Verdict {
             state,
             level: state.level(),
             title: title.to_owned(),
-            detail: capitalized(detail.trim_end_matches('.')) + ".",
-            action: action.map(str::to_owned),
+            detail: sentence(detail),
+            action: action.filter(|it| !it.is_empty()).map(str::to_owned),
+            recovery: None,
         }
+    }
+
+    /// Whether the verdict tells what this alarm does, or the cause of it.
+    pub fn explains(&self, alarm: &ClusterAlarm) -> bool {
+        let recovery = self.recovery.as_ref();
+        let is_degraded = match recovery {
+            // The cluster serves again by then, and a node that fails is news.
+            Some(it) => it.acknowledge.is_none(),
+            None => matches!(self.state, State::Repairing | State::NotRepairing),
+        };
+        self.title.starts_with(&alarm.headline)
+            || (is_degraded
+                && matches!(alarm.name, AlarmName::NodeSilent | AlarmName::CopiesMissing))
+            || recovery.is_some_and(|it| {
+                it.of.causes(alarm.name)
+                    || (alarm.is_about_a_pinned_loss() && (it.acknowledge.is_some() || it.of == recovery::Loss::Shards))
+            })
+            || (self.state == State::NeedsDecision && alarm.name == AlarmName::RestoreFails)
     }
 
     pub fn unknown(why: &str) -> Self {
@@ -172,7 +236,7 @@ impl Verdict {
 
 pub fn decide(situation: &Situation<'_>) -> Verdict {
     let mut verdict = outage(situation).unwrap_or_else(|| match situation.cluster {
-        Err(why) if !situation.is_any_task_ready => forming(why),
+        Err(_) if !situation.is_any_task_ready => forming(situation),
         Err(why) => Verdict::unknown(why),
         Ok(cluster) => while_observed(situation, &cluster),
     });
@@ -200,67 +264,80 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
     let waits = first.filter(|it| it.name == AlarmName::RestoreWaits);
     let awaited = (situation.awaited_decision).filter(|_| !situation.is_any_task_ready);
     if let Some(why) = waits.map(|it| it.message.as_str()).or(awaited) {
-        let action =
-            "Choose a backup on the status page, or with `entrypoint restore --backup ID`.";
-        let title = AlarmName::RestoreWaits.headline();
-        return Some(Verdict::new(State::NeedsDecision, title, why, Some(action)));
+        return Some(recovery::needs_decision(why));
     }
-    if let (Some(why), Err(_)) = (situation.outage, situation.cluster) {
-        let action = match critical.iter().find(|it| it.name != AlarmName::QuorumLost) {
-            Some(alarm) => alarm.name.entry().operator_action,
-            None => "None, unless the recovery is blocked. Do not stop the remaining tasks.",
-        };
-        let title = AlarmName::QuorumLost.headline();
-        return Some(Verdict::new(State::Unavailable, title, why, Some(action)));
-    }
-    let recovery = situation.restore.filter(|_| !situation.is_any_task_ready);
-    // These alarms say themselves that requests fail. Any other may be old, and must not hide an outage.
-    let names_outage = first.is_some_and(|it| {
-        matches!(
-            it.name,
-            AlarmName::ShardLost
-                | AlarmName::ShardUnavailable
-                | AlarmName::QuorumLost
-                | AlarmName::ClusterLost
-        )
-    });
-    if recovery.is_none()
-        && !names_outage
-        && let Some(verdict) = unavailable_shards(situation)
-    {
+    let is_restoring_all = situation.stage == Some(RecoveryStage::Restoring)
+        || situation.restore.is_some()
+        || situation.is_ending_recovery;
+    let is_restoring_all = is_restoring_all && !situation.is_any_task_ready;
+    let outage = (situation.outage).filter(|_| situation.stage != Some(RecoveryStage::Restoring));
+    if let (Some(wait), Err(_)) = (outage, situation.cluster) {
+        let mut verdict = recovery::without_members(situation.stage, wait);
+        if let Some(other) = critical
+            .iter()
+            .find(|it| !verdict.explains(it) && !it.is_about_a_pinned_loss())
+        {
+            verdict.action = Some(other.name.entry().operator_action.to_owned());
+        }
         return Some(verdict);
     }
-    if let Some(alarm) = first.filter(|it| it.name != AlarmName::ClusterLost || recovery.is_none())
-    {
-        return Some(of_alarm(State::Alarm, alarm, critical.len() - 1));
+    if is_restoring_all {
+        return Some(match first.filter(|it| it.name != AlarmName::ClusterLost) {
+            Some(alarm) => of_alarm(State::Alarm, alarm, critical.len() - 1),
+            None => recovery::restoring_all(situation),
+        });
     }
-    let title = "The cluster is not serving: disaster recovery is in progress";
-    let action = "Wait. The nodes become ready when every collection is restored.";
-    recovery.map(|it| Verdict::new(State::Recovering, title, &restored(it), Some(action)))
+    // These alarms say themselves that requests fail. Any other may be old, and must not hide an outage.
+    let names_outage =
+        first.is_some_and(|it| matches!(it.name, AlarmName::QuorumLost | AlarmName::ClusterLost));
+    if !names_outage && let Some(verdict) = unavailable_shards(situation, first) {
+        return Some(verdict);
+    }
+    match (first, situation.loss) {
+        (Some(alarm), _) if !alarm.is_about_a_pinned_loss() => {
+            Some(of_alarm(State::Alarm, alarm, critical.len() - 1))
+        }
+        (_, Some(loss)) => Some(recovery::unacknowledged(loss)),
+        (Some(alarm), None) => Some(of_alarm(State::Alarm, alarm, critical.len() - 1)),
+        (None, None) => situation
+            .is_ending_recovery
+            .then(recovery::checking_the_loss),
+    }
 }
 
-fn unavailable_shards(situation: &Situation<'_>) -> Option<Verdict> {
-    let report = situation.cluster.ok()?.report;
-    let (first, count) = (
-        report.unavailable_shards.first()?,
-        report.unavailable_shards.len(),
+/// `first` is the most urgent critical alarm.
+fn unavailable_shards(situation: &Situation<'_>, first: Option<&ClusterAlarm>) -> Option<Verdict> {
+    let cluster = situation.cluster.ok()?;
+    let (unavailable, lost) = (
+        &cluster.report.unavailable_shards,
+        &cluster.report.lost_shards,
     );
-    let cause = match report.lost_shards.contains(first) {
-        true => AlarmName::ShardLost,
-        false => AlarmName::ShardUnavailable,
+    let (title, cause) = match (unavailable.len(), lost.len()) {
+        (0, _) => return None,
+        (count, 0) => (
+            format!("{} unavailable", count_of(count, "shard is", "shards are")),
+            AlarmName::ShardUnavailable,
+        ),
+        (_, count) => (
+            format!(
+                "{} lost all replicas",
+                count_of(count, "shard has", "shards have")
+            ),
+            AlarmName::ShardLost,
+        ),
     };
-    Some(Verdict::new(
-        State::Unavailable,
-        &format!("{} unavailable", count_of(count, "shard is", "shards are")),
-        &format!("no reachable node has an Active replica of {first}"),
-        Some(cause.entry().operator_action),
-    ))
+    let state = match first.map(|it| it.name) {
+        Some(AlarmName::ShardLost | AlarmName::ShardUnavailable) => State::Alarm,
+        _ => State::Unavailable,
+    };
+    let verdict = Verdict::new(state, &title, "", Some(cause.entry().operator_action));
+    Some(recovery::of_shards(verdict, situation, &cluster))
 }
 
 fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
     let view = cluster.view;
     if !situation.is_any_task_ready {
-        return forming("no node is ready yet");
+        return forming(situation);
     }
     match view.first_read_error() {
         Some((Some(name), why)) => {
@@ -300,12 +377,8 @@ fn while_observed(situation: &Situation<'_>, cluster: &Cluster<'_>) -> Verdict {
             resume,
         );
     }
-    // This alarm outlasts the repair by an iteration.
-    let is_outdated =
-        |name| name == AlarmName::CopiesMissing && cluster.under_replicated_shards == 0;
-    let mut warnings = situation.alarms.iter().filter(|it| !is_outdated(it.name));
-    if let Some(alarm) = warnings.next() {
-        return of_alarm(State::Warning, alarm, warnings.count());
+    if let Some((alarm, others)) = situation.alarms.split_first() {
+        return of_alarm(State::Warning, alarm, others.len());
     }
     if let Some(progress) = situation.restore {
         let detail = restored(progress) + &refused_requests(situation.closed_names);
@@ -351,7 +424,6 @@ fn defects(cluster: &Cluster<'_>, is_restoring: bool) -> Vec<String> {
 }
 
 fn of_alarm(state: State, alarm: &ClusterAlarm, others: usize) -> Verdict {
-    let entry = alarm.name.entry();
     let mut title = alarm.headline.clone();
     if others > 0 {
         title = format!(
@@ -359,13 +431,22 @@ fn of_alarm(state: State, alarm: &ClusterAlarm, others: usize) -> Verdict {
             count_of(others, "more alarm", "more alarms")
         );
     }
-    Verdict::new(state, &title, &alarm.message, Some(entry.operator_action))
+    Verdict::new(state, &title, &alarm.message, Some(&alarm.action))
 }
 
-fn forming(why: &str) -> Verdict {
+fn forming(situation: &Situation<'_>) -> Verdict {
+    let detail = match situation.joined_and_configured_tasks {
+        (0, _) => "the node that responds has not found or joined a cluster yet",
+        _ => "no node is ready yet",
+    };
     let action =
         "None, unless it lasts. `reason` in `entrypoint status --all` is what a node waits for.";
-    Verdict::new(State::Forming, "The cluster is forming", why, Some(action))
+    Verdict::new(
+        State::Forming,
+        "The cluster is not serving yet",
+        detail,
+        Some(action),
+    )
 }
 
 fn paused(pause: &Pause) -> String {
@@ -391,6 +472,10 @@ fn refused_requests(closed_names: &BTreeSet<CollectionName>) -> String {
         more => format!(" and {}", count_of(more, "more name", "more names")),
     };
     format!(". Until the restore ends, clients get 503 for {first}{others}")
+}
+
+fn sentence(text: &str) -> String {
+    capitalized(text.trim_end_matches('.')) + "."
 }
 
 fn count_of(count: usize, one: &str, many: &str) -> String {

@@ -5,10 +5,11 @@
 use anyhow::{Context, Result, bail};
 use planner::backup::catalog::CatalogedBackup;
 use planner::backup::folder::RecordRead;
-use planner::records::PinKind;
+use planner::backup::scheduler::PinnedLoss;
 use planner::records::backup::Pin;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupFolderEntry;
+use planner::records::{BackupKind, PinKind};
 
 use super::BackupStore;
 use crate::store::CreateOutcome;
@@ -46,20 +47,22 @@ pub(crate) async fn pin_backup_with_loss(
     }
 }
 
-/// The alarm text for the newest backup that disaster recovery pinned. If a pin is unreadable, returns the previous
-/// alarm text, `before`.
-pub(crate) async fn pinned_loss_alarm_text(
+/// The loss on the newest backup that a recovery has pinned. If a pin is unreadable, returns the one known `before`.
+pub(crate) async fn pinned_loss(
     backup_store: &BackupStore,
     backups: &[CatalogedBackup],
-    before: Option<String>,
-) -> Option<String> {
-    for id in backups.iter().rev().filter(|it| it.pinned).map(|it| it.id) {
-        match backup_store.read_pin(id).await {
+    before: Option<PinnedLoss>,
+) -> Option<PinnedLoss> {
+    for backup in backups.iter().rev().filter(|it| it.pinned) {
+        match backup_store.read_pin(backup.id).await {
             RecordRead::Valid(pin) => match pin.kind() {
-                PinKind::Loss(loss) => {
-                    return Some(format!(
-                        "disaster recovery lost data (backup {id}): {loss}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {id}`"
-                    ));
+                PinKind::Loss(what) => {
+                    return Some(PinnedLoss {
+                        backup: backup.id,
+                        what: what.to_owned(),
+                        is_of_shards: (backup.contents())
+                            .is_some_and(|it| it.kind == BackupKind::RestoreFold),
+                    });
                 }
                 PinKind::Kept => {}
             },

@@ -271,14 +271,14 @@ fn canonical(value: &Value, into: &mut String) {
     }
 }
 
-fn id_in(id: &PointId) -> SampledPointId {
+pub(crate) fn id_in(id: &PointId) -> SampledPointId {
     match id {
         PointId::Num(number) => SampledPointId::Number(*number),
         PointId::Uuid(uuid) => SampledPointId::Uuid(uuid.clone()),
     }
 }
 
-fn id_out(id: &SampledPointId) -> PointId {
+pub(crate) fn id_out(id: &SampledPointId) -> PointId {
     match id {
         SampledPointId::Number(number) => PointId::Num(*number),
         SampledPointId::Uuid(uuid) => PointId::Uuid(uuid.clone()),

@@ -156,7 +156,7 @@ fn print_deletions(name: &str, log: &DeletionList) {
                 table::render_rows(&["time (UTC)", "what", "just before"], rows, UNWRAPPED)
             );
             outln!(
-                "Restore to just before the last one with `entrypoint restore --collection {} --until {} --as NEW_NAME`, and copy the points back with deploy/copy_back.py.",
+                "To undo the last one, run `entrypoint restore --collection {} --until {} --put-back --wait`.",
                 as_argument(name),
                 newest.restore_to
             );

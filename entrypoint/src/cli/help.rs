@@ -7,8 +7,9 @@ use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
 use super::args::Cli;
 
 /// In the order in which they are listed.
-const EVERYDAY_COMMANDS: [&str; 7] = [
+const EVERYDAY_COMMANDS: [&str; 8] = [
     "status",
+    "plan",
     "collections",
     "backup",
     "restore",
@@ -17,10 +18,11 @@ const EVERYDAY_COMMANDS: [&str; 7] = [
     "support-bundle",
 ];
 const EVERYDAY_BACKUP_COMMANDS: [&str; 4] = ["list", "show", "create", "download"];
-const EVERYDAY_RESTORE_FLAGS: [&str; 8] = [
+const EVERYDAY_RESTORE_FLAGS: [&str; 9] = [
     "collection",
     "until",
     "backup",
+    "put-back",
     "as",
     "replace",
     "dry-run",

@@ -57,7 +57,7 @@ impl Plan {
         ];
         for shard in &shards.without_a_living_replica {
             lines.push(match shards.lost.contains(shard) {
-                true => format!("Shard {shard} is lost; restore its collection from a backup."),
+                true => format!("Shard {shard} has lost all its replicas."),
                 false => format!("Shard {shard} has no live replica."),
             });
         }
@@ -154,7 +154,7 @@ mod tests {
                 "Nodes: 2 healthy, 1 hung, 1 dead.",
                 "Shards: 1 of 4 fully replicated, 1 with only one live replica.",
                 "Shard a/0 has no live replica.",
-                "Shard a/1 is lost; restore its collection from a backup.",
+                "Shard a/1 has lost all its replicas.",
                 "The desired task definition is qdrant:2.",
                 "Node new is not a member (state: empty).",
                 "Node new has permission to join.",

@@ -2,11 +2,12 @@
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
+use planner::verdict::Level;
 use serde::de::DeserializeOwned;
 
 use super::control_port::{ControlPort, NO_BODY, RAFT_COMMIT_TIMEOUT, with_operator_name_query};
-use super::output::{out, outln};
-use super::{plan, table};
+use super::output::{out, outln, print_styled};
+use super::{plan, status, table};
 use crate::api::metrics::rules;
 use crate::api::overview::peers::PeerEndpoints;
 use crate::api::overview::plan::Plan;
@@ -21,6 +22,19 @@ pub(super) async fn health(port: &ControlPort) -> Result<()> {
 }
 
 pub(super) async fn plan(port: &ControlPort, json: bool) -> Result<()> {
+    // The plan is worth printing also if the verdict is not available.
+    let overview = match json {
+        true => None,
+        false => status::overview(port).await.ok(),
+    };
+    if let Some(overview) = overview
+        && let Some(verdict) = overview.verdict.filter(|it| it.level != Level::Ok)
+    {
+        print_styled(&(status::account(&verdict, &overview.alarms, table::output_width()) + "\n"));
+        if verdict.recovery.is_some() && overview.cluster.is_none() {
+            return Ok(());
+        }
+    }
     let show = |body: &Option<Plan>, _| plan::render(body.as_ref());
     // Scripts inside a task tell from `steward` in the JSON whether that task is the leader.
     let path = match json && !port.is_remote() {

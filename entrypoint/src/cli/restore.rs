@@ -48,6 +48,7 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         replace_existing: args.replace,
         keep_name: args.keep_name,
         no_backup: args.no_backup,
+        put_back: args.put_back,
         accept_loss: args.accept_loss,
         allow_newer_qdrant_backup: args.newer_qdrant,
         dry_run: args.dry_run,
@@ -66,7 +67,7 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         (true, _) => Some("Dry run: nothing was changed".to_owned()),
         (false, true) => {
             let result = restore_wait::wait(port, &answer.accepted).await?;
-            Some(match request.until {
+            Some(match request.until.filter(|_| !request.put_back) {
                 Some(until) => format!("{result}; the requested time was {until}"),
                 None => result,
             })
@@ -169,6 +170,9 @@ fn describe_cancellation(job: &RestoreJob) -> String {
     if job.lost_shards.is_some() {
         return format!("{why}: the shards that are not loaded stay lost");
     }
+    if job.put_back.is_some() {
+        return format!("{why}; its temporary collection is being deleted");
+    }
     let line = format!(
         "{why}: deleting the collections restored from backup {}",
         job.backup
@@ -226,6 +230,7 @@ mod tests {
             until: None,
             lost_shards: None,
             further_losses: Default::default(),
+            put_back: None,
         };
         let way_back = "deleted notes, that comes back from undo backup 20260301T000000Z";
         assert!(describe_cancellation(&job).contains(way_back));

@@ -1,11 +1,13 @@
 //! `entrypoint status`: the verdict on the cluster, its alarms, nodes, backups and running work, and with `--all` the
 //! node that responds.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
 use axum::http::Method;
 use planner::alarms::Severity;
+use planner::verdict::recovery::StepState;
 use planner::verdict::{Level, Verdict};
 use serde_json::{Value, json};
 
@@ -58,6 +60,46 @@ pub(super) async fn run(port: &ControlPort, json: bool, check: bool, all: bool) 
     Ok(if check { verdict.level as u8 } else { 0 })
 }
 
+/// A coloured word with a title, above the rows that are not empty.
+fn block(
+    (word, colour): (&'static str, u8),
+    title: &str,
+    rows: &[(&str, String)],
+    width: u16,
+) -> String {
+    let rows = rows.iter().filter(|(_, text)| !text.is_empty());
+    let rows = rows.map(|(name, text)| [format!("  {name}"), text.clone()]);
+    let rows = table::render_rows(&[], rows, width);
+    let rows = rows.trim_start_matches('\n');
+    format!(
+        "{} {}",
+        coloured(word, colour),
+        escaped(&format!("{title}\n{rows}"))
+    )
+}
+
+/// The verdict, with the steps of a recovery and the names of the alarms that it explains. Its texts are escaped.
+pub(super) fn account(verdict: &Verdict, alarms: &[ShownAlarm], width: u16) -> String {
+    let word = match verdict.level {
+        Level::Ok => ("OK", GREEN),
+        Level::Warning => ("ATTENTION", YELLOW),
+        Level::Critical => ("CRITICAL", RED),
+        Level::Unknown => ("UNKNOWN", YELLOW),
+    };
+    let mut rows = vec![("detail", verdict.detail.clone())];
+    let steps = verdict.recovery.iter().flat_map(|it| &it.steps);
+    rows.extend(steps.map(|step| match step.state {
+        StepState::Done => ("done", format!("{}.", step.title)),
+        StepState::Current => ("now", format!("{}. {}", step.title, step.text)),
+        StepState::Pending => ("then", format!("{}.", step.title)),
+    }));
+    rows.push(("action", verdict.action.clone().unwrap_or_default()));
+    let explained = alarms.iter().filter(|it| it.in_verdict);
+    let names = BTreeSet::from_iter(explained.map(|it| it.name.as_str()));
+    rows.push(("alarms", Vec::from_iter(names).join(", ")));
+    block(word, &verdict.title, &rows, width)
+}
+
 /// Everything about the whole cluster. Its texts are escaped.
 pub(crate) fn cluster(
     verdict: &Verdict,
@@ -65,40 +107,26 @@ pub(crate) fn cluster(
     status: &Status,
     width: u16,
 ) -> String {
-    let block = |(word, colour), title: &str, rows: &[(&str, &str)]| {
-        let rows = rows.iter().filter(|(_, text)| !text.is_empty());
-        let rows = rows.map(|(name, text)| [format!("  {name}"), (*text).to_owned()]);
-        let rows = table::render_rows(&[], rows, width);
-        let rows = rows.trim_start_matches('\n');
-        format!(
-            "{} {}",
-            coloured(word, colour),
-            escaped(&format!("{title}\n{rows}"))
-        )
-    };
-    let word = match verdict.level {
-        Level::Ok => ("OK", GREEN),
-        Level::Warning => ("ATTENTION", YELLOW),
-        Level::Critical => ("CRITICAL", RED),
-        Level::Unknown => ("UNKNOWN", YELLOW),
-    };
+    let alarms = alarms(verdict, overview, status);
+    let mut blocks = vec![account(verdict, &alarms, width)];
     let action = verdict.action.as_deref().unwrap_or_default();
-    let rows = [("detail", verdict.detail.as_str()), ("action", action)];
-    let mut blocks = vec![block(word, &verdict.title, &rows)];
     let said = format!("{} {} {action}", verdict.title, verdict.detail).to_lowercase();
-    for alarm in alarms(overview, status) {
+    let is_told = |alarm: &ShownAlarm| {
+        alarm.in_verdict && (verdict.recovery.is_some() || !verdict.title.starts_with(&alarm.title))
+    };
+    for alarm in alarms.into_iter().filter(|it| !is_told(it)) {
         let word = match alarm.severity {
             Severity::Critical => ("ALARM", RED),
             Severity::Warning => ("WARNING", YELLOW),
         };
         let rows = [
-            ("problem", alarm.text.as_str()),
-            ("meaning", &alarm.meaning),
-            ("action", &alarm.action),
+            ("problem", alarm.text),
+            ("meaning", alarm.meaning),
+            ("action", alarm.action),
         ];
-        let is_new = |(_, text): &(&str, &str)| !said.contains(&text.to_lowercase());
+        let is_new = |(_, text): &(&str, String)| !said.contains(&text.to_lowercase());
         let rows: Vec<_> = rows.into_iter().filter(is_new).collect();
-        blocks.push(block(word, &alarm.name, &rows));
+        blocks.push(block(word, &alarm.name, &rows, width));
     }
     if let Some(overview) = overview {
         let head = [
@@ -114,9 +142,12 @@ pub(crate) fn cluster(
 }
 
 /// The cluster's alarms, and those of this task that the leader has not heard of.
-fn alarms(overview: Option<&Overview>, status: &Status) -> Vec<ShownAlarm> {
+fn alarms(verdict: &Verdict, overview: Option<&Overview>, status: &Status) -> Vec<ShownAlarm> {
     let mut all = overview.map_or_else(Vec::new, |it| it.alarms.clone());
-    let own = status.cluster_alarms().into_iter().map(ShownAlarm::from);
+    let own = status
+        .cluster_alarms()
+        .into_iter()
+        .map(|it| ShownAlarm::new(it, verdict));
     let mut own: Vec<_> = own.collect();
     own.retain(|it| all.iter().all(|other| other.name != it.name));
     all.extend(own);
@@ -176,10 +207,13 @@ fn summary(overview: &Overview) -> Vec<[String; 2]> {
     });
     row(
         "last backup",
-        newest.unwrap_or_else(|| "unknown".to_owned()),
+        newest.unwrap_or_else(|| match backups.enabled {
+            Some(false) => "backups are off".to_owned(),
+            _ => "not known yet".to_owned(),
+        }),
     );
     if let Some(until) = backups.recoverable_until {
-        row("recoverable until", until.to_string());
+        row("latest restore point", until.to_string());
     }
     if let Some(text) = &overview.past_recovery {
         row("last recovery", text.clone());

@@ -465,7 +465,8 @@ impl Controller {
     }
 
     fn publish_plan(&mut self, plan: &RepairPlan, view: ClusterView) {
-        let page = shown_plan::render(plan, &view.service, self.mode);
+        let replica_counts = count_replicas::count(&view);
+        let page = shown_plan::render(plan, &view.service, replica_counts, self.mode);
         let summary = shown_plan::log_summary(plan);
         if summary != self.last_logged {
             let with_plan =
@@ -478,7 +479,8 @@ impl Controller {
             self.last_logged = summary;
         }
         let cluster = ClusterAtPlanning {
-            replica_counts: count_replicas::count(&view),
+            replica_counts,
+            shards_count_as_lost_in: shown_plan::shards_count_as_lost_in(plan),
             view,
             report: plan.report.clone(),
             read_at: Timestamp::now(),

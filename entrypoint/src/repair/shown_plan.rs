@@ -1,5 +1,7 @@
 //! Renders the repair plan for `/v1/plan`, `entrypoint plan` and the log.
 
+use std::time::Duration;
+
 use planner::cluster::view::ServiceView;
 use planner::repair::RepairPlan;
 use planner::repair::refusal::Refusal;
@@ -8,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::config::RepairMode;
 use crate::log::node_names::with_node_names;
+use crate::runtime::cluster::count_replicas::ReplicaCounts;
 use crate::runtime::status::Status;
 
 /// The plan output after this task's term as leader. Released versions return this object in `/v1/status`, not `null`.
@@ -49,8 +52,22 @@ pub(crate) fn has_no_wait_reasons(plan: &RepairPlan) -> bool {
     reasons_to_wait(plan).next().is_none()
 }
 
+/// How long the dead holders of the last replicas of shards are still waited for.
+pub(crate) fn shards_count_as_lost_in(plan: &RepairPlan) -> Option<Duration> {
+    let left = plan.wait_reasons.iter().filter_map(|why| match why {
+        WaitReason::DeadPeerHoldsLastReplicas { left, .. } => Some(*left),
+        _ => None,
+    });
+    left.max()
+}
+
 /// Returns the planned and the withheld actions, the reasons for waiting, and peer and shard counts.
-pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
+pub(crate) fn render(
+    plan: &RepairPlan,
+    service: &ServiceView,
+    counts: ReplicaCounts,
+    mode: RepairMode,
+) -> Value {
     let report = &plan.report;
     json!({
         "steward": true,
@@ -75,7 +92,7 @@ pub(crate) fn render(plan: &RepairPlan, service: &ServiceView, mode: RepairMode)
         "wanted_revision": service.desired_revision,
         "shards": {
             "all": report.shards,
-            "whole": report.shards_with_desired_replicas,
+            "whole": report.shards.saturating_sub(counts.under_replicated),
             "with_one_living_copy": report.single_replica_shards,
             "crowded_in_a_zone": report.zone_imbalanced_shards,
             "without_a_living_copy": report.unavailable_shards.iter().map(ToString::to_string).collect::<Vec<_>>(),

@@ -46,6 +46,8 @@ pub(super) struct CollectionToRestore<'a> {
     pub(super) kept_from: Option<&'a BackupManifest>,
     /// The peers that have downloaded its shards ahead, and others for the rest.
     pub(super) holders: Option<&'a ReplicaHolders>,
+    /// Only the restore reads it, so it needs neither an index nor limits.
+    pub(super) is_temporary: bool,
 }
 
 impl CollectionToRestore<'_> {

@@ -80,6 +80,10 @@ impl CollectionRestore<'_> {
         })?;
         // Store this restore's token in the collection's metadata, or remove one that an earlier restore left there.
         config.mark(JOB_TOKEN_FIELD, self.job_token.map(|mark| mark.0.as_str()));
+        let hides_points = (config.create).pointer_mut("/optimizers_config/prevent_unoptimized");
+        if let Some(hides_points) = hides_points.filter(|_| self.source.is_temporary) {
+            *hides_points = false.into();
+        }
         // Repair must not move the replicas away from their downloads.
         let chosen = self
             .source
@@ -129,6 +133,9 @@ impl CollectionRestore<'_> {
         self.load_or_replay(&holders, &uuid).await?;
         enter(Phase::ComparingReplicas);
         self.check_loaded_replicas(&holders, &uuid).await?;
+        if self.source.is_temporary {
+            return Ok(uuid);
+        }
         retry_for(PLACEMENT_TIMEOUT, || self.start_optimizers(&uuid)).await?;
         // Apply strict mode last, because it could reject the requests above.
         retry_for(PLACEMENT_TIMEOUT, || self.apply_strict_mode(&config, &uuid)).await?;

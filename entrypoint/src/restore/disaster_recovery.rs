@@ -474,6 +474,7 @@ impl Restore<'_, RestoreProgress> {
                 target_name,
                 kept_from: None,
                 holders: None,
+                is_temporary: false,
             });
         }
         let existing = self.find_existing_collections(&sources).await?;

@@ -114,6 +114,7 @@ impl Restore<'_, RestoreJob> {
                 target_name,
                 kept_from: None,
                 holders: None,
+                is_temporary: false,
             };
             let present = present_holders(view, target.existing_name());
             let description = manifest_entry.description.as_ref();

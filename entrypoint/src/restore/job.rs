@@ -13,6 +13,7 @@ use planner::records::{
 };
 use planner::restore::disaster_recovery::MAX_CORRUPT_BACKUP_ATTEMPTS;
 use planner::restore::job::{self, JobStep};
+use planner::restore::rollback::with_job_aborted;
 use planner::restore::upload;
 use qdrant_api::CollectionIdentity;
 
@@ -35,6 +36,8 @@ impl RestoreRecord for RestoreJob {
             JobStep::MarkCollectionsRestoring(names) => restore.claim(&names).await,
             JobStep::RestoreCollections(names) => restore.restore_collections(&names).await,
             JobStep::RecheckRestoredCollections => restore.check().await,
+            JobStep::PutPointsBack(progress) => restore.put_points_back(progress).await,
+            JobStep::EndPutBack => restore.end_put_back().await,
             JobStep::AssignAliases => restore.assign_aliases().await,
             JobStep::RollBack(names, why) => restore.roll_back(&names, &why).await,
         }
@@ -141,6 +144,7 @@ impl Restore<'_, RestoreJob> {
                 target_name,
                 kept_from: undo.as_ref(),
                 holders: None,
+                is_temporary: self.record.put_back.is_some(),
             });
         }
         let holders = match self.record.keeps_names {
@@ -194,7 +198,7 @@ impl Restore<'_, RestoreJob> {
         self.drop_collection(name).await?;
         tracing::info!(
             event = events::RESTORE_CLEARED,
-            "Deleted partially restored collection {name}"
+            "Deleted collection {name}, which the restore had created"
         );
         Ok(Deletion::Gone)
     }
@@ -208,25 +212,29 @@ impl Restore<'_, RestoreJob> {
 
     /// Checks the restored collections once more before aliases point clients to them.
     async fn check(&self) -> StepResult<()> {
+        let naming = || job::with_job_state(&self.record, RestoreJobState::AssigningAliases);
+        let after = self.after_damage().await?.unwrap_or_else(naming);
+        self.write_record(&after).await
+    }
+
+    /// What becomes of the job if one of its restored collections is no longer whole.
+    pub(super) async fn after_damage(&self) -> StepResult<Option<RestoreJob>> {
         let identities = self.context.collection_identities().await?;
         let foreign = self.record.collections.keys().find(|name| {
             let identity = identities.get(&name.0);
             identity.is_some_and(|identity| mark(identity).as_ref() != Some(&self.record.token))
         });
         if let Some(name) = foreign {
-            return self
-                .abort(format!("a client has replaced collection {name}"))
-                .await;
+            let why = format!("a client has replaced collection {name}");
+            return Ok(Some(with_job_aborted(&self.record, &why)));
         }
+        // These collections lost their replicas or were recreated by a stale controller. Restore them again.
         let lost = self.lost().await?;
-        let after = match lost.is_empty() {
-            true => job::with_job_state(&self.record, RestoreJobState::AssigningAliases),
-            // These collections lost their replicas or were recreated by a stale controller. Restore them again.
-            false => lost.iter().fold(self.record.clone(), |job, name| {
+        Ok((!lost.is_empty()).then(|| {
+            lost.iter().fold(self.record.clone(), |job, name| {
                 job::with_collection_state(&job, name, JobCollectionState::Restoring)
-            }),
-        };
-        self.write_record(&after).await
+            })
+        }))
     }
 
     pub(super) async fn lost(&self) -> StepResult<Vec<CollectionName>> {

@@ -19,7 +19,7 @@ pub(super) async fn record(client: &Client, job: &RestoreJob) -> Result<(), Meta
 
 /// Puts back what a late write has replaced: this leader's own record, or else the job's recorded end. No pause holds that
 /// up, because the wrong names are closed meanwhile. Returns whether it did.
-pub(super) async fn put_back(
+pub(super) async fn undo_late_write(
     context: &RestoreContext,
     before: &RecordAtStepStart,
     job: &RestoreJob,

@@ -15,6 +15,7 @@
 //! | [`job_end`] | the record of how it has ended, and the repair of a late write |
 //! | [`rollback`] | its steps that undo it |
 //! | [`undo_backup`] | its step that backs up the replaced collections |
+//! | [`put_back`] | its steps that put missing points back into a live collection |
 //! | [`lost_shards`] | the job that restores lost shards into their live collections |
 //! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
 //! | [`collection`], [`load_replicas`], [`compare`] | creates one collection, loads its replicas and compares them |
@@ -57,6 +58,7 @@ mod lost_shards;
 mod missing_data;
 mod outcome;
 mod progress;
+mod put_back;
 mod replay;
 pub mod request;
 mod retry;
@@ -198,7 +200,7 @@ impl Restorer {
                 };
                 let job = metadata::MANUAL_RESTORE_JOB.parse(baseline.value.clone())?;
                 if let Some(job) = &job
-                    && job_end::put_back(&self.context, &baseline, job).await?
+                    && job_end::undo_late_write(&self.context, &baseline, job).await?
                 {
                     return Ok(Step::Progressed);
                 }
@@ -230,6 +232,11 @@ impl Restorer {
         let work = job
             .as_ref()
             .map_or(Work::Restore, |(_, job)| Work::of_job(job));
+        let is_of_lost_shards = job.as_ref().is_some_and(|(_, it)| it.lost_shards.is_some());
+        self.context.shared_state.send_if_modified(|shared_state| {
+            let shown = &mut shared_state.status.restore.is_of_lost_shards;
+            std::mem::replace(shown, is_of_lost_shards) != is_of_lost_shards
+        });
         operations::admit(&self.context.client, work, Some(self.mode)).await?;
         let (context, scope, stalled) = (
             &self.context,

@@ -39,6 +39,8 @@ pub(super) enum Operation {
     KeepAllNames,
     /// `--replace --until`.
     ReplaceFromLog,
+    /// `--put-back --until`.
+    PutBack,
     /// `--keep-name --from`.
     KeepNameFromOtherStore,
     /// `--replace --from`.
@@ -70,6 +72,8 @@ pub(super) enum Fault {
     PauseAndCancel,
     SecondRestore,
     SecondBackup,
+    /// A client writes one of the points that are being put back.
+    WriteADeletedPoint,
     StopAll,
     LoseAll,
     /// The tasks ship their log up to the moment of their loss.
@@ -178,6 +182,9 @@ impl Case<'_> {
                 )
                 .await?;
         }
+        if self.operation == Operation::PutBack {
+            cluster.delete_points().await?;
+        }
         let upload = match self.operation {
             Operation::Upload(shards) => cluster.prepare_upload(shards).await?,
             Operation::Uploads => cluster.prepare_upload(&[0, 1]).await?,
@@ -270,6 +277,9 @@ impl Case<'_> {
             Operation::ReplaceFromLog => {
                 Some(json!({"collection": NOTES, "replace": true, "until": self.sources.time}))
             }
+            Operation::PutBack => {
+                Some(json!({"collection": NOTES, "put_back": true, "until": self.sources.time}))
+            }
             Operation::KeepNameFromOtherStore | Operation::ReplaceFromOtherStore => {
                 let from = self.root.join(OTHER_STORE);
                 let keep_name = self.operation == Operation::KeepNameFromOtherStore;
@@ -344,6 +354,7 @@ impl Case<'_> {
                     .await
             }
             Fault::SecondBackup => self.back_up(cluster, 3).await,
+            Fault::WriteADeletedPoint => cluster.write_a_deleted_point().await,
         }
         release();
     }

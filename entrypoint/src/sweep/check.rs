@@ -46,6 +46,7 @@ fn names(operation: Operation) -> [(&'static str, Option<Version>, Option<Versio
         | Operation::FinalBackup
         | Operation::Upload(_)
         | Operation::Uploads
+        | Operation::PutBack
         | Operation::WholeLoss => [live, live, live, None],
         Operation::DisasterRecovery => [Some(Logged), Some(Logged), Some(BackedUp), None],
         Operation::RestoreAs => [live, live, live, restored],
@@ -119,6 +120,21 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
     );
     check_uploads::serving_cluster(cluster, case, &records).await?;
     ensure_names_were_closed_briefly(cluster, case)?;
+    if case.operation == Operation::PutBack {
+        let is_accepted = told.restores.iter().any(|it| it.put_back.is_some());
+        ensure!(
+            is_accepted || case.fault.is_some(),
+            "the restore is refused without a fault"
+        );
+        ensure!(
+            !is_accepted || told.is_cancelled || has_finished(false),
+            "one fault has ended the restore"
+        );
+        let is_rewritten = matches!(case.fault, Some((Fault::WriteADeletedPoint, _)));
+        return cluster
+            .check_put_back(has_finished(false), is_rewritten)
+            .await;
+    }
     if case.operation == Operation::WholeLoss {
         // A shard's only replica may be lost again.
         let has_all_tasks = cluster.living().count() == cluster.tasks.len();
@@ -196,6 +212,12 @@ pub(super) async fn serving_cluster(cluster: &Cluster, case: &Case<'_>) -> Resul
 /// The checks for the generation after all tasks were stopped or lost.
 pub(super) async fn recovered_cluster(cluster: &Cluster, case: &Case<'_>) -> Result<()> {
     let store_has_all = case.told.lock().unwrap().has_final_backup || case.ships_log();
+    if case.operation == Operation::PutBack {
+        return match store_has_all {
+            true => cluster.check_put_back(false, false).await,
+            false => cluster.ensure_no_temporary_collection().await,
+        };
+    }
     let was_deleted = |name| {
         let deletion = format!("DELETE /collections/{name}");
         case.script.time_of(&deletion).is_some()

@@ -11,6 +11,7 @@
 //! * every accepted request has ended, and its record says how;
 //! * each name is open, and serves the data that the record implies, whole on every replica;
 //! * a backup has whatever was deleted;
+//! * points that are put back overwrite none, and their temporary collection is gone;
 //! * a name that a restore keeps was closed only briefly, and without a fault not for any download;
 //! * no upload was restored twice, and each accepted one outlasts a stop;
 //! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
@@ -30,6 +31,7 @@ mod data;
 mod log;
 mod lost_shard;
 mod network;
+mod put_back;
 mod reconcile;
 mod script;
 mod task;
@@ -85,6 +87,7 @@ fn events(operation: Operation) -> Vec<Fault> {
         return all;
     }
     all.extend([SecondRestore, StopAll]);
+    all.extend((operation == Operation::PutBack).then_some(WriteADeletedPoint));
     if operation != Operation::Backup {
         all.extend([
             Cancel,
@@ -149,6 +152,7 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
                 matches!(fault, Fault::HangLeader | Fault::HangLeaderAndCancel)
                     && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
             }
+            Operation::PutBack => call.text.ends_with("PUT /collections/notes/points"),
             // The late proposal of a load would activate a second replica.
             Operation::LostShard => fault == Fault::HangLeader && call.text.ends_with("/recover"),
             _ => false,
@@ -243,6 +247,11 @@ fn a_restore_that_keeps_all_names() {
 #[test]
 fn a_restore_to_a_time() {
     sweep(Operation::ReplaceFromLog);
+}
+
+#[test]
+fn a_restore_that_puts_points_back() {
+    sweep(Operation::PutBack);
 }
 
 #[test]

@@ -76,6 +76,7 @@ impl Cluster {
             supports_restic_repository: true,
             restores_shards: true,
             restores_whole_losses: true,
+            puts_points_back: true,
             ..NodeDetails::default()
         };
         let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);

@@ -82,6 +82,7 @@ impl Cluster {
         let (client, timers) = (self.client_of(leader.number), Timers::default());
         let read = observe_cluster::read_cluster(&client, &context, &timers, Duration::ZERO);
         let seen = read.await.ok().map(|(view, _)| ClusterAtPlanning {
+            shards_count_as_lost_in: None,
             replica_counts: count_replicas::count(&view),
             view,
             report: Default::default(),

@@ -24,7 +24,7 @@ pub(crate) fn decision_as_json(observation: &Observation, decision: &Decision) -
 }
 
 /// Returns the reason for the decision. While Qdrant is starting, appends the error from the last request to Qdrant.
-pub(crate) fn reason(observation: &Observation, decision: &Decision) -> String {
+fn reason(observation: &Observation, decision: &Decision) -> String {
     match (&decision.reason, &observation.qdrant_process) {
         (Reason::QdrantStarting, QdrantProcess::Running(Observed::Unknown(why))) => {
             format!("{}: {why}", decision.reason)

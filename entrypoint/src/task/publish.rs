@@ -23,7 +23,6 @@ use crate::platform::aws::service_poller::ServicePoller;
 use crate::platform::vitals::DirectoryRole;
 use crate::repair::service_view::node_reports;
 use crate::runtime::status::{Peer, Raft, Status};
-use crate::task::decision_log;
 
 impl Task {
     /// Collects all active alarms. Also passes the desired task protection to the protection job.
@@ -61,7 +60,6 @@ impl Task {
         let status = &self.shared_state.borrow().status;
         alarms.extend(status.controller.alarms.iter().cloned());
         for (name, alarm) in [
-            (AlarmName::BackupsNeedAttention, &status.backups.alarm),
             (
                 AlarmName::RestoreFails,
                 &status.restore.alarm.clone().or(failed_upload),
@@ -70,7 +68,8 @@ impl Task {
         ] {
             alarms.extend(alarm.iter().map(|text| ActiveAlarm::new(name, text)));
         }
-        let attention = status.verification.backup_alarm_messages.iter();
+        let attention =
+            (status.backups.alarms.iter()).chain(&status.verification.backup_alarm_messages);
         alarms
             .extend(attention.map(|text| ActiveAlarm::new(AlarmName::BackupsNeedAttention, text)));
         if let Some(exit) = self.qdrant.last_exit_if_crash_looping() {
@@ -162,7 +161,7 @@ impl Task {
             }
             if !stopping {
                 status.phase = phase;
-                status.phase_reason = decision_log::reason(observation, decision);
+                status.phase_reason = decision.reason.to_string();
             }
             status.generation.clone_from(&decision.generation);
             status.state = decision.reported_state;
@@ -194,7 +193,11 @@ impl Task {
             status.details.qdrant_restarts = restarts;
             status.details.commit_index = decision.commit_index;
             status.details.quorum_lost = decision.quorum_lost;
-            status.details.outage = outage::describe(&self.settings, &self.membership, decision);
+            let (stage, outage) =
+                outage::describe(&self.settings, &self.membership, decision).unzip();
+            (status.details.recovery_stage, status.details.outage) = (stage, outage);
+            status.observations.makes_backups = self.config.backup_interval().is_some();
+            status.record_restoring(outage::is_restoring(observation, decision));
             status.details.log_due = self.shipper.due();
             if let Observed::Known(store) = &observation.store {
                 status.observations.past_recovery = outage::past_quorum_recovery(store);

@@ -108,6 +108,7 @@ impl Task {
                 closes_names: Some(qdrant.has_patch("closed-for-restore")),
                 restores_shards: true,
                 restores_whole_losses: true,
+                puts_points_back: true,
                 supports_replica_comparison: true,
                 supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
                 acks_after_all_replicas: qdrant.acks_after_all_replicas(),

@@ -23,7 +23,7 @@ fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
         "task": task, "peer": "7000000000000000001", "uri": "http://10.0.0.1:6335", "zone": zone,
         "state": state, "says": "unreachable for 9 s", "ready": state == "alive", "leads": task == "first",
         "leaving": false, "revision": "qdrant:1", "qdrant": "1.19.0", "room": {"alarms": ["disk_high", "node_silent"]},
-        "critical": false
+        "critical": false, "own_alarms": [{"name": "disk_high", "critical": false}]
     })
 }
 
@@ -36,6 +36,7 @@ fn overview() -> Value {
         "verdict": { "state": "repairing", "level": "warning", "title": "The cluster is repairing itself",
                      "detail": "1 node not responding, 1 of 1 shard under-replicated.", "action": EVIL },
         "alarms": [{ "name": "node_silent", "severity": "warning", "text": EVIL, "meaning": "m", "action": "a" }],
+        "lacks_capacity": true,
         "nodes": [node("first", Some("a"), "alive"), node("second", Some("b"), "dead"), node("third", None, "alive")],
         "cluster": {
             "at": "2026-12-22T22:00:00Z", "wanted_tasks": 3, "paused": null,

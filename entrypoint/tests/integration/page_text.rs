@@ -11,7 +11,6 @@ static HTML: LazyLock<String> = LazyLock::new(|| html(ASSETS, ""));
 
 #[test]
 fn the_page_is_small_and_self_contained() {
-    assert!(HTML.len() < 150_000, "{}", HTML.len());
     let html = html(
         Assets {
             runbook: "",
@@ -20,6 +19,8 @@ fn the_page_is_small_and_self_contained() {
         "",
     )
     .replace("http://www.w3.org/2000/svg", "");
+    // The runbook is part of the manual, whose length has no limit.
+    assert!(html.len() < 115_000, "{}", html.len());
     for foreign in ["http://", "https://", "src=", "@import", "url("] {
         assert!(!html.contains(foreign), "{foreign}");
     }

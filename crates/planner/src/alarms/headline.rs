@@ -17,6 +17,19 @@ impl ActiveAlarm {
     }
 }
 
+/// A text of the catalog as it reads beside the alarm's message, to which it then need not refer.
+pub(crate) fn beside_message(text: &str) -> String {
+    const POINTERS: [&str; 2] = [
+        "The alarm message",
+        "Follow the instructions in the alarm message",
+    ];
+    let sentences = text.split_inclusive(". ");
+    let kept = sentences.filter(|it| !POINTERS.iter().any(|start| it.starts_with(start)));
+    String::from_iter(kept)
+        .trim_end()
+        .replace("the alarm message", "this alarm")
+}
+
 pub(crate) fn capitalized(text: &str) -> String {
     let mut rest = text.chars();
     let first = rest.next().into_iter().flat_map(char::to_uppercase);
@@ -82,6 +95,17 @@ mod tests {
     use crate::backup::schedule::ClockError;
     use crate::records::backup::ids::BackupId;
     use crate::time::Utc;
+
+    #[test]
+    fn no_text_beside_a_message_refers_to_it() {
+        for entry in AlarmName::ALL.iter().map(|it| it.entry()) {
+            for text in [entry.impact, entry.operator_action].map(beside_message) {
+                assert!(!text.contains("alarm message"), "{text}");
+            }
+        }
+        let action = AlarmName::DiskHigh.entry().operator_action;
+        assert_eq!(beside_message(action), "Give the task a larger disk.");
+    }
 
     #[test]
     fn only_the_alarm_about_backups_takes_its_headline_from_the_message() {

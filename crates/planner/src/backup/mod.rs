@@ -18,7 +18,7 @@
 //!
 //! * Each shard is read from the same replica every time, because another one would deduplicate poorly. Only changed
 //!   files are read, except the first time, once a day and after a failed upload.
-//! * A shard is left out if it takes more than 30 minutes, or if its source stops. The next backup resumes the upload.
+//! * A shard is left out if it makes no progress for 30 minutes, or if its source stops. The next backup resumes the upload.
 //! * Rebalancing waits for a backup, but repairs and drains do not. A scheduled backup that loses a source is repeated
 //!   once if time permits.
 //! * Point counts of shards with more than a million points are estimates.

@@ -140,3 +140,24 @@ fn vanished_collections(backups: &[CatalogedBackup]) -> Option<String> {
         )
     })
 }
+
+/// What a recovery has lost, until an operator acknowledges that by unpinning the backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PinnedLoss {
+    pub backup: BackupId,
+    /// The pin's reason.
+    pub what: String,
+    /// Only some shards were lost, and not the whole cluster.
+    pub is_of_shards: bool,
+}
+
+impl PinnedLoss {
+    pub const HEADLINE: &'static str = "Disaster recovery lost data";
+
+    pub fn alarm_message(&self) -> String {
+        let Self { backup, what, .. } = self;
+        format!(
+            "disaster recovery lost data (backup {backup}): {what}. Write or restore what you need, then acknowledge the loss with `entrypoint backup unpin {backup}`"
+        )
+    }
+}

@@ -62,7 +62,7 @@ pub enum DeathEvidence {
 /// Why an unreachable peer is not considered dead.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum DeathUnconfirmedReason {
-    #[display("ENTRYPOINT_DEAD_TIMEOUT has not expired yet")]
+    #[display("it is too early to count it as dead")]
     DeadTimeoutNotReached,
     #[display("this node could not probe it: {_0}")]
     ProbeFailedLocally(String),

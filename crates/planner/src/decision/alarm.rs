@@ -139,7 +139,7 @@ impl fmt::Display for Alarm {
             ),
             Self::ClusterLost { lost, mode } => {
                 match lost {
-                    Some(lost) => write!(f, "generation {lost} was lost with all its members")?,
+                    Some(lost) => write!(f, "generation {} was lost with all its members", lost.number)?,
                     None => f.write_str("the store has no record of a cluster")?,
                 }
                 f.write_str(match mode {
@@ -155,7 +155,7 @@ impl fmt::Display for Alarm {
                 match lost {
                     Some(lost) => write!(
                         f,
-                        "generation {lost} was lost with all its members and backups exist"
+                        "generation {} was lost with all its members and backups exist", lost.number
                     )?,
                     None => f.write_str(
                         "the store holds backups but no record of the cluster that made them",
@@ -183,14 +183,14 @@ impl fmt::Display for Alarm {
                 next,
             } => write!(
                 f,
-                "generation {generation} has lost quorum: {answering} of {voters} voters are reachable; {next}"
+                "generation {} has lost quorum: {answering} of {voters} voters are reachable; {next}", generation.number
             ),
             Self::QuorumRecovery {
                 lost,
                 survivors,
                 missing,
             } => {
-                write!(f, "generation {lost} has lost quorum")?;
+                write!(f, "generation {} has lost quorum", lost.number)?;
                 if *missing > 0 {
                     write!(f, " ({missing} nodes are dead)")?;
                 }

@@ -119,19 +119,19 @@ impl fmt::Display for Reason {
             Self::MayBootstrapAfterTotalLoss(lost) => {
                 write!(
                     f,
-                    "every member of generation {lost} is dead and no backup exists"
+                    "every member of generation {} is dead and no backup exists", lost.number
                 )
             }
             Self::MayRestore(Some(lost)) => write!(
                 f,
-                "every member of generation {lost} is dead; restoring the backups into a new generation"
+                "every member of generation {} is dead; restoring the backups into a new generation", lost.number
             ),
             Self::MayRestore(None) => f.write_str(
                 "backups exist, but the cluster that made them is neither recorded nor reachable; restoring them into a new cluster",
             ),
             Self::MayRestoreFinalBackup(ended, backup) => write!(
                 f,
-                "generation {ended} shut down with final backup {backup}; restoring it into a new generation"
+                "generation {} shut down with final backup {backup}; restoring it into a new generation", ended.number
             ),
             Self::GenerationShutDownCleanly(backup) => write!(
                 f,
@@ -170,7 +170,8 @@ impl fmt::Display for Reason {
             } => {
                 write!(
                     f,
-                    "no member of the current generation {generation} is reachable (no activity for {:.0} s",
+                    "no member of the current generation {} is reachable (no activity for {:.0} s",
+                    generation.number,
                     unreachable.as_secs_f64()
                 )?;
                 match hindrance {
@@ -245,7 +246,7 @@ impl fmt::Display for Reason {
             }
             Self::NextGenerationUnreachable(generation) => write!(
                 f,
-                "waiting to rejoin generation {generation}, but none of its members is reachable"
+                "waiting to rejoin generation {}, but none of its members is reachable", generation.number
             ),
             Self::QuarantineNotPermitted(why, grant) => {
                 write!(

@@ -8,6 +8,7 @@ use super::RestoreKind;
 use crate::ids::{StoreId, Token};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::BackupId;
+use crate::records::backup::samples::SampledPointId;
 use crate::time::Utc;
 
 /// The key of [`RestoreJob`] in Qdrant's cluster metadata.
@@ -64,6 +65,42 @@ pub struct RestoreJob {
     /// The same for its other collections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub further_losses: BTreeMap<CollectionName, Loss>,
+    /// Set if the job's only collection is temporary: it gives a live one the points that this lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub put_back: Option<PutBack>,
+}
+
+/// The live collection that gets its missing points back, and how far that is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutBack {
+    pub into: CollectionName,
+    /// Qdrant's uuid of that collection, so that a recreated one of the same name gets nothing.
+    pub uuid: String,
+    pub pass: PutBackPass,
+    /// How far the pass has read the temporary collection.
+    pub position: ScanPosition,
+    /// The points that the count has found missing.
+    pub missing: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PutBackPass {
+    Counting,
+    Writing,
+    /// Only the temporary collection is left to delete.
+    Done,
+}
+
+/// A place among all points of a collection, which are ordered by shard key and then by id.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanPosition {
+    /// How many shard keys come before it.
+    pub keys: usize,
+    /// The next id; `None` at the start of a shard key.
+    pub id: Option<SampledPointId>,
+    /// How many points come before it.
+    pub points: u64,
 }
 
 /// The lost shards of one collection, and the backup into which they are folded.
@@ -242,6 +279,7 @@ impl RestoreJob {
             until: None,
             lost_shards: None,
             further_losses: BTreeMap::new(),
+            put_back: None,
         }
     }
 
@@ -261,10 +299,11 @@ impl RestoreJob {
         )
     }
 
-    /// Whether the job restores a collection under this name, or in its place.
+    /// Whether the job restores a collection under this name, in its place, or into it.
     pub fn involves(&self, name: &CollectionName) -> bool {
         let mut all = self.collections.iter();
         all.any(|(own, it)| own == name || it.existing_name() == name)
+            || self.put_back.as_ref().is_some_and(|it| it.into == *name)
     }
 
     /// The existing collection that is deleted before `name` is restored, if there is one.

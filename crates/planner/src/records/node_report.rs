@@ -58,6 +58,22 @@ pub enum ScaleInProtectionState {
     DeploymentBlocked,
 }
 
+/// If tasks report different stages, the later one counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoveryStage {
+    /// No member can be reached, and they do not count as lost yet.
+    AwaitingLostMembers,
+    /// Too few members are left for Raft to commit.
+    AwaitingQuorum,
+    RecoveringQuorum,
+    /// A new generation is being formed and restored from the store.
+    Restoring,
+    /// A stage of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
 /// An upload that has not run into any of its task's deadlines, and therefore makes progress or waits its turn.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RunningUpload {
@@ -92,12 +108,18 @@ pub struct NodeDetails {
     /// It can also do so for several collections in one job, and tells why a load has failed. Older images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restores_whole_losses: bool,
+    /// The task can put missing points back into a live collection. Older images cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub puts_points_back: bool,
     /// A write log that reaches this time, in Unix milliseconds by the task's clock, lacks at most its last seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_due: Option<u64>,
     /// Why writes fail for a lack of members, and when the recovery begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
+    /// How far the recovery from a loss of members is, as far as this task can tell. Older images do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_stage: Option<RecoveryStage>,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "mixes_tls")]

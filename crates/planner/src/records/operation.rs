@@ -63,7 +63,14 @@ impl From<&RestoreJob> for Operation {
         let states = job.collections.values().map(|collection| &collection.state);
         let done = states.filter(|state| matches!(state, JobCollectionState::Done { .. }));
         let (done, all) = (done.count(), job.collections.len());
-        let progress = format!("{done} of {all} collections are restored");
+        let progress = match &job.put_back {
+            Some(put_back) => put_back.to_string(),
+            None => format!("{done} of {all} collections are restored"),
+        };
+        let names = match &job.put_back {
+            Some(put_back) => vec![put_back.into.clone()],
+            None => job.collections.keys().cloned().collect(),
+        };
         let (phase, outcome) = match &job.state {
             RestoreJobState::Running | RestoreJobState::AssigningAliases => {
                 (OperationPhase::Running, progress)
@@ -78,7 +85,7 @@ impl From<&RestoreJob> for Operation {
         Self {
             format: FORMAT,
             id: job.token.clone(),
-            kind: OperationKind::Restore(job.collections.keys().cloned().collect()),
+            kind: OperationKind::Restore(names),
             requested_by: job.requested_by.clone(),
             requested_at: job.requested_at,
             phase,

@@ -11,13 +11,14 @@ use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
 use crate::records::{
-    JobCollectionState, NameTakeover, Operation, OperationPhase, RestoreJob, RestoreJobState,
-    RestoreKind, RestorePhase, UndoBackup,
+    JobCollectionState, NameTakeover, Operation, OperationPhase, PutBack, RestoreJob,
+    RestoreJobState, RestoreKind, RestorePhase, UndoBackup,
 };
 use crate::restore::disaster_recovery::{
     CollectionUuids, MAX_CORRUPT_BACKUP_ATTEMPTS, lost_collections_among,
 };
 use crate::restore::protection::has_names_to_close;
+use crate::restore::put_back;
 use crate::restore::replicas::COLLECTIONS_PER_BATCH;
 use crate::restore::rollback::with_job_aborted;
 use crate::time::Utc;
@@ -41,6 +42,10 @@ pub enum JobStep {
     RestoreCollections(Vec<CollectionName>),
     /// Check the restored collections once more before assigning aliases.
     RecheckRestoredCollections,
+    /// Count or insert the next points that the live collection lacks ([`super::put_back`]).
+    PutPointsBack(PutBack),
+    /// Delete the temporary collection, and end the job.
+    EndPutBack,
     /// Remove the job's token from the restored collections' metadata, and assign the aliases.
     AssignAliases,
     /// Delete these collections. Then restore the undo backup if that is needed, or fail the job with this reason.
@@ -81,7 +86,11 @@ fn next_step_from_backup(job: &RestoreJob) -> JobStep {
         (None, Some(names)) => JobStep::MarkCollectionsRestoring(names),
         // As late as possible, because the replaced collections still take writes.
         (None, None) if needs_backup => JobStep::BackUpReplacedCollections,
-        (None, None) => JobStep::RecheckRestoredCollections,
+        (None, None) => match &job.put_back {
+            None => JobStep::RecheckRestoredCollections,
+            Some(_) if put_back::is_done(job) => JobStep::EndPutBack,
+            Some(progress) => JobStep::PutPointsBack(progress.clone()),
+        },
     }
 }
 
@@ -118,7 +127,7 @@ pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     }
     if job.has_ended() {
         (job.source_store, job.undo_backup, job.keeps_names) = (None, None, false);
-        (job.until, job.lost_shards) = (None, None);
+        (job.until, job.lost_shards, job.put_back) = (None, None, None);
         job.further_losses.clear();
         job.closed.clear();
         for target in job.collections.values_mut() {
@@ -217,7 +226,7 @@ pub fn may_delete_own_collection(
         None | Some(JobCollectionState::NotStarted) => {
             return Err(CollectionDeletionRefusal::NotStartedByJob);
         }
-        Some(JobCollectionState::Done { .. }) if !undoing => {
+        Some(JobCollectionState::Done { .. }) if !undoing && !put_back::is_done(job) => {
             return Err(CollectionDeletionRefusal::CollectionRestored);
         }
         Some(JobCollectionState::Done { .. } | JobCollectionState::Restoring) => {}

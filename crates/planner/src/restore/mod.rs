@@ -37,6 +37,7 @@ mod names;
 pub mod other_store;
 pub mod preparation;
 pub mod protection;
+pub mod put_back;
 pub mod replicas;
 pub mod request;
 pub mod rollback;

@@ -62,7 +62,8 @@ pub fn with_protections(
             "--keep-name deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: omit --keep-name, or add --no-backup",
         );
     }
-    if support == RestoreSupport::ClosedNames {
+    // No client knows the name of a temporary collection, and the restore itself has to read it.
+    if support == RestoreSupport::ClosedNames && job.put_back.is_none() {
         for (name, target) in &job.collections {
             if !(job.keeps_names && target.replaces()) {
                 job.closed.insert(name.clone());

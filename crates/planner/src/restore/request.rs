@@ -9,6 +9,7 @@ use super::choose::{
 };
 use super::names::{self, own_name, unused_name};
 use super::protection::RestoreSupport;
+use super::put_back;
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
 use crate::records::BackupKind;
@@ -55,6 +56,10 @@ pub struct RestoreRequest {
     /// Delete the existing collections without backing them up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_backup: bool,
+    /// Insert the points that the existing collection lacks, and restore nothing else. Earlier releases refuse a
+    /// request with this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub put_back: bool,
     /// Accept the loss of collections that disaster recovery cannot restore, or that only earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
@@ -130,6 +135,14 @@ impl RestoreRequest {
         }
         if self.keep_name && self.new_name.is_some() {
             return bad("--keep-name keeps the collection's name, --as changes it: choose one");
+        }
+        if self.put_back && self.collection.is_none() {
+            return bad(put_back::NEEDS_COLLECTION);
+        }
+        if self.put_back && (self.new_name.is_some() || self.replace_existing) {
+            return bad(
+                "--put-back adds points to the existing collection: omit --as and --replace",
+            );
         }
         let more = self.backup.is_some()
             || self.collection.is_some()
@@ -259,7 +272,7 @@ pub struct ExistingCollections {
 }
 
 impl ExistingCollections {
-    fn is_taken(&self, name: &CollectionName) -> bool {
+    pub(super) fn is_taken(&self, name: &CollectionName) -> bool {
         self.uuids.contains_key(name) || self.aliases.contains_key(name)
     }
 

@@ -8,9 +8,12 @@ use derive_more::Display;
 
 use super::job::with_job_state;
 use super::lost_shards::losses;
+use super::put_back;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
-use crate::records::{Interruption, JobCollectionState, RestoreJob, RestoreJobState, RestorePhase};
+use crate::records::{
+    Interruption, JobCollectionState, PutBackPass, RestoreJob, RestoreJobState, RestorePhase,
+};
 
 /// Why a restore is not cancelled.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub enum CancelRefusal {
     HasNoWayBack,
     #[display("it is already loading the lost shards, which then serve at once")]
     LoadsLostShards,
+    #[display("it has already put all points back")]
+    HasPutPointsBack,
 }
 
 /// Returns the job after an operator has cancelled it. Past its point of no return that would leave a name without
@@ -54,6 +59,9 @@ pub fn with_job_cancelled(
         RestorePhase::Restoring if loads_lost_shards && !is_stuck => {
             Err(CancelRefusal::LoadsLostShards)
         }
+        RestorePhase::Restoring if put_back::is_done(job) && !is_stuck => {
+            Err(CancelRefusal::HasPutPointsBack)
+        }
         RestorePhase::Restoring if may_have_deleted && job.undo_backup.is_none() && !is_stuck => {
             Err(CancelRefusal::HasNoWayBack)
         }
@@ -67,7 +75,16 @@ pub fn with_job_cancelled(
 pub fn with_job_aborted(job: &RestoreJob, why: &str) -> RestoreJob {
     match job.phase() {
         RestorePhase::Restoring => {
-            with_job_state(job, RestoreJobState::RollingBack(why.to_owned()))
+            let why = match &job.put_back {
+                Some(it) if it.pass != PutBackPass::Counting => {
+                    format!(
+                        "{why}; the points that are already back in {} stay",
+                        it.into
+                    )
+                }
+                _ => why.to_owned(),
+            };
+            with_job_state(job, RestoreJobState::RollingBack(why))
         }
         RestorePhase::RestoringUndoBackup(first) => {
             let why = format!(

@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use futures::{StreamExt as _, stream};
 use planner::names::CollectionName;
+use planner::time::Utc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use utoipa::{IntoParams, ToSchema};
@@ -18,7 +19,7 @@ use crate::backup::error::RequestRejection;
 use crate::backup::inventory::{CollectionBackup, mark_drops};
 use crate::backup::write_log::deletions::DeletionList;
 use crate::log::error_chain;
-use crate::restore::request::parse_time;
+use crate::restore::request::{LocalView, parse_time};
 
 /// How long to wait for one answer of Qdrant, and for the points of all collections.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,6 +46,10 @@ pub(crate) struct ListedCollection {
     pub name: String,
     /// False if only backups have it. Null if Qdrant does not respond.
     pub exists: Option<bool>,
+    /// With `name`: the last second before its deletion, if the write log has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub deleted_at: Option<Utc>,
     /// Qdrant's estimate.
     pub points: Option<u64>,
     pub aliases: Vec<String>,
@@ -96,6 +101,25 @@ pub(super) async fn collections(
     let aliases: BTreeSet<_> = live.values().flatten().collect();
     let deleted = backups.keys().filter(|it| !aliases.contains(it));
     let names: BTreeSet<_> = live.keys().chain(deleted).cloned().collect();
+    let mut deleted_at = None;
+    if let Some(name) = name.filter(|_| is_known && live.is_empty() && !names.is_empty()) {
+        let (name, here) = (
+            CollectionName(name),
+            LocalView::of(&shared.shared_state.borrow()),
+        );
+        match shared
+            .backups
+            .restore_requests
+            .time_of_deletion(&name, &here)
+            .await
+        {
+            Ok(time) => deleted_at = time,
+            Err(why) => problems.push(format!(
+                "cannot tell when it was deleted: {}",
+                error_chain(&why)
+            )),
+        }
+    }
     let collections = names.into_iter().map(|name| {
         let exists = is_known.then(|| live.contains_key(&name));
         let points = points.get(&name).copied();
@@ -108,6 +132,7 @@ pub(super) async fn collections(
             aliases: live.get(&name).cloned().unwrap_or_default(),
             name,
             exists,
+            deleted_at,
             points,
             backups,
         }

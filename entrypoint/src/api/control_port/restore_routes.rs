@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use planner::alarms::AlarmName;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::{NameTakeover, RestoreJob};
+use planner::records::{NameTakeover, PutBack, RestoreJob};
 use planner::restore::decision::RestoreChoice;
 use serde::Deserialize;
 use serde_json::Value;
@@ -56,6 +56,9 @@ pub(super) struct StartRestore {
     /// With `replace`: do not back them up first.
     #[serde(default)]
     no_backup: bool,
+    /// Insert the points that the existing collection lacks, and overwrite none.
+    #[serde(default)]
+    put_back: bool,
     /// Accept the loss of collections that cannot be restored, and serve the rest.
     #[serde(default)]
     accept_loss: bool,
@@ -86,6 +89,8 @@ struct StartedRestore {
     deletes: Option<Vec<CollectionToDelete>>,
     /// In a dry run, the points in the backup, by the name of the restored collection.
     points: Option<BTreeMap<String, u64>>,
+    /// In a dry run of `put_back`, the points that the write log shows as deleted since then, if it can tell.
+    deleted_since: Option<u64>,
     /// From the write log: for each restored collection, pairs of a shard and the time up to which it has all writes.
     #[schema(value_type = Option<Object>)]
     reaches: Option<Value>,
@@ -151,6 +156,7 @@ pub(super) async fn start(
         replace_existing: body.replace,
         keep_name: body.keep_name,
         no_backup: body.no_backup,
+        put_back: body.put_back,
         accept_loss: body.accept_loss,
         allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
@@ -208,6 +214,12 @@ fn describe(accepted: &AcceptedRequest) -> String {
 }
 
 fn describe_job(job: &RestoreJob) -> String {
+    if let Some(PutBack { into, .. }) = &job.put_back {
+        return format!(
+            "requested the missing points of {into} from {}",
+            describe_source(job)
+        );
+    }
     let names = job
         .collections
         .iter()

@@ -95,6 +95,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     status
         .controller
         .record_view(Some(Arc::new(ClusterAtPlanning {
+            shards_count_as_lost_in: None,
             replica_counts: count_replicas::count(&view),
             report: ClusterReport {
                 is_collection_list_known: true,

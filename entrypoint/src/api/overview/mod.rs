@@ -49,11 +49,14 @@ pub(crate) struct Overview {
     /// Why this is not the leader's view.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown: Option<String>,
-    /// `state`, `level`, `title`, `detail` and `action`, as docs/monitoring.md lists them.
+    /// `state`, `level`, `title`, `detail`, `action` and during one the steps of a `recovery`, as docs/monitoring.md lists them.
     #[schema(value_type = Option<Object>)]
     pub verdict: Option<Verdict>,
     /// The alarms of all reachable tasks, the most urgent first.
     pub alarms: Vec<ShownAlarm>,
+    /// Whether a node is running out of disk or memory.
+    #[serde(default)]
+    pub lacks_capacity: bool,
     pub nodes: Vec<Node>,
     #[serde(default)]
     pub disks: Vec<TaskDisk>,
@@ -103,18 +106,22 @@ pub(crate) struct ShownAlarm {
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub tasks: Vec<TaskId>,
+    /// Whether the verdict already tells this, or its cause.
+    #[serde(default)]
+    pub in_verdict: bool,
 }
 
-impl From<ClusterAlarm> for ShownAlarm {
-    fn from(alarm: ClusterAlarm) -> Self {
+impl ShownAlarm {
+    pub(crate) fn new(alarm: ClusterAlarm, verdict: &Verdict) -> Self {
         let entry = alarm.name.entry();
         Self {
+            in_verdict: verdict.explains(&alarm),
             name: entry.name.to_owned(),
             severity: entry.severity,
             title: alarm.headline,
             text: alarm.message,
-            meaning: entry.impact.to_owned(),
-            action: entry.operator_action.to_owned(),
+            meaning: alarm.impact,
+            action: alarm.action,
             tasks: alarm.tasks,
         }
     }
@@ -129,6 +136,9 @@ pub(crate) struct RepairTimes {
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct ShownBackups {
+    /// Whether they are switched on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
     pub kept: Option<BackupSummary>,
     /// The backup in progress.
     #[schema(value_type = Option<String>)]
@@ -167,6 +177,11 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
         .collect();
     let (controller, seen) = (&status.controller, status.controller.cluster.as_deref());
     let repair = &controller.under_replication;
+    let (verdict, alarms) = (
+        status.own_verdict(why_not_the_leaders.as_deref()),
+        status.cluster_alarms(),
+    );
+    let lacks_capacity = alarms.iter().any(|it| it.name.is_about_capacity());
     Overview {
         format: 1,
         now: Timestamp::now(),
@@ -182,13 +197,10 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
             ready: status.ready,
             ready_reason: status.ready_reason.clone(),
         },
-        verdict: Some(status.own_verdict(why_not_the_leaders.as_deref())),
+        alarms: Vec::from_iter(alarms.into_iter().map(|it| ShownAlarm::new(it, &verdict))),
+        verdict: Some(verdict),
         unknown: why_not_the_leaders,
-        alarms: status
-            .cluster_alarms()
-            .into_iter()
-            .map(Into::into)
-            .collect(),
+        lacks_capacity,
         nodes,
         disks: disks::all(status),
         cluster: seen.map(|seen| ShownCluster::new(seen, &index)),
@@ -199,6 +211,7 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
             last_seconds: repair.previous_duration.map(|last| last.as_secs()),
         },
         backups: ShownBackups {
+            enabled: Some(status.observations.makes_backups),
             kept: status.backups.summary.clone(),
             making: status.backups.running,
             recoverable_until: status.recoverable_until(),
@@ -218,9 +231,9 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
 }
 
 /// Looks up an alarm by the name that another task reports. A newer entrypoint may report names that are unknown here.
-fn entry_of(name: &str) -> Option<planner::alarms::AlarmDefinition> {
-    let mut all = AlarmName::ALL.iter().map(|alarm| alarm.entry());
-    all.find(|entry| entry.name == name)
+fn alarm_named(name: &str) -> Option<AlarmName> {
+    let mut all = AlarmName::ALL.iter().copied();
+    all.find(|alarm| alarm.entry().name == name)
 }
 
 fn events() -> Vec<LoggedEvent> {

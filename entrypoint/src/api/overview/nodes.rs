@@ -1,12 +1,13 @@
 //! The node list of the overview: this task, the peers that its Qdrant lists, and tasks that have not joined yet.
 
+use planner::alarms::{AlarmName, Severity};
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::Peer;
 use planner::ids::{PeerId, TaskId};
 use planner::records::{NodeDetails, NodeResources, NodeState};
 use serde::{Deserialize, Serialize};
 
-use super::entry_of;
+use super::alarm_named;
 use crate::log::node_names::with_node_names;
 use crate::runtime::status::Status;
 
@@ -52,6 +53,15 @@ pub(crate) struct Node {
     pub resources: NodeResources,
     #[serde(rename = "critical")]
     pub has_critical_alarm: bool,
+    /// Those of its alarms that are about the node itself, and not about the cluster.
+    #[serde(default)]
+    pub own_alarms: Vec<OwnAlarm>,
+}
+
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+pub(crate) struct OwnAlarm {
+    name: String,
+    critical: bool,
 }
 
 fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok, S::Error> {
@@ -79,7 +89,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
             None => "outside",
         }
         .to_owned(),
-        state_text: format!("{}: {}", status.phase, status.phase_reason),
+        state_text: with_node_names(&status.phase_reason),
         ready: status.ready,
         is_leader: status.peer_id.is_some() && status.peer_id == leader,
         draining: status.details.is_stopping,
@@ -171,11 +181,13 @@ fn listed(id: PeerId, peer: &Peer, leader: Option<PeerId>, leaving: bool) -> Nod
 
 /// Builds a node from the details in a node report. The caller fills in the remaining fields.
 fn details(details: &NodeDetails) -> Node {
-    let critical = details
+    let alarms = details
         .resources
         .alarms
         .iter()
-        .filter_map(|name| entry_of(name));
+        .filter_map(|it| alarm_named(it));
+    let is_critical = |alarm: AlarmName| alarm.entry().severity == Severity::Critical;
+    let own = alarms.clone().filter(|it| it.is_about_its_own_node());
     Node {
         task: None,
         peer: None,
@@ -191,8 +203,10 @@ fn details(details: &NodeDetails) -> Node {
         task_definition_revision: details.revision.clone(),
         qdrant_version: details.qdrant_version.clone(),
         resources: details.resources.clone(),
-        has_critical_alarm: critical
-            .into_iter()
-            .any(|entry| entry.severity == planner::alarms::Severity::Critical),
+        has_critical_alarm: alarms.clone().any(is_critical),
+        own_alarms: Vec::from_iter(own.map(|it| OwnAlarm {
+            name: it.to_string(),
+            critical: is_critical(it),
+        })),
     }
 }

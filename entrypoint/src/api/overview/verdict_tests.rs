@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::alarms::{ActiveAlarm, AlarmName};
+use planner::backup::scheduler::PinnedLoss;
 use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::cluster::view::Pause;
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
-use planner::records::{DrainOrder, DrainReason, NodeState};
+use planner::records::{DrainOrder, DrainReason, NodeState, RecoveryStage};
 use planner::verdict::Verdict;
 use serde_json::json;
 
@@ -120,6 +121,35 @@ impl Cluster {
             .follower_alarm(AlarmName::QuorumLost)
     }
 
+    fn stage(&mut self, stage: RecoveryStage, wait: Option<&str>) -> &mut Self {
+        self.follower.details.recovery_stage = Some(stage);
+        self.follower.details.outage = wait.map(str::to_owned);
+        self
+    }
+
+    fn has_just_restored(&mut self) -> &mut Self {
+        self.leader.observations.restoring_at = Some(Instant::now());
+        self.leader.observations.makes_backups = true;
+        self
+    }
+
+    fn lose_writes(&mut self, is_of_shards: bool) -> &mut Self {
+        let loss = PinnedLoss {
+            backup: "20270101T000000Z".parse().unwrap(),
+            what: "writes since 2027-01-01T00:00:00Z are missing".to_owned(),
+            is_of_shards,
+        };
+        self.alarm(AlarmName::BackupsNeedAttention, &loss.alarm_message());
+        (self.leader.backups.loss, self.leader.backups.has_read_pins) = (Some(loss), true);
+        self
+    }
+
+    fn lose_shard(&mut self) -> &mut Self {
+        let report = &mut self.shard_unavailable().seen().report;
+        report.lost_shards = report.unavailable_shards.clone();
+        self.alarm(AlarmName::ShardLost, "shard notes/1 is lost")
+    }
+
     fn shard_unavailable(&mut self) -> &mut Self {
         self.seen().report.unavailable_shards.push(ShardRef {
             collection: "notes".into(),
@@ -141,7 +171,7 @@ type Change = fn(&mut Cluster) -> &mut Cluster;
 
 /// Each state of a cluster, with its verdict's state and the exit code.
 #[rustfmt::skip]
-const STATES: [(&str, Change, &str, u8); 27] = [
+const STATES: [(&str, Change, &str, u8); 36] = [
     ("healthy", |it| it, "healthy", 0),
     ("empty", |it| { it.seen().report.shards = 0; it }, "healthy", 0),
     ("a task is drained", |it| {
@@ -173,11 +203,22 @@ const STATES: [(&str, Change, &str, u8); 27] = [
         it
     }, "unknown", 3),
     ("a shard is unavailable, before its alarm", Cluster::shard_unavailable, "unavailable", 2),
-    ("a shard is lost", |it| it.shard_unavailable().alarm(AlarmName::ShardLost, "shard notes/1 is lost"), "alarm", 2),
+    ("a shard is lost", Cluster::lose_shard, "alarm", 2),
+    ("a lost shard is being restored", |it| { it.leader.restore.is_of_lost_shards = true; it.lose_shard().restore().lose_writes(true) }, "alarm", 2),
+    ("a lost shard is back, before its alarm ends", |it| it.alarm(AlarmName::ShardLost, "shard notes/1 is lost").lose_writes(true), "alarm", 2),
+    ("no member is left", |it| {
+        it.unready().unobserved("").stage(RecoveryStage::AwaitingLostMembers, Some("disaster recovery begins in 200 s"))
+    }, "unavailable", 2),
+    ("quorum recovery has begun", |it| it.unobserved("").stage(RecoveryStage::RecoveringQuorum, Some("it has begun")), "unavailable", 2),
+    ("a new cluster forms after a loss", |it| it.unready().unobserved("").stage(RecoveryStage::Restoring, None), "recovering", 2),
+    ("everything is restored, and no node is ready", |it| it.unready().has_just_restored(), "recovering", 2),
+    ("everything serves, and the loss is not read yet", Cluster::has_just_restored, "recovering", 2),
+    ("the loss is not acknowledged", |it| it.has_just_restored().lose_writes(false), "alarm", 2),
+    ("nothing was lost", |it| { it.leader.backups.has_read_pins = true; it.has_just_restored() }, "healthy", 0),
     ("a follower's disk is full", |it| it.follower_alarm(AlarmName::DiskFull), "alarm", 2),
     ("paused with overdue backups", |it| it.pause().alarm(AlarmName::BackupOverdue, "it is 2 h old"), "alarm", 2),
     ("a stuck restore and a lost shard", |it| {
-        it.restore().alarm(AlarmName::RestoreFails, "it is stuck").alarm(AlarmName::ShardLost, "shard notes/1 is lost")
+        it.restore().alarm(AlarmName::RestoreFails, "it is stuck").lose_shard()
     }, "alarm", 2),
     ("quorum is lost", |it| it.unobserved("no leader").alarm(AlarmName::QuorumLost, "1 of 3 respond"), "alarm", 2),
     ("writes fail until quorum recovery", Cluster::lose_quorum, "unavailable", 2),
@@ -221,7 +262,11 @@ fn the_page_the_command_and_the_metric_agree_on_every_task() {
                 "{printed}"
             );
             for alarm in &overview.alarms {
-                assert!(printed.contains(&format!(" {}\n", alarm.name)), "{printed}");
+                assert!(printed.contains(&format!(" {}", alarm.name)), "{printed}");
+            }
+            for step in verdict.recovery.iter().flat_map(|it| &it.steps) {
+                let line = format!("{}. {}", step.title, step.text);
+                assert!(printed.contains(line.trim_end()), "{printed}");
             }
         }
         assert!(!format!("{verdict:?}").contains("HTTP"), "{name}");
@@ -263,7 +308,8 @@ fn without_a_quorum_every_node_says_that_writes_fail_and_when_the_recovery_begin
             verdict.title,
             "Writes fail: the cluster has lost its quorum"
         );
-        assert_eq!(verdict.detail, "Quorum recovery begins in 200 s.");
+        let steps = verdict.recovery.unwrap().steps;
+        assert_eq!(steps[0].text, "Quorum recovery begins in 200 s.");
         assert!(verdict.action.unwrap().contains("Do not stop"));
     }
 }
@@ -282,4 +328,31 @@ fn the_headline_names_what_is_wrong_with_the_backups() {
         overview.verdict.unwrap().title,
         "Backups cannot run (and 1 more alarm)"
     );
+}
+
+#[test]
+fn the_verdict_absorbs_the_alarms_that_it_explains_and_no_others() {
+    let cases: [(Change, &[&str]); 4] = [
+        (Cluster::lose_node, &["disk_high"]),
+        (Cluster::lose_shard, &["disk_high"]),
+        (Cluster::lose_quorum, &["disk_high"]),
+        (
+            |it| it.lose_node().lose_writes(false),
+            &["disk_high", "node_silent", "copies_missing"],
+        ),
+    ];
+    for (change, expected) in cases {
+        let mut cluster = Cluster::new();
+        for name in [
+            AlarmName::NodeSilent,
+            AlarmName::CopiesMissing,
+            AlarmName::DiskHigh,
+        ] {
+            cluster.alarm(name, "it is so");
+        }
+        change(&mut cluster).exchange_reports();
+        let alarms = build_overview(&cluster.leader, None).alarms;
+        let apart = alarms.iter().filter(|it| !it.in_verdict).map(|it| &it.name);
+        assert_eq!(Vec::from_iter(apart), expected);
+    }
 }

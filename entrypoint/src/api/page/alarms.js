@@ -2,10 +2,11 @@
 // The alarms, and the buttons that remedy them.
 
 /**
- * The alarm that the verdict is about. It is shown as part of the verdict.
+ * The alarms that the verdict explains, and that therefore have no card. An earlier release does not mark them.
  * @param {Overview} overview
  */
-const headlineAlarm = ({ alarms, verdict }) => alarms.find(({ title }) => title && verdict?.title.startsWith(title));
+const alarmsInVerdict = ({ alarms, verdict }) =>
+  alarms.filter(({ in_verdict, title }) => in_verdict ?? (title && verdict?.title.startsWith(title)));
 
 /** @param {string} action */
 const actionLine = (action) => para(el('strong', null, 'Action: '), words(action));
@@ -18,21 +19,29 @@ function awaitingShardRestore() {
 }
 
 /** @param {Alarm} alarm */
-function alarmRemedies({ name, tasks = [] }) {
-  const reporters = tasks.map((task) => nodeName({ task })).join(', ');
-  return div(
-    'row spaced',
-    name === 'shard_lost' &&
-      awaitingShardRestore().map((one) => lastStateButton(one, `Restore the lost shards of ${one}`)),
-    name === 'restore_waits' && actionButton('Choose a backup', chooseBackupAction),
-    el('small', null, runbookLink(name, `Runbook: ${name}`), reporters && ` · raised by ${reporters}`),
+const alarmButtons = ({ name }) => [
+  name === 'shard_lost' &&
+    awaitingShardRestore().map((one) => lastStateButton(one, `Restore the lost shards of ${one}`)),
+  name === 'restore_waits' && actionButton('Choose a backup', chooseBackupAction),
+];
+
+/** @param {Alarm[]} alarms */
+function runbookLinks(alarms) {
+  const links = [...new Set(alarms.map(({ name }) => name))].map((name) => runbookLink(name, name));
+  return (
+    links.length > 0 &&
+    el(
+      'small',
+      null,
+      links.map((link, index) => [index ? ', ' : 'Runbook: ', link]),
+    )
   );
 }
 
 /** @param {Overview} overview */
 function drawAlarms(overview) {
-  const inVerdict = !state.outage && headlineAlarm(overview);
-  const others = overview.alarms.filter((alarm) => alarm !== inVerdict);
+  const inVerdict = alarmsInVerdict(overview);
+  const others = overview.alarms.filter((alarm) => !inVerdict.includes(alarm));
   const isCritical = overview.verdict?.level === 'critical';
   /** @param {Alarm[]} alike */
   const card = (alike) => {
@@ -41,10 +50,10 @@ function drawAlarms(overview) {
       `card alarm ${alarm.severity === 'critical' ? 'bad' : 'warn'}`,
       alarm.title && el('h3', null, alarm.title),
       // A warning's meaning, such as that writes continue, assumes that nothing worse has happened.
-      (!isCritical || alarm.severity === 'critical') && para(words(alarm.meaning)),
+      (!isCritical || alarm.severity === 'critical') && alarm.meaning && para(words(alarm.meaning)),
       alike.map(({ text }) => soft(words(text))),
-      actionLine(alarm.action),
-      alarmRemedies(alarm),
+      alarm.action && actionLine(alarm.action),
+      div('row spaced', alarmButtons(alarm), runbookLinks([alarm])),
     );
   };
   draw('alarms', [others, isCritical, awaitingShardRestore(), state.access], () =>

@@ -109,6 +109,8 @@ function slowSource(route, interval) {
   /** @returns {SlowAnswer<Answer>} */
   const empty = () => ({ value: null, problem: '', version: 0, readAt: 0, dueAt: 0 });
   let known = empty();
+  // A slow answer must not replace that of a later request.
+  let [requests, answered] = [0, 0];
   return {
     current: () => known,
     forget() {
@@ -119,8 +121,12 @@ function slowSource(route, interval) {
       const own = known;
       if (!now && (document.hidden || Date.now() < own.dueAt)) return;
       own.dueAt = Date.now() + interval;
+      const number = ++requests;
       try {
-        Object.assign(own, { value: await requestJson('GET', route), problem: '', readAt: Date.now() });
+        const value = await requestJson('GET', route);
+        if (number < answered) return;
+        answered = number;
+        Object.assign(own, { value, problem: '', readAt: Date.now() });
       } catch (error) {
         Object.assign(own, { problem: messageOf(error), dueAt: Date.now() + Math.min(interval, FAILED_READ_RETRY_MS) });
       }

@@ -13,7 +13,7 @@ function canaryRunView(run) {
   );
   return div(
     '',
-    `On ${plural(run.nodes, 'node')} at ${clock(run.at)} UTC`,
+    `On ${plural(run.nodes, 'node')} at ${utcText(run.at)}`,
     div('steps', steps),
     list(canaryProblems(run)),
   );
@@ -23,7 +23,7 @@ function canaryRunView(run) {
 function drawCanary({ canary: { last, rests } }) {
   draw('canary-summary', [last, rests], () => {
     if (!last) return rests ? 'skipped' : 'not run yet';
-    return [canaryProblems(last).length ? tag('bad', 'failed') : 'passed', ` at ${clock(last.at)} UTC`];
+    return [canaryProblems(last).length ? tag('bad', 'failed') : 'passed', ` at ${utcText(last.at)}`];
   });
   draw('canary', [last, rests, state.access], () => [
     last ? canaryRunView(last) : soft('The canary has not run under this leader.'),

@@ -3,7 +3,7 @@
 
 const BACKUPS_AT_FIRST = 8;
 
-/** @type {{name: string, list?: CollectionList, deletions: DeletionSearch, error?: string, showsAll?: boolean} | null} */
+/** @type {CollectionSelection | null} */
 let selectedCollection = null;
 
 /** @param {string | null} name */
@@ -17,7 +17,7 @@ async function selectCollection(name) {
   $('collection').scrollIntoView({ block: 'start' });
 }
 
-/** @param {NonNullable<typeof selectedCollection>} selection */
+/** @param {CollectionSelection} selection */
 async function readCollection(selection) {
   try {
     selection.list = await requestJson('GET', withQuery('overview/collections', { name: selection.name }));
@@ -62,13 +62,15 @@ function collectionGraphs({ backups, points }, now) {
 
 /**
  * @param {ListedCollection} collection
- * @param {NonNullable<typeof selectedCollection>} selection
+ * @param {CollectionSelection} selection
  * @param {number} now
  */
 function collectionHistory(collection, selection, now) {
   const { backups } = collection;
   if (!backups.length) return soft('No backup has it yet.');
-  const good = backups.find((one) => one.drops_to !== null);
+  // The last state of a deleted collection has more writes than any backup, and its deletion is no drop to explain.
+  const isDeleted = collection.exists === false;
+  const good = !isDeleted && backups.find((one) => one.drops_to !== null);
   /** @param {CollectionBackup} one */
   const row = (one) =>
     el(
@@ -82,7 +84,7 @@ function collectionHistory(collection, selection, now) {
           backupTime(one.backup),
           one.label && tag('none', one.label),
           !one.restorable && tag('bad', 'incomplete or corrupt'),
-          one.drops_to !== null && tag('warn', `then ${plural(one.drops_to, 'point')}`),
+          !isDeleted && one.drops_to !== null && tag('warn', `then ${plural(one.drops_to, 'point')}`),
         ),
       ),
       el('td', { class: 'number', 'data-label': 'Points' }, one.points?.toLocaleString('en') ?? 'unknown'),
@@ -97,49 +99,69 @@ function collectionHistory(collection, selection, now) {
   return [
     good &&
       div(
-        // The last state of a deleted collection has more writes than this backup.
-        `effect row spaced ${collection.exists === false ? 'none' : 'warn'}`,
+        'effect row spaced warn',
         para(
           `The last backup before a drop is from ${backupTime(good.backup)}. `,
           `It has ${pointsText(good.points)}, and ${good.drops_to?.toLocaleString('en')} were left afterwards.`,
         ),
         div('end', restoreButton(collection, good, 'Restore this backup')),
       ),
-    collectionGraphs(collection, now),
+    !isDeleted && collectionGraphs(collection, now),
     table(`Backups of ${collection.name}`, ['Backup', '#Points', '#Size', '#'], shown.map(row)),
     shown.length < backups.length && button(`Show all ${backups.length} backups`, showAll),
+  ];
+}
+
+/**
+ * A deleted collection has one offer. The earlier states open on demand.
+ * @param {ListedCollection} collection
+ * @param {CollectionSelection} selection
+ */
+function deletedView({ name, deleted_at, backups }, selection) {
+  const last = backups.find((one) => !one.label);
+  const when = deleted_at
+    ? `at about ${utcText(deleted_at)}`
+    : last && `after its backup of ${backupTime(last.backup)}`;
+  const showEarlier = () => {
+    selection.showsEarlier = true;
+    render();
+  };
+  return [
+    div(
+      'effect warn row spaced',
+      para(when ? `It was deleted ${when}.` : 'It is not in the cluster.'),
+      div('end', lastStateButton(name, 'Restore its last state')),
+    ),
+    !selection.showsEarlier && div('spaced', button('Show its earlier states', showEarlier, { class: 'link' })),
   ];
 }
 
 /** @param {Overview} overview */
 function drawCollection({ now }) {
   const selection = selectedCollection;
-  draw('collection', [selection, state.access, darkScheme.matches], () => {
-    if (!selection) return null;
+  draw('collection', [selection, state.access, darkScheme.matches, isRestoringAll()], () => {
+    if (!selection || isRestoringAll()) return null;
     const { name, list, error } = selection;
     const [collection] = list?.collections ?? [];
     const deleted = collection?.exists === false;
+    const showsHistory = Boolean(list || error) && (!deleted || selection.showsEarlier);
     const buttons = [
-      actionButton('Restore to a time', () => restoreToTimeAction(name), `Restore ${name} to a time`),
+      showsHistory && actionButton('Restore to a time', () => restoreToTimeAction(name), `Restore ${name} to a time`),
       button('Close', () => selectCollection(null), { 'aria-label': `Close ${name}` }),
     ];
     const facts = collection && !deleted && soft(`It has ${pointsText(collection.points)} now.`);
     return div(
       'part',
       div('row', el('h3', { class: 'large' }, name), facts, div('buttons end', buttons)),
-      deleted &&
-        div(
-          'effect warn row spaced',
-          para('It is not in the cluster.'),
-          div('end', lastStateButton(name, 'Restore its last state')),
-        ),
-      el('h4', null, 'Deletions'),
-      deletionsView(name, selection.deletions),
-      el('h4', null, 'Backups'),
+      deleted && deletedView(collection, selection),
       [error, ...(list?.problems ?? [])].map((text) => text && problemLine(text)),
       !list && !error && soft('Reading the backups…'),
-      list && !collection && soft('Neither the cluster nor a backup has it.'),
-      collection && collectionHistory(collection, selection, unixSeconds(now)),
+      showsHistory && !deleted && [el('h4', null, 'Deletions'), deletionsView(name, selection.deletions)],
+      showsHistory && [
+        el('h4', null, 'Backups'),
+        list && !collection && soft('Neither the cluster nor a backup has it.'),
+        collection && collectionHistory(collection, selection, unixSeconds(now)),
+      ],
     );
   });
 }

@@ -11,6 +11,19 @@ let collectionsShown = COLLECTIONS_AT_FIRST;
 const collectionSource = slowSource('overview/collections', COLLECTIONS_REFRESH_MS);
 
 /**
+ * Whether a collection has come or gone, or a backup has ended, between the two.
+ * @type {(before: Overview, after: Overview) => boolean}
+ */
+function outdatesCollections(before, after) {
+  /** @param {Overview} overview */
+  const key = (overview) => {
+    const ended = overview.backups.kept?.all?.filter(({ complete }) => complete !== null);
+    return JSON.stringify([collectionsOf(overview)?.map(({ name }) => name), ended?.length, ended?.at(-1)?.id]);
+  };
+  return Boolean(after.cluster) && key(before) !== key(after);
+}
+
+/**
  * Joins the leader's view of a collection with what the list says about it.
  * @param {string} name
  * @param {Collection | undefined} live
@@ -22,23 +35,26 @@ function collectionEntry(name, live, listed, overview) {
   const wanted = Math.min(factor, overview.cluster?.wanted_tasks || factor);
   const health = shards.map((shard) => shardHealth(shard, wanted, overview.nodes));
   const degraded = health.filter((shard) => shard.degraded).length;
-  const deleted = !live && (collectionsOf(overview) !== null || listed?.exists === false);
+  // A collection that disaster recovery has yet to create is not deleted.
+  const deleted = !live && listed?.exists === false && collectionsOf(overview) !== null && !isRestoringAll();
+  const progress = isRestoringAll() && state.restores?.everything?.collections[name];
+  const restoring = Boolean(live?.restoring) || progress === 'pending';
   const last = listed?.backups[0];
-  const dropped = !deleted && typeof last?.drops_to === 'number';
+  const dropped = Boolean(live) && !isRestoringAll() && typeof last?.drops_to === 'number';
   const urgency = deleted ? -1 : degraded + transfers.length + Number(dropped) + Number(Boolean(live?.unknown));
-  return { name, live, listed, health, degraded, deleted, last, dropped, urgency };
+  return { name, live, listed, health, deleted, restoring, last, dropped, urgency };
 }
 
 /**
  * @param {ReturnType<typeof collectionEntry>} entry
  * @param {HTMLElement} caption
  */
-function collectionRow({ name, live, listed, health, degraded, deleted, last, dropped }, caption) {
+function collectionRow({ name, live, listed, health, deleted, restoring, last, dropped }, caption) {
   const notes = [
     deleted && tag('none', 'deleted'),
     dropped && tag('warn', 'points dropped'),
-    live && hasLostShard(live) ? tag('bad', 'shard lost') : degraded > 0 && tag('warn', 'under-replicated'),
-    live?.restoring && tag('busy', 'being restored'),
+    live && hasLostShard(live) && tag('bad', 'shard lost'),
+    restoring && tag('busy', 'being restored'),
     live?.resharding && tag('busy', 'being resharded'),
     Boolean(listed?.aliases.length) && el('small', null, `alias ${listed?.aliases.join(', ')}`),
     live?.unknown && el('small', null, `status unavailable: ${live.unknown}`),
@@ -51,9 +67,9 @@ function collectionRow({ name, live, listed, health, degraded, deleted, last, dr
     'tr',
     null,
     el('th', { scope: 'row' }, div('row', open, notes)),
-    cell('Points', !deleted && listed?.points?.toLocaleString('en')),
+    cell('Points', live && !isRestoringAll() && listed?.points?.toLocaleString('en')),
     cell('Size', typeof live?.bytes === 'number' && bytes(live.bytes)),
-    cell('Last backup', last && backupTime(last.backup).slice(0, 16)),
+    cell('Last backup', last && backupTime(last.backup)),
     el('td', null, div(health.length > 24 ? 'shards many' : 'shards', cells)),
   );
 }
@@ -77,12 +93,17 @@ function collectionsView(overview, search) {
   /** @param {{name: string}} entry */
   const isExact = ({ name }) => Number(name.toLowerCase() === search);
   entries.sort((a, b) => isExact(b) - isExact(a) || b.urgency - a.urgency || byText(a.name, b.name));
-  const unread = overview.cluster ? overview.cluster.collections : { unknown: 'no data from the leader' };
-  const problems = [
-    !Array.isArray(unread) && `The replicas are unknown: ${unread.unknown}`,
-    ...[problem, ...(value?.problems ?? [])].map((text) => text && `The list is incomplete: ${text}`),
-  ].map((text) => text && soft(text));
-  if (!names.length && !Array.isArray(unread)) return problems;
+  const unread = overview.cluster?.collections;
+  // Without a leader, the verdict gives the cause of whatever else could not be read.
+  const problems = (
+    unread && !isRestoringAll()
+      ? [
+          !Array.isArray(unread) && `The replicas are unknown: ${unread.unknown}`,
+          ...[problem, ...(value?.problems ?? [])].map((text) => text && `The list is incomplete: ${text}`),
+        ]
+      : [!unread && 'The replicas are not known at the moment.']
+  ).map((text) => text && soft(text));
+  if (!names.length && (!Array.isArray(unread) || isRestoringAll())) return problems;
   if (!entries.length) return [problems, soft(names.length ? 'No collection matches.' : 'There are no collections.')];
   const caption = el('p', { class: 'soft', role: 'status' });
   const rows = entries.slice(0, collectionsShown).map((entry) => collectionRow(entry, caption));
@@ -92,7 +113,7 @@ function collectionsView(overview, search) {
   };
   return [
     problems,
-    table('Collections', ['Collection', '#Points', '#Size', '#Last backup (UTC)', 'Shards and replicas'], rows),
+    table('Collections', ['Collection', '#Points', '#Size', '#Last backup', 'Shards and replicas'], rows),
     caption,
     rows.length < entries.length &&
       div('row spaced', button('Show more collections', showMore), soft(`${rows.length} of ${entries.length} shown`)),
@@ -112,10 +133,11 @@ function drawCollections(overview) {
   const search = $input('search').value.trim().toLowerCase();
   const nodes = overview.nodes.map((node) => [node.task, node.peer, node.zone, node.state]);
   const { version, readAt } = collectionSource.current();
-  const data = [cluster?.collections, cluster?.wanted_tasks, nodes, version, search, collectionsShown];
+  const recovery = isRestoringAll() && [state.restores?.everything];
+  const data = [cluster?.collections, cluster?.wanted_tasks, nodes, version, search, collectionsShown, recovery];
   draw('collections', data, () => collectionsView(overview, search));
   draw('counted', readAt, () => [
-    readAt > 0 && `Counted at ${isoTime(readAt / 1000).slice(11, 19)} UTC `,
+    readAt > 0 && `Counted at ${utcText(isoTime(readAt / 1000))} `,
     button('Refresh', () => collectionSource.refresh(true), { 'aria-label': 'Refresh the collections' }),
   ]);
 }

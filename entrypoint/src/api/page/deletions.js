@@ -32,12 +32,8 @@ function deletionsView(name, search) {
   const shown = showsAll ? all : all.slice(0, DELETIONS_AT_FIRST);
   /** @param {Deletion} deletion */
   const item = ({ at, text, restore_to }) => {
-    const label = 'Restore to just before';
-    const restore = actionButton(
-      label,
-      () => restoreToTimeAction(name, utcText(restore_to)),
-      `${label} ${utcText(at)}`,
-    );
+    const label = 'Put the points back';
+    const restore = actionButton(label, () => putBackAction(name, restore_to), `${label}: ${utcText(at)}`);
     return el('li', { class: 'row' }, el('b', null, utcText(at)), el('span', null, text), div('end', restore));
   };
   const showAll = () => {
@@ -48,7 +44,6 @@ function deletionsView(name, search) {
   const oldest = pages.at(-1);
   return [
     el('ul', { class: 'deletions', 'aria-label': `Deletions in ${name}` }, shown.map(item)),
-    all.length > 0 && soft(words('Afterwards, `deploy/copy_back.py` copies the restored points back.')),
     div(
       'row',
       oldest && soft(`${all.length ? 'Searched back to' : 'No deletions found since'} ${utcText(oldest.since)}.`),

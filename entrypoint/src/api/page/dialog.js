@@ -84,7 +84,12 @@ function showPlan(plan) {
   $('confirm').classList.toggle('bad', Boolean(plan?.typed));
   if (plan) {
     /** @type {(tone: Tone, heading: string, items: Child[]) => HTMLElement} */
-    const effect = (tone, heading, items) => div(`effect ${tone}`, el('h3', null, heading), list(items));
+    const effect = (tone, heading, items) =>
+      div(
+        `effect ${tone}`,
+        el('h3', null, heading),
+        list(items.map((item) => (typeof item === 'string' ? withUtcTimes(item) : item))),
+      );
     const losses = plan.loses.length
       ? effect(plan.typed ? 'bad' : 'warn', 'What is lost', plan.loses)
       : soft('Nothing is lost.');

@@ -86,10 +86,10 @@ function table(label, columns, rows) {
 }
 
 /**
- * Renders text between backticks as code.
+ * Renders a sentence of the cluster: text between backticks as code, and times in the page's form.
  * @param {string} text
  */
-const words = (text) => text.split('`').map((part, index) => (index % 2 ? code(part) : part));
+const words = (text) => text.split('`').map((part, index) => (index % 2 ? code(part) : withUtcTimes(part)));
 
 /**
  * @param {string} label

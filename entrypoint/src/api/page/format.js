@@ -9,10 +9,16 @@ const plural = (count, noun) => `${count.toLocaleString('en')} ${noun}${count ==
 const unixSeconds = (time) => Date.parse(time) / 1000;
 /** @type {(seconds: number) => string} */
 const isoTime = (seconds) => new Date(seconds * 1000).toISOString();
-/** @type {(time: string) => string} */
-const clock = (time) => isoTime(unixSeconds(time)).slice(11, 19);
-/** @type {(time: string) => string} */
-const dateAndClock = (time) => isoTime(unixSeconds(time)).slice(0, 19).replace('T', ' ');
+/**
+ * The one form in which the page shows a time. `--until` reads it too.
+ * @type {(time: string) => string}
+ */
+const utcText = (time) => `${time.slice(0, 19).replace('T', ' ')} UTC`;
+/**
+ * Gives the times in a sentence of the cluster that form.
+ * @type {(text: string) => string}
+ */
+const withUtcTimes = (text) => text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g, utcText);
 /** @type {(a: string, b: string) => number} */
 const byText = (a, b) => Number(a > b) - Number(a < b);
 /** @type {(text: string) => string} */
@@ -73,5 +79,3 @@ function groupBy(items, keyOf) {
   }
   return groups;
 }
-/** @type {(time: string) => string} */
-const utcText = (time) => `${time.slice(0, 19).replace('T', ' ')} UTC`;

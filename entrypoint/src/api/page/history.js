@@ -26,7 +26,7 @@ function drawEvents({ events }) {
     el(
       'li',
       { class: `event ${{ ERROR: 'bad', WARN: 'warn' }[level] ?? ''}` },
-      el('span', { class: 'soft' }, clock(at)),
+      el('span', { class: 'soft' }, utcText(at)),
       el('b', null, event),
       el('span', null, text),
     );
@@ -42,7 +42,7 @@ function drawChanges() {
     el(
       'li',
       { class: 'change' },
-      el('span', { class: 'soft' }, dateAndClock(at)),
+      el('span', { class: 'soft' }, utcText(at)),
       el('span', null, el('b', null, el('bdi', null, owner || 'unnamed')), ' ', el('bdi', null, what)),
       el('span', { class: 'soft' }, `${credential}, from ${from}`),
     );
@@ -53,7 +53,7 @@ function drawChanges() {
     el(
       'li',
       { class: 'change' },
-      el('span', { class: 'soft' }, ended_at && dateAndClock(ended_at)),
+      el('span', { class: 'soft' }, ended_at && utcText(ended_at)),
       el('span', null, el('b', null, kind.restore?.join(', ')), ` ${phase}: ${outcome}`),
       el('bdi', { class: 'soft' }, requested_by),
     );

@@ -30,8 +30,8 @@ const isStale = () => Date.now() - answeredAt > STALE_SECONDS * 1000;
 function render() {
   const { overview, outage } = state;
   $('known').hidden = !overview;
-  if (outage) drawVerdict(outage);
-  else if (overview) drawVerdict(overview.verdict ?? EARLIER_RELEASE, headlineAlarm(overview));
+  if (outage) drawVerdict(outage, []);
+  else if (overview) drawVerdict(overview.verdict ?? EARLIER_RELEASE, alarmsInVerdict(overview));
   showFreshness();
   if (!overview) return;
   setText('name', overview.service);
@@ -127,7 +127,7 @@ async function refresh() {
     // Each of these is drawn when it arrives, so a slow one delays nothing else.
     pollRestores(session);
     pollChanges(session);
-    collectionSource.refresh(false);
+    collectionSource.refresh(Boolean(state.overview && outdatesCollections(state.overview, overview)));
     loadSource.refresh(false);
     operations.filter(({ kind, running }) => kind === 'backup' && running).forEach(pollBackup);
     [state.overview, state.outage, answeredAt, refusals] = [overview, null, Date.now(), 0];
@@ -143,7 +143,7 @@ async function refresh() {
         return askForKey(`Access denied: ${answer?.reason ?? 'invalid API key'}.`);
     } else if (isStale()) {
       // Age alone does not show an outage, because a background tab polls rarely.
-      state.outage = outageVerdict(error, answeredAt);
+      state.outage = outageVerdict(answeredAt);
       showPage();
       render();
     }
@@ -169,7 +169,7 @@ function showPage() {
 
 function showFreshness() {
   $('known').classList.toggle('old', isStale());
-  setText('fresh', !answeredAt ? '' : isStale() ? `as of ${clock(isoTime(answeredAt / 1000))} UTC` : 'live');
+  setText('fresh', !answeredAt ? '' : isStale() ? `as of ${utcText(isoTime(answeredAt / 1000))}` : 'live');
 }
 
 /** @param {Event} event */

@@ -40,13 +40,12 @@ function usageBar(name, used, size) {
  */
 function nodeCard(node, replicas, showsRevision) {
   const [tone, problem] = NODE_STATES[node.state] ?? ['none', node.state];
-  const { disk_size, disk_free, memory_limit, memory_used, alarms = [] } = node.room ?? {};
+  const { disk_size, disk_free, memory_limit, memory_used } = node.room ?? {};
   const diskUsed = disk_size && disk_free !== undefined ? disk_size - disk_free : null;
   const facts = [node.qdrant && `Qdrant ${node.qdrant}`, showsRevision && node.revision];
-  // `node_silent` is about another node, so showing it on the reporting node's card would mislead.
-  const alarmTags = alarms
-    .filter((name) => name !== 'node_silent')
-    .map((name) => runbookLink(name, name.replaceAll('_', ' '), `tag ${node.critical ? 'bad' : 'warn'}`));
+  const alarmTags = (node.own_alarms ?? []).map(({ name, critical }) =>
+    runbookLink(name, name.replaceAll('_', ' '), `tag ${critical ? 'bad' : 'warn'}`),
+  );
   return div(
     `card node ${tone}`,
     div(
@@ -118,7 +117,7 @@ function drawZones(overview) {
       ),
     ),
   );
-  const limit = overview.cluster?.scale_out_limit;
+  const limit = overview.lacks_capacity && overview.cluster?.scale_out_limit;
   draw('scale-out', limit, () => limit && el('p', { class: 'soft spaced' }, words(limit)));
 }
 

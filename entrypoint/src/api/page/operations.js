@@ -1,5 +1,6 @@
 // @ts-check
-// The progress and results of actions. They are kept for the tab, so they survive a reload, until they are dismissed.
+// The progress and results of actions. They are kept for the tab, so they survive a reload. A failure stays until it is
+// dismissed, and a success until then or until the next operation.
 
 const MOST_RESULTS = 5;
 
@@ -9,7 +10,9 @@ let operations = [];
 function loadOperations() {
   /** @type {Operation[]} */
   const saved = JSON.parse(savedOperations.get() ?? '[]');
-  operations = saved.map((operation) => {
+  // An earlier release has saved a disaster recovery as an operation, too.
+  const kept = saved.filter(({ id }) => !id.startsWith('recovery '));
+  operations = kept.map((operation) => {
     if (!operation.running || operation.kind !== 'stream') return operation;
     const lines = [`${operation.title}: the page was reloaded before the result arrived. Start it again.`];
     return { id: operation.id, kind: 'result', tone: 'warn', title: 'Result unknown', lines };
@@ -36,9 +39,8 @@ function showOperation(operation) {
   if (!$('ask').hidden) return;
   const earlier = findOperation(operation.id);
   if (earlier?.title !== operation.title) setText('announcement', operation.title);
-  setOperations(
-    earlier ? operations.map((other) => (other === earlier ? operation : other)) : [operation, ...operations],
-  );
+  const kept = operations.filter((other) => other.running || other.tone !== 'ok');
+  setOperations(earlier ? operations.map((other) => (other === earlier ? operation : other)) : [operation, ...kept]);
 }
 
 /** @type {(tone: Tone, title: string, line: string) => void} */
@@ -80,9 +82,7 @@ function operationButtons({ id, kind, title, running }) {
   };
   // A backup runs on without this tab, and its progress may stay unreadable after a rollback.
   if (!running || kind === 'backup') return [button('Dismiss', dismiss, { 'aria-label': `Dismiss: ${title}` })];
-  if (kind === 'restore') return [actionButton('Cancel restore', cancelRestoreAction)];
-  if (kind !== 'recovery' || !recoveryNeedsDecision()) return [];
-  return [actionButton('Choose a backup', chooseBackupAction), actionButton('Accept the loss', acceptLossAction)];
+  return kind === 'restore' ? [actionButton('Cancel restore', cancelRestoreAction)] : [];
 }
 
 /** @param {Operation} operation */
@@ -98,11 +98,11 @@ function operationCard(operation) {
   return div(
     `card alarm operation ${tone}`,
     div('row', el('h3', null, title), div('buttons end', operationButtons(operation))),
-    lines.filter(Boolean).map((line) => para(line)),
+    lines.filter(Boolean).map((line) => para(withUtcTimes(line))),
     tone === 'busy' && div('spaced', bar),
   );
 }
 
 function drawOperations() {
-  draw('operations', [operations, state.access, recoveryNeedsDecision()], () => operations.map(operationCard));
+  draw('operations', [operations, state.access], () => operations.map(operationCard));
 }

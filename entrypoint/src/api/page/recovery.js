@@ -1,6 +1,13 @@
 // @ts-check
-// Disaster recovery: its progress, and the operator's decision when it waits. No task is ready then and the overview
-// has no backups, so this reads only /v1/restores and the catalog.
+// Disaster recovery: the operator's decision when it waits, and the acknowledgement at its end. No task is ready while it
+// waits and the overview has no backups, so this reads only /v1/restores and the catalog.
+
+/** Whether all nodes were lost, and the cluster does not serve yet. */
+function isRestoringAll() {
+  const verdict = state.overview?.verdict;
+  if (verdict?.recovery) return verdict.recovery.of === 'cluster' && !verdict.recovery.acknowledge;
+  return state.restores?.everything?.finished === false;
+}
 
 function recoveryNeedsDecision() {
   const { restores, overview } = state;
@@ -10,48 +17,10 @@ function recoveryNeedsDecision() {
   return overview?.alarms.some((alarm) => alarm.name === 'restore_fails') ?? false;
 }
 
-/**
- * @param {Recovery} recovery
- * @param {Restores} restores
- * @returns {Operation}
- */
-function recoveryOperation(
-  { generation, set, collections, finished, accepted },
-  { needs_decision, activity = '', bytes: count },
-) {
-  const all = Object.entries(collections);
-  const missing = all.filter(([, progress]) => progress === 'pending' || !progress.done).map(([name]) => name);
-  const restored = set
-    ? `Restored ${all.length - missing.length} of ${plural(all.length, 'collection')} from backup ${set}.`
-    : '';
-  /** @type {Pick<Operation, 'id' | 'kind'>} */
-  const base = { id: `recovery ${generation.number}`, kind: 'recovery' };
-  if (finished) {
-    const lines = [
-      restored || 'No backup was restored.',
-      missing.length ? `Not restored: ${missing.join(', ')}.` : '',
-      accepted ? `${accepted} accepted the loss.` : '',
-    ];
-    return { ...base, tone: missing.length || accepted ? 'warn' : 'ok', title: 'Disaster recovery finished', lines };
-  }
-  if (recoveryNeedsDecision()) {
-    return {
-      ...base,
-      tone: 'bad',
-      title: 'Disaster recovery needs a decision',
-      lines: [needs_decision ?? '', restored],
-      running: true,
-    };
-  }
-  return {
-    ...base,
-    tone: 'busy',
-    title: 'Disaster recovery in progress',
-    lines: [restored, activity],
-    running: true,
-    bytes: count,
-  };
-}
+const decisionButtons = () => [
+  actionButton('Choose a backup', chooseBackupAction),
+  actionButton('Accept the loss', acceptLossAction),
+];
 
 /**
  * @param {{set: string, newer_qdrant?: boolean} | {accept_loss: true}} decision
@@ -104,4 +73,33 @@ function chooseBackupAction() {
 /** @returns {Action} */
 function acceptLossAction() {
   return { title: 'Accept the loss', plan: () => planDecision({ accept_loss: true }, 'Accept the loss') };
+}
+
+/**
+ * @param {string} backup The one that the recovery has pinned.
+ * @returns {Action}
+ */
+function acknowledgeAction(backup) {
+  const route = `${backupRoute(backup)}/pin`;
+  return {
+    title: 'Acknowledge the loss',
+    async plan() {
+      const dryRun = withQuery(route, { owner: dryRunOwner(), dry_run: 'true' });
+      /** @type {{would_delete: boolean}} */
+      const { would_delete } = await requestJson('DELETE', dryRun);
+      return {
+        does: [
+          'The alarm ends. No collection changes.',
+          `Backup ${backup}, which the recovery has pinned, is unpinned.`,
+        ],
+        loses: would_delete ? [`Backup ${backup}: no other retention rule keeps it.`] : [],
+        verb: 'Acknowledge',
+        subject: would_delete,
+        async run(owner) {
+          await request('DELETE', withQuery(route, { owner }));
+          showResult('ok', 'Loss acknowledged', 'The alarm ends within a few seconds.');
+        },
+      };
+    },
+  };
 }

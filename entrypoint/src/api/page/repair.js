@@ -28,7 +28,12 @@ function repairView(overview) {
     plan.actions?.map((action) => para(tag('busy', 'now'), ' ', action)),
     plan.withheld && para(tag('warn', 'blocked'), ' ', plan.withheld),
   ]);
-  const waits = plan.waiting_on ?? [];
+  // The steps of a recovery say what is being waited for.
+  const isTold = overview.verdict?.recovery && !overview.verdict.recovery.acknowledge;
+  /** @param {string} wait */
+  const isOnACard = (wait) =>
+    overview.nodes.some(({ state: liveness, says }) => liveness !== 'alive' && wait.includes(`has been ${says}`));
+  const waits = isTold ? [] : (plan.waiting_on ?? []).filter((wait) => !isOnACard(wait));
   const more = waits.length > MOST_WAITS ? [soft(`and ${waits.length - MOST_WAITS} more`)] : [];
   if (!lines.length && !waits.length) return null;
   const waiting = waits.length > 0 && div('', soft('Waiting'), list([...waits.slice(0, MOST_WAITS), ...more]));
@@ -38,16 +43,15 @@ function repairView(overview) {
 /** @param {Overview} overview */
 function drawRepair(overview) {
   const { cluster, plan } = overview;
-  const data = [plan, cluster?.paused, transferLines(overview)];
+  const data = [plan, cluster?.paused, transferLines(overview), overview.verdict?.recovery];
   draw('repair', data, () => repairView(overview));
-  // Without the leader's data, it is unknown whether it is paused.
-  const paused = cluster ? Boolean(cluster.paused) : null;
-  $('repair-actions').hidden = !hasLiveMember(overview);
+  // Without a leader, neither would be accepted.
+  const paused = cluster && Boolean(cluster.paused);
   draw('repair-actions', [paused, state.access], () =>
     div(
       'buttons',
-      paused !== true && actionButton('Pause repairs', pauseAction),
-      paused !== false && actionButton('Resume repairs', resumeAction),
+      paused === false && actionButton('Pause repairs', pauseAction),
+      paused === true && actionButton('Resume repairs', resumeAction),
     ),
   );
 }

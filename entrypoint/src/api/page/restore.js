@@ -3,6 +3,8 @@
 
 /** How long an answer from the leader, or to the operator's own request, outranks those of tasks that may lag. */
 const TRUST_MS = 15000;
+/** The owner of a restore that no operator has requested. */
+const LEADER = 'the leader';
 let leaderTrustedUntil = 0;
 let ownRestore = { token: '', trustedUntil: 0 };
 
@@ -17,21 +19,19 @@ function acceptRestores(restores) {
   if (restores.from_leader) leaderTrustedUntil = now + TRUST_MS;
   else if (now < leaderTrustedUntil) return;
   state.restores = restores;
-  const current = [
-    restores.job && restoreOperation(restores.job, restores),
-    restores.everything && recoveryOperation(restores.everything, restores),
-  ];
-  for (const operation of current) {
-    if (!operation) continue;
-    const shown = findOperation(operation.id);
+  // The verdict tells the restore of lost shards that no operator has asked for.
+  const isInVerdict =
+    restores.job?.by === LEADER && !findOperation(`restore ${restores.job.token}`) && state.overview?.verdict?.recovery;
+  const current = restores.job && !isInVerdict ? restoreOperation(restores.job, restores) : null;
+  if (current) {
+    const shown = findOperation(current.id);
     // A restore that ended before this tab saw it is not news, and one that has ended never runs again.
-    if (shown ? shown.running : operation.running) showOperation(operation);
-    if (shown?.running && !operation.running) refreshAfterChange();
+    if (shown ? shown.running : current.running) showOperation(current);
+    if (shown?.running && !current.running) refreshAfterChange();
   }
   if (!restores.from_leader) return;
   for (const { id, kind, running } of operations) {
-    if (!running || !['restore', 'recovery'].includes(kind) || current.some((operation) => operation?.id === id))
-      continue;
+    if (!running || kind !== 'restore' || id === `restore ${restores.job?.token}`) continue;
     const record = restores.operations?.find((operation) => `restore ${operation.id}` === id);
     const lines = [
       record?.outcome ?? 'The cluster no longer has the record of this restore. See the changes and events.',
@@ -46,12 +46,14 @@ function acceptRestores(restores) {
  * @param {RestoreJob} job
  * @param {string | undefined} until
  */
-function restoreSubject({ by, set, pieces, lost_shards }, until) {
+function restoreSubject({ by, set, pieces, lost_shards, put_back }, until) {
   const names = Object.entries(pieces)
     .map(([name, { from, then }]) => (then === 'nothing' && name !== from ? `${from} into ${name}` : from))
     .join(', ');
   if (by.startsWith(`upload-${set}`)) return `${names} from an uploaded snapshot.`;
   if (lost_shards) return `the lost shards of ${names}, requested by ${by}.`;
+  const source = until ? utcText(until) : `backup ${set}`;
+  if (put_back) return `the missing points of ${put_back.into} from ${source}, requested by ${by}.`;
   return `${names} ${until ? `to ${utcText(until)}` : `from backup ${set}`}, requested by ${by}.`;
 }
 
@@ -60,13 +62,24 @@ function restoreSubject({ by, set, pieces, lost_shards }, until) {
  * @param {Partial<Restores>} progress
  * @returns {Operation}
  */
-function restoreOperation(job, { activity = '', bytes: count, until = job.until }) {
+function restoreOperation(job, { activity = '', bytes: count, until = job.until, operations: records }) {
   const [id, phase] = [`restore ${job.token}`, job.state];
   // A job that has ended no longer says that it restored only the lost shards.
   const what = findOperation(id)?.what ?? restoreSubject(job, until);
   /** @type {Pick<Operation, 'id' | 'kind' | 'what'>} */
   const base = { id, kind: 'restore', what };
-  if (phase === 'finished') return { ...base, tone: 'ok', title: 'Restore finished', lines: [`Restored ${what}`] };
+  if (phase === 'finished') {
+    // Only its record says how many points a restore has put back, and that record names the live collection.
+    const record = records?.find(
+      (one) => one.id === job.token && !one.kind.restore?.some((name) => name in job.pieces),
+    );
+    return {
+      ...base,
+      tone: 'ok',
+      title: 'Restore finished',
+      lines: [record?.kind.restore ? sentence(record.outcome) : `Restored ${what}`],
+    };
+  }
   if (typeof phase === 'string') {
     return {
       ...base,
@@ -99,6 +112,8 @@ function cancelRestoreAction() {
       /** @type {Restores} */
       const { job, until } = await requestJson('GET', 'restores');
       if (!job || isOver(job)) throw new Error('No manual restore is running.');
+      /** @param {string} owner */
+      const run = async (owner) => followRestore(await requestJson('DELETE', 'restores', { owner }));
       const naming = job.state === 'naming';
       const created = Object.keys(job.pieces).map((name) => [
         'The partly restored collection ',
@@ -108,6 +123,11 @@ function cancelRestoreAction() {
       const live = job.keeps_names
         ? 'If the collection that it replaces is already deleted, that comes back from the undo backup.'
         : 'The live collections stay as they are.';
+      if (job.put_back) {
+        const stay = `The points that are already back in ${job.put_back.into} stay.`;
+        const does = [`This stops the restore of ${restoreSubject(job, until)}`, stay];
+        return { does, loses: [], verb: 'Cancel restore', subject: job.token, run };
+      }
       return {
         does: [
           `This stops the restore of ${restoreSubject(job, until)}`,
@@ -118,9 +138,7 @@ function cancelRestoreAction() {
         loses: naming || job.lost_shards ? [] : created,
         verb: 'Cancel restore',
         subject: [job.token, naming],
-        async run(owner) {
-          followRestore(await requestJson('DELETE', 'restores', { owner }));
-        },
+        run,
       };
     },
   };

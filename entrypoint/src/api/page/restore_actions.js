@@ -54,16 +54,18 @@ function restoreTargetOptions(name, deleted) {
     'Keep it a collection, not an alias: it is unavailable during the restore',
   );
   const beside = el('input', { type: 'radio', name: 'target', checked: !deleted && '' });
+  const putBack = el('input', { type: 'radio', name: 'target' });
   const newName = el('input', { value: `${name}-restored`, autocapitalize: 'none', spellcheck: 'false' });
   const nameField = field('New name', newName);
   const options = el(
     'div',
     { class: 'choices', role: 'radiogroup', 'aria-label': 'Where to restore it' },
+    !deleted && el('label', { class: 'choice' }, putBack, 'Only its missing points, into the live collection'),
     el('label', { class: 'choice' }, inPlace, `Under its own name${deleted ? '' : ', replacing the live collection'}`),
     el('label', { class: 'choice' }, beside, 'Under another name'),
   );
   const showFields = () => {
-    nameField.hidden = inPlace.checked;
+    nameField.hidden = !beside.checked;
     keepNameField.hidden = deleted || !inPlace.checked;
   };
   options.addEventListener('input', showFields);
@@ -73,6 +75,7 @@ function restoreTargetOptions(name, deleted) {
     newName,
     /** @returns {RestoreTarget} */
     fields() {
+      if (putBack.checked) return { put_back: true };
       if (inPlace.checked) return { replace: true, ...(keepName.checked && { keep_name: true }) };
       if (!newName.value.trim()) throw new Error('Enter a name for the restored collection.');
       return { as: newName.value.trim() };
@@ -109,10 +112,17 @@ function timeField(value) {
 }
 
 /**
- * @param {string} [collection]
- * @param {string} [when]
+ * @param {string} collection
+ * @param {string} until
  */
-function restoreToTimeAction(collection, when = state.overview ? utcText(state.overview.now) : '') {
+const putBackAction = (collection, until) =>
+  withNewerQdrantOption({
+    title: `Put the deleted points back into ${collection}`,
+    plan: (consent) => planRestore({ collection, until, put_back: true, ...consent }),
+  });
+
+/** @param {string} [collection] */
+function restoreToTimeAction(collection) {
   const live = state.overview && collectionsOf(state.overview)?.map(({ name }) => name);
   const listed = collectionSource.current().value?.collections ?? [];
   const names = [...new Set([...(live ?? []), ...listed.map(({ name }) => name)])];
@@ -127,7 +137,7 @@ function restoreToTimeAction(collection, when = state.overview ? utcText(state.o
     { id: 'names' },
     names.map((value) => el('option', { value })),
   );
-  const time = timeField(when);
+  const time = timeField(state.overview ? utcText(state.overview.now) : '');
   const deleted = listed.some((one) => one.name === collection && one.exists === false);
   const { controls, newName, fields } = restoreTargetOptions(name.value, deleted);
   name.addEventListener('input', () => newName.setAttribute('value', `${name.value.trim()}-restored`));
@@ -171,10 +181,10 @@ async function planRestore({ replace, ...target }) {
     does,
     loses,
     until,
-    verb: replaced ? 'Replace' : 'Restore',
+    verb: replaced ? 'Replace' : job.put_back ? 'Put back' : 'Restore',
     typed: replaced,
     // Lost shards are restored up to the time of the request, which differs with each dry run.
-    subject: job.lost_shards ?? [job.until ?? job.set, job.pieces],
+    subject: job.lost_shards ?? [job.until ?? job.set, job.put_back ?? job.pieces],
     async run(owner) {
       // Without `replace`, the cluster refuses if a client has created the collection since the dry run.
       const consent = replaced ? { replace: true, expected_lost: [replaced] } : { keep_name: undefined };

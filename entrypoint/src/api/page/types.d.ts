@@ -22,6 +22,7 @@ interface Overview {
   ports?: { http: number; control: number };
   told_by: { task: string; version?: string; controller: boolean; ready: boolean; reason: string };
   alarms: Alarm[];
+  lacks_capacity?: boolean;
   nodes: ClusterNode[];
   disks?: TaskDisk[];
   cluster: {
@@ -35,6 +36,7 @@ interface Overview {
   plan: { why?: string; dry_run?: boolean; actions?: string[]; withheld?: string | null; waiting_on?: string[] } | null;
   repair: { running_seconds: number | null; last_seconds: number | null };
   backups: {
+    enabled?: boolean;
     kept: { newest: string | null; all?: Backup[] } | null;
     making: string | null;
     recoverable_until?: string | null;
@@ -52,10 +54,17 @@ interface Verdict {
   title: string;
   detail: string;
   action: string | null;
+  recovery?: { of: string; steps: RecoveryStep[]; acknowledge: string | null };
+}
+
+interface RecoveryStep {
+  title: string;
+  state: 'done' | 'current' | 'pending';
+  text: string;
 }
 
 interface Alarm {
-  tasks?: string[];
+  in_verdict?: boolean;
   title?: string;
   name: string;
   severity: string;
@@ -75,10 +84,10 @@ interface ClusterNode {
   leads: boolean;
   leaving: boolean;
   wants_replacement?: boolean;
-  critical: boolean;
+  own_alarms?: { name: string; critical: boolean }[];
   revision: string | null;
   qdrant: string | null;
-  room?: { disk_size?: number; disk_free?: number; memory_limit?: number; memory_used?: number; alarms?: string[] };
+  room?: { disk_size?: number; disk_free?: number; memory_limit?: number; memory_used?: number };
 }
 
 interface Collection {
@@ -134,6 +143,7 @@ interface CollectionList {
 interface ListedCollection {
   name: string;
   exists: boolean | null;
+  deleted_at?: string;
   points: number | null;
   aliases: string[];
   backups: CollectionBackup[];
@@ -168,6 +178,15 @@ interface DeletionSearch {
   running?: boolean;
   problem?: { text: string; isLogOff: boolean };
   showsAll?: boolean;
+}
+
+interface CollectionSelection {
+  name: string;
+  list?: CollectionList;
+  deletions: DeletionSearch;
+  error?: string;
+  showsAll?: boolean;
+  showsEarlier?: boolean;
 }
 
 type Measure = 'requests' | 'errors' | 'latency_ms' | 'cpu' | 'memory' | 'disk';
@@ -307,12 +326,10 @@ interface OperationRecord {
 }
 
 interface Recovery {
-  generation: { number: number };
   set: string | null;
   collections: Record<string, 'pending' | { done?: object; failed?: string }>;
   given_up: string[];
   finished: boolean;
-  accepted: string | null;
 }
 
 interface RestoreJob {
@@ -326,6 +343,7 @@ interface RestoreJob {
   undo?: 'pending' | { made: string };
   until?: string;
   lost_shards?: LostShards;
+  put_back?: { into: string };
 }
 
 interface LostShards {
@@ -348,6 +366,7 @@ interface RestoreTarget {
   as?: string;
   replace?: boolean;
   keep_name?: boolean;
+  put_back?: boolean;
   newer_qdrant?: boolean;
 }
 
@@ -402,7 +421,7 @@ interface Action {
 /** The progress or result of an action. It is stored as JSON. */
 interface Operation {
   id: string;
-  kind: 'restore' | 'recovery' | 'backup' | 'stream' | 'result';
+  kind: 'restore' | 'backup' | 'stream' | 'result';
   tone: Tone;
   title: string;
   lines: string[];

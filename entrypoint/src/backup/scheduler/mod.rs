@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::resume::MAX_BACKUP_STALL;
+use planner::backup::folder::RecordRead;
 use planner::backup::prune::retention;
 use planner::backup::request::RequestDecisionInput;
 use planner::backup::schedule::{BackupSchedule, HoldReason, ScheduleInput, ScheduleVerdict};
 use planner::backup::scheduler::{
-    BackupCandidates, BackupProblems, RequestedBackup, SchedulerStep, newest_complete,
+    BackupCandidates, BackupProblems, PinnedLoss, RequestedBackup, SchedulerStep, newest_complete,
 };
 use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::operations::Work;
@@ -103,6 +104,8 @@ pub(crate) struct BackupScheduler {
     failures: Failures,
     /// The alarm messages for a wrong clock, an unreadable store, unrestored collections or blocked pruning.
     warnings: Vec<String>,
+    loss: Option<PinnedLoss>,
+    has_read_pins: bool,
     /// Whether the final backup is unlikely to finish within the stop timeout.
     final_backup_too_slow: bool,
     /// The number of consecutive backups that took longer than the time available for a final backup.
@@ -123,7 +126,6 @@ struct ClusterContext {
 
 /// The state that the scheduler keeps between iterations.
 struct SchedulerState {
-    left_out: Option<String>,
     /// The last pin of a restore that the catalog has been reloaded for.
     last_pinned: Option<BackupId>,
     clock: BackupSchedule,
@@ -178,6 +180,8 @@ impl BackupScheduler {
             missed,
             failures: Failures::default(),
             warnings: Vec::new(),
+            loss: None,
+            has_read_pins: false,
             final_backup_too_slow: false,
             slow_backups: 0,
             password_tried: None,
@@ -220,7 +224,9 @@ impl BackupScheduler {
         }
         self.add_password();
         let pinned = self.shared_state.borrow().signals.restore.last_pinned;
-        if std::mem::replace(&mut state.last_pinned, pinned) != pinned {
+        if std::mem::replace(&mut state.last_pinned, pinned) != pinned
+            || self.is_loss_acknowledged().await
+        {
             state.catalog.invalidate();
         }
         // Before any backup is deleted, always check whether an operator has paused the controller.
@@ -271,6 +277,17 @@ impl BackupScheduler {
         let off = paused.then_some(HoldReason::PausedOrDisabled);
         self.begin_due_backup(state, &cluster, stored_request, off, now)
             .await
+    }
+
+    /// Any task may remove the pin, and an operator waits to see the effect.
+    async fn is_loss_acknowledged(&self) -> bool {
+        match &self.loss {
+            Some(loss) => matches!(
+                self.backup_store.read_pin(loss.backup).await,
+                RecordRead::Absent
+            ),
+            None => false,
+        }
     }
 
     /// Plans the backup that is due, if any. `off` is set while the controller is paused.
@@ -385,7 +402,7 @@ impl BackupScheduler {
         let problems = BackupProblems {
             clock_error: tick.clock_error,
             unreadable_backup: unreadable_for.zip(unreadable.as_deref()),
-            disaster_recovery_losses: state.left_out.clone(),
+            disaster_recovery_losses: self.loss.as_ref().map(PinnedLoss::alarm_message),
             pruning_obstacle: self.repository_pruning.alarm(),
         };
         self.warnings =
@@ -453,7 +470,6 @@ impl BackupScheduler {
             .then(|| FINAL_BACKUP_TOO_SLOW.to_owned());
         let failures = self.failures.alarm().into_iter();
         let alarms = failures.chain(self.warnings.clone()).chain(too_slow);
-        let alarm = alarms.reduce(|one, other| format!("{one}; and {other}"));
         let running = self.running_backup.as_ref();
         let is_advancing = running.is_some_and(|it| it.stalled_for < MAX_BACKUP_STALL / 2);
         let signals = BackupSignals {
@@ -475,7 +491,9 @@ impl BackupScheduler {
                 .unwrap_or_default()
                 .to_owned(),
             summary: self.summary.clone(),
-            alarm,
+            alarms: alarms.collect(),
+            loss: self.loss.clone(),
+            has_read_pins: self.has_read_pins,
             missed_scheduled_backups: self.missed,
         };
         self.shared_state.send_if_modified(|shared_state| {
@@ -510,7 +528,6 @@ impl LeaderJob for BackupScheduler {
                     qdrant: None,
                     reloaded_for: None,
                     last_plan_failure: None,
-                    left_out: None,
                     last_pinned: None,
                 });
                 let done = self.iterate(now, &mut state).await;

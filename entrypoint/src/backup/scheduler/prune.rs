@@ -80,12 +80,10 @@ impl BackupScheduler {
                 tracing::warn!(event = events::BACKUP_KEPT, "{why}");
             }
         }
-        state.left_out = recovery_losses::pinned_loss_alarm_text(
-            &self.backup_store,
-            catalog.backups(),
-            state.left_out.take(),
-        )
-        .await;
+        self.loss =
+            recovery_losses::pinned_loss(&self.backup_store, catalog.backups(), self.loss.clone())
+                .await;
+        self.has_read_pins = true;
         catalog.mark_fresh();
         Ok(())
     }

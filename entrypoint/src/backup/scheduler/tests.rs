@@ -138,8 +138,8 @@ fn warns_after(
     manifest.ended = manifest.started.plus(took);
     scheduler.update_alarms_after_backup(&manifest, peers);
     scheduler.publish_status();
-    let alarm = scheduler.shared_state.borrow().status.backups.alarm.clone();
-    alarm.is_some_and(|text| text.contains(FINAL_BACKUP_TOO_SLOW))
+    let alarms = &scheduler.shared_state.borrow().status.backups.alarms;
+    alarms.iter().any(|text| text == FINAL_BACKUP_TOO_SLOW)
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -68,19 +69,24 @@ pub(crate) async fn list(
     until: Utc,
     deadline: Instant,
 ) -> Result<DeletionList> {
-    let mut search = Search {
-        names,
-        until,
-        since: until,
-        found: BTreeMap::new(),
-        gap: None,
-    };
-    let cut_short = tokio::select! {
-        biased;
-        () = sleep_until(deadline) => true,
-        result = search.run(store) => result.map(|()| false).context("cannot read the write log")?,
-    };
+    let mut search = Search::new(names, until);
+    let cut_short = search.run_until(store, until.minus(DAY), deadline).await?;
     Ok(search.into_list(cut_short))
+}
+
+/// How many ids the deletions within `span` name. `None` if the log, or the time until `deadline`, is too short to tell.
+pub(crate) async fn count(
+    store: &BackupStore,
+    names: &[CollectionName],
+    span: Range<Utc>,
+    deadline: Instant,
+) -> Result<Option<u64>> {
+    let mut search = Search::new(names, span.end);
+    let cut_short = search.run_until(store, span.start, deadline).await?;
+    let is_whole = !cut_short && search.gap.is_none() && search.since <= span.start;
+    let found = search.found.range(span.start..).map(|(_, it)| it);
+    let count: Option<u64> = found.map(|it| (!it.by_filter).then_some(it.points)).sum();
+    Ok(count.filter(|_| is_whole))
 }
 
 struct Search<'a> {
@@ -93,13 +99,37 @@ struct Search<'a> {
     gap: Option<Utc>,
 }
 
-impl Search<'_> {
-    async fn run(&mut self, store: &BackupStore) -> Result<()> {
+impl<'a> Search<'a> {
+    fn new(names: &'a [CollectionName], until: Utc) -> Self {
+        Self {
+            names,
+            until,
+            since: until,
+            found: BTreeMap::new(),
+            gap: None,
+        }
+    }
+
+    /// Searches back to `earliest`, and returns whether the deadline came first.
+    async fn run_until(
+        &mut self,
+        store: &BackupStore,
+        earliest: Utc,
+        deadline: Instant,
+    ) -> Result<bool> {
+        tokio::select! {
+            biased;
+            () = sleep_until(deadline) => Ok(true),
+            result = self.run(store, earliest) => result.map(|()| false).context("cannot read the write log"),
+        }
+    }
+
+    async fn run(&mut self, store: &BackupStore, earliest: Utc) -> Result<()> {
         let Some(log) = Log::open(store).await? else {
             return Ok(());
         };
         let mut quarters = store.quarters().await?;
-        quarters.retain(|it| (quarter(self.until.minus(DAY))..self.until).contains(it));
+        quarters.retain(|it| (quarter(earliest)..self.until).contains(it));
         while let Some(start) = quarters.pop() {
             self.read_quarter(&log, start).await?;
             self.since = start;

@@ -8,7 +8,7 @@ mod loops;
 mod ranges;
 mod reader;
 mod repair_points;
-pub(super) mod rules;
+pub(crate) mod rules;
 mod saver;
 mod shard;
 mod throttle;
@@ -267,7 +267,7 @@ impl ContentComparer {
 }
 
 /// Calls `read` for `most` points, and for ever fewer while its response is too large. Also returns that number.
-pub(super) async fn read_with_shrinking_limit<
+pub(crate) async fn read_with_shrinking_limit<
     T,
     F: Future<Output = Result<T, qdrant_api::Error>>,
 >(

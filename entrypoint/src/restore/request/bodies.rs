@@ -55,6 +55,17 @@ impl AcceptedRequest {
     /// A one-line description of the accepted restore request, for the log.
     pub(crate) fn summary(&self) -> String {
         match self {
+            Self::ManualRestore(
+                job @ RestoreJob {
+                    put_back: Some(put_back),
+                    ..
+                },
+            ) => format!(
+                "{} requested the missing points of {} from {}",
+                job.requested_by,
+                put_back.into,
+                describe_source(job)
+            ),
             Self::ManualRestore(job) => {
                 let names: Vec<_> = job.collections.keys().map(ToString::to_string).collect();
                 format!(

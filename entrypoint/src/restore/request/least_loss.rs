@@ -39,7 +39,10 @@ fn unreadable(why: anyhow::Error) -> RequestError {
 fn with_open_source(request: &RestoreRequest) -> Option<&CollectionName> {
     let is_open =
         request.backup.is_none() && request.until.is_none() && request.source_store_url.is_none();
-    request.collection.as_ref().filter(|_| is_open)
+    request
+        .collection
+        .as_ref()
+        .filter(|_| is_open && !request.put_back)
 }
 
 impl RestoreRequests {
@@ -146,6 +149,24 @@ impl RestoreRequests {
         Ok(cluster
             .shard_count
             .is_none_or(|count| served.len() >= count))
+    }
+
+    /// When a collection that is not in the cluster was deleted, if the write log has that.
+    pub(crate) async fn time_of_deletion(
+        &self,
+        name: &CollectionName,
+        here: &LocalView,
+    ) -> Result<Option<Utc>, RequestError> {
+        let Some(now) = now_utc().filter(|_| self.has_write_log) else {
+            return Ok(None);
+        };
+        let request = RestoreRequest {
+            collection: Some(name.clone()),
+            ..RestoreRequest::default()
+        };
+        let existing = self.existing(here.support).await?;
+        let found = self.deletion(name, now, &request, here, &existing).await?;
+        Ok(found.and_then(|(time, uuid)| uuid.map(|_| time)))
     }
 
     /// The last second at which the log has the deleted collection, and its uuid if the log has the deletion too.

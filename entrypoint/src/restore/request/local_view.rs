@@ -7,8 +7,8 @@ use planner::ids::{PeerId, StoreId, TaskId};
 use planner::observed::Observed;
 use planner::records::Usage;
 use planner::records::write_log::Millis;
-use planner::restore::lost_shards;
 use planner::restore::protection::RestoreSupport;
+use planner::restore::{lost_shards, put_back};
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::operations::Turn;
@@ -32,6 +32,8 @@ pub struct LocalView {
     pub log_due: BTreeMap<PeerId, Millis>,
     /// Every member can restore lost shards.
     pub restores_shards: bool,
+    /// Every member can put points back.
+    pub puts_points_back: bool,
     /// Cancelled once the client, or its load balancer, no longer waits for the answer.
     pub client_gone: CancellationToken,
     pub turn: Turn,
@@ -51,6 +53,7 @@ impl LocalView {
             .filter(|(_, peer)| peer.liveness != Liveness::Alive);
         let peers = peers.map(|(_, peer)| peer);
         let restores_shards = lost_shards::is_supported(peers.clone());
+        let puts_points_back = put_back::is_supported(peers.clone());
         let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         let reports = status.observations.other_node_reports.values();
@@ -61,6 +64,7 @@ impl LocalView {
             disks: tasks.map(|task| task.resources.disk()).collect(),
             unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
             restores_shards,
+            puts_points_back,
             store_id: status.store_id.clone(),
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
             member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),

@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use planner::backup::write_log::fold::covers;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
+use planner::records::RestoreJob;
 use planner::records::backup::ManifestCollection;
 use planner::records::write_log::{IDLE, Millis, UNSHIPPED, millis, second};
 use planner::restore::decision::OperatorRestoreDecision;
@@ -18,6 +19,7 @@ use utoipa::ToSchema;
 
 use super::wording::IdleShards;
 use super::{AcceptedRequest, RequestError, RestoreRequest, RestoreRequests, conflict};
+use crate::backup::write_log::deletions;
 use crate::log::error_chain;
 use crate::qdrant::metadata;
 
@@ -37,6 +39,9 @@ pub(crate) struct RestoreResponse {
     /// The points in the backup, by the name of the restored collection. Only a dry run has this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub points: BTreeMap<CollectionName, u64>,
+    /// For a dry run of `put_back`: the points that the write log shows as deleted since then, if it can tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_since: Option<u64>,
     /// For a restore from the write log: the second up to which each shard has all writes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reaches: BTreeMap<CollectionName, Vec<(ShardId, Utc)>>,
@@ -56,6 +61,7 @@ impl From<AcceptedRequest> for RestoreResponse {
             accepted,
             would_delete: Vec::new(),
             points: BTreeMap::new(),
+            deleted_since: None,
             reaches: BTreeMap::new(),
             until: None,
             does: Vec::new(),
@@ -114,6 +120,9 @@ impl RestoreRequests {
         let AcceptedRequest::ManualRestore(job) = &response.accepted else {
             return Ok(response.worded(request, &IdleShards::new()));
         };
+        if request.dry_run {
+            response.deleted_since = self.deleted_since(job, request).await;
+        }
         let (mut idle, deadline) = (IdleShards::new(), Instant::now() + COUNT_TIMEOUT);
         for (name, collection) in &job.collections {
             let entry = collections
@@ -132,6 +141,20 @@ impl RestoreRequests {
             }
         }
         Ok(response.worded(request, &idle))
+    }
+
+    /// About how many points a job would put back.
+    async fn deleted_since(&self, job: &RestoreJob, request: &RestoreRequest) -> Option<u64> {
+        let has_log = self.has_write_log && job.source_store.is_none();
+        let into = job.put_back.as_ref().filter(|_| has_log)?.into.clone();
+        let span = request.until.unwrap_or(job.backup.time())
+            ..job.requested_at.plus(Duration::from_secs(1));
+        let deadline = Instant::now() + COUNT_TIMEOUT;
+        let counted = deletions::count(&self.backup_store, &[into], span, deadline).await;
+        counted.unwrap_or_else(|why| {
+            tracing::debug!("Cannot count the deletions: {why:#}");
+            None
+        })
     }
 
     /// The shards whose log ends before `until` only because an Active replica has had nothing to log.

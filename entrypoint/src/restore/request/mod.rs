@@ -30,6 +30,7 @@ use planner::records::{
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
 use planner::restore::protection::{RestoreSupport, with_protections};
+use planner::restore::put_back;
 pub use planner::restore::request::RestoreRequest;
 use planner::restore::request::{
     ExistingCollections, check_requested_backup, newest_usable_backup, plan_job_collections,
@@ -213,6 +214,11 @@ impl RestoreRequests {
         token: Token,
         owner: (String, Utc),
     ) -> Result<PlannedRestore, RequestError> {
+        if request.put_back && !here.puts_points_back {
+            return conflict(
+                "--put-back needs this version on every node: retry after the rolling update",
+            );
+        }
         let existing = self.existing(here.support).await?;
         if let Some(planned) = self
             .plan_lost_shards(request, here, &existing, (&token, &owner))
@@ -237,8 +243,16 @@ impl RestoreRequests {
                 None => self.manifest(request, here, &existing).await?.into(),
             },
         };
-        let collections = plan_job_collections(request, &source.manifest, &existing)?;
+        let (collections, put_back) = match request.put_back {
+            true => put_back::plan(request, &source.manifest, &existing)
+                .map(|(temporary, put_back)| (temporary, Some(put_back)))?,
+            false => (
+                plan_job_collections(request, &source.manifest, &existing)?,
+                None,
+            ),
+        };
         let job = RestoreJob {
+            put_back,
             source_store: source.store,
             until: source.until,
             ..RestoreJob::new(token, owner, source.manifest.backup, collections)

@@ -23,14 +23,15 @@ const ZONES: [(&[&str], &str); 11] = [
     (&["MST", "PDT"], "-07"),
 ];
 
-/// What `date` prints in English locales, HTTP headers and access logs, without commas and zone.
-const FORMATS: [&str; 6] = [
+/// What `date` prints in English locales, HTTP headers, access logs and the AWS console, without commas and zone.
+const FORMATS: [&str; 7] = [
     "%a %b %d %H:%M:%S %Y",
     "%a %b %d %I:%M:%S %p %Y",
     "%a %d %b %H:%M:%S %Y",
     "%a %d %b %Y %H:%M:%S",
     "%a %d %b %Y %I:%M:%S %p",
     "%d/%b/%Y:%H:%M:%S",
+    "%B %d %Y %H:%M:%S",
 ];
 
 /// Fractions of a second are dropped, so the result is never later.
@@ -81,6 +82,9 @@ fn since_epoch(text: &str) -> Option<Timestamp> {
 fn with_zone_words(text: &str) -> Option<Timestamp> {
     let text = text
         .to_ascii_uppercase()
+        // The console's `(UTC+01:00)`. A bare `UTC+1` means the opposite in POSIX.
+        .replace("(UTC+", " +")
+        .replace("(UTC-", " -")
         .replace(['(', ')'], " ")
         .replace("UTC", " UTC");
     let words = text.split_whitespace().map(|it| it.trim_end_matches(','));
@@ -143,6 +147,8 @@ mod tests {
             "Tue 05 Jan 2027 09:02:59 AM EST",
             "Tue, 05 Jan 2027 19:32:59 +0530",
             "05/Jan/2027:14:02:59 +0000",
+            "January 05, 2027, 15:02:59 (UTC+01:00)",
+            "January 5, 2027, 14:02:59 (UTC)",
             "1799157779",
             "@1799157779.9",
             "1799157779999",

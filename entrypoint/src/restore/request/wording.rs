@@ -51,15 +51,20 @@ impl RestoreResponse {
                 self.costs.push(format!(
                     "Any writes to the lost shards after {as_of} stay lost."
                 ));
+            } else if let Some(put_back) = &job.put_back {
+                self.word_put_back(job, &put_back.into, name);
             } else {
                 self.word_collection(job, name, collection, as_of);
             }
+            let idle = idle.iter().filter(|(of, _)| of == name);
+            let idle = BTreeSet::from_iter(idle.map(|(_, shard)| *shard));
+            let name = job.put_back.as_ref().map_or(name, |it| &it.into);
             self.does
                 .extend(reach.map(|time| {
                     format!("Every restored shard of {name} reaches {time} or later.")
                 }));
             if let Some(until) = until {
-                self.word_gap(name, shards, until, idle);
+                self.word_gap(name, shards, until, &idle);
             }
         }
         if self
@@ -77,6 +82,34 @@ impl RestoreResponse {
                 None => self.costs.push("NO backup is made before the deletion.".to_owned()),
             }
         }
+    }
+
+    fn word_put_back(
+        &mut self,
+        job: &RestoreJob,
+        live: &CollectionName,
+        temporary: &CollectionName,
+    ) {
+        let then = match self.until {
+            Some(until) => format!("at {until}"),
+            None => format!("in {}", describe_source(job)),
+        };
+        self.does.push(format!(
+            "The points that {live} had {then}, and lacks now, are put back. That includes any that were deleted on purpose."
+        ));
+        self.does.push(match self.deleted_since {
+            Some(0) => {
+                "Probably none returns: the write log shows no deletion since then.".to_owned()
+            }
+            Some(1) => "About 1 point returns: the write log shows its deletion.".to_owned(),
+            Some(count) => format!(
+                "About {count} points return: the write log shows that many deletions since then."
+            ),
+            None => "They are counted before the first one is written.".to_owned(),
+        });
+        self.does.push(format!(
+            "No point is overwritten, and clients keep reading and writing. The temporary collection {temporary} is deleted at the end."
+        ));
     }
 
     fn word_collection(
@@ -125,13 +158,13 @@ impl RestoreResponse {
         name: &CollectionName,
         mut shards: Vec<(ShardId, Utc)>,
         until: Utc,
-        idle: &IdleShards,
+        idle: &BTreeSet<ShardId>,
     ) {
         shards.retain(|(_, time)| !covers(*time, until));
         if shards.is_empty() {
             return;
         }
-        shards.retain(|(shard, _)| !idle.contains(&(name.clone(), *shard)));
+        shards.retain(|(shard, _)| !idle.contains(shard));
         match shards.iter().map(|(_, time)| until.since(*time)).max() {
             Some(gap) => self.costs.push(format!(
                 "Any writes of the last {} before {until} are MISSING from {name}, in shard {}.",

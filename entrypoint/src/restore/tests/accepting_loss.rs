@@ -178,6 +178,7 @@ impl Recovery {
             log_due: [].into(),
             unreachable_peers: Default::default(),
             restores_shards: true,
+            puts_points_back: true,
             client_gone: Default::default(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),

@@ -27,6 +27,7 @@ async fn an_end_that_stays_unrecorded_becomes_a_reason_to_wait() {
         until: None,
         lost_shards: None,
         further_losses: Default::default(),
+        put_back: None,
     };
     let key = format!("{OPERATION_KEY_PREFIX}ended");
     recovery.put(&key, &json!({"format": 2})).await;

@@ -92,6 +92,7 @@ impl Staging {
             log_due: [].into(),
             unreachable_peers: Default::default(),
             restores_shards: true,
+            puts_points_back: true,
             client_gone: self.client_gone.clone(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),

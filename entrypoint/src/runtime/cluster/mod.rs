@@ -9,6 +9,8 @@ pub(crate) mod timers;
 mod transfer_progress;
 mod unchanged_cluster;
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::ClusterView;
@@ -45,5 +47,7 @@ pub struct ClusterAtPlanning {
     pub report: ClusterReport,
     /// The numbers of active and desired replicas.
     pub replica_counts: count_replicas::ReplicaCounts,
+    /// When the shards whose last replicas were on dead peers are given up, if there are any.
+    pub shards_count_as_lost_in: Option<Duration>,
     pub read_at: Timestamp,
 }

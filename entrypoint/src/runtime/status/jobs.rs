@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::alarms::ActiveAlarm;
+use planner::backup::scheduler::PinnedLoss;
 use planner::names::{CollectionName, ShardRef};
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
@@ -104,9 +105,15 @@ pub struct BackupStatus {
     #[serde(default)]
     #[serde(rename = "kept")]
     pub summary: Option<BackupSummary>,
-    /// The text of the `backups_need_attention` alarm. Each cause has the form `headline: details`.
+    /// A text of the `backups_need_attention` alarm for each cause, in the form `headline: details`.
     #[serde(skip)]
-    pub alarm: Option<String>,
+    pub alarms: Vec<String>,
+    /// What a recovery has lost, if that is not acknowledged.
+    #[serde(skip)]
+    pub loss: Option<PinnedLoss>,
+    /// Whether the scheduler has looked for such a loss in this term.
+    #[serde(skip)]
+    pub has_read_pins: bool,
     /// The number of scheduled backups that were missed, over all of this task's terms as leader.
     #[serde(skip)]
     pub missed_scheduled_backups: u64,
@@ -136,6 +143,9 @@ pub struct RestoreStatus {
     /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
     pub restored_and_total_collections: Option<(usize, usize)>,
+    /// The running restore is that of lost shards.
+    #[serde(skip)]
+    pub is_of_lost_shards: bool,
     /// The names that were closed to clients at the last step of a restore.
     #[serde(skip)]
     pub closed_names: BTreeSet<CollectionName>,

@@ -240,6 +240,10 @@ pub struct Observations {
     pub highest_formed_generation: Option<GenerationId>,
     /// What that generation may lack, if it began with a quorum recovery.
     pub past_recovery: Option<String>,
+    /// When this task last knew of a generation that was being restored from the store.
+    pub restoring_at: Option<Instant>,
+    /// Whether backups are switched on.
+    pub makes_backups: bool,
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<ActiveAlarm>,
     pub load: LoadHistory,

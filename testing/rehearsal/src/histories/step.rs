@@ -46,6 +46,8 @@ pub(crate) enum Step {
         name: String,
         seconds_ago: u32,
     },
+    /// Puts back the points that the collection had at the previous such step, and then makes a backup for the next.
+    PutBack(String),
     /// Makes the store hang or fill up during the next steps.
     StoreOutage {
         is_full: bool,

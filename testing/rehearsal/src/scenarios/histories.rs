@@ -7,6 +7,7 @@ mod held;
 mod older_file;
 mod partition;
 mod player;
+mod put_back;
 mod reader;
 mod recoveries;
 

@@ -435,7 +435,7 @@ async fn rolled(world: &World, copies: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A test restore also folds the backup before, and compares the result with the same samples.
+/// A test restore also folds the tested backup up to the next, and compares the result with that one's samples.
 async fn verified(world: &World) -> Result<(), Failure> {
     let ledger = begin(world, 3).await?;
     let backup = async {

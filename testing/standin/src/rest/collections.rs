@@ -45,7 +45,7 @@ pub(super) async fn info(State(api): State<Api>, Path(name): Path<String>) -> Re
         let collection = api
             .node
             .read(|inner| inner.model.collection(&name).cloned())?;
-        let count = data::read::count(&api.node, &name, None).await?;
+        let count = data::read::described_count(&api.node, &name).await?;
         Ok(json!({
             "status": "green",
             "optimizer_status": "ok",

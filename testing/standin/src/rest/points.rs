@@ -23,6 +23,17 @@ pub(super) struct Wait {
 pub(super) struct Points {
     points: Vec<Value>,
     shard_key: Option<Selector>,
+    #[serde(default)]
+    update_mode: UpdateMode,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum UpdateMode {
+    #[default]
+    Upsert,
+    /// Qdrant looks the points up under each replica's lock. The stand-in does so just before the write.
+    InsertOnly,
 }
 
 #[derive(Debug, Deserialize)]
@@ -69,10 +80,19 @@ pub(super) async fn upsert(
     State(api): State<Api>,
     Path(name): Path<String>,
     Query(Wait { wait }): Query<Wait>,
-    Json(Points { points, shard_key }): Json<Points>,
+    Json(Points {
+        mut points,
+        shard_key,
+        update_mode,
+    }): Json<Points>,
 ) -> Response {
     let name = api.real(name);
     timed(async {
+        if update_mode == UpdateMode::InsertOnly {
+            let ids = points.iter().map(id_of).collect::<Result<_, _>>()?;
+            let present = read::retrieve(&api.node, &name, ids, shard_key.as_ref()).await?;
+            points.retain(|it| present.iter().all(|other| other.get("id") != it.get("id")));
+        }
         write::upsert(&api.node, &name, points, shard_key.as_ref(), wait).await?;
         let status = if wait { "completed" } else { "acknowledged" };
         Ok(json!({"operation_id": 0, "status": status}))
@@ -86,8 +106,12 @@ pub(super) async fn delete(
     wait: Query<Wait>,
     Json(Deletion { points, shard_key }): Json<Deletion>,
 ) -> Response {
-    let points = points.iter().map(deletion).collect();
-    upsert(api, name, wait, Json(Points { points, shard_key })).await
+    let deletions = Points {
+        points: points.iter().map(deletion).collect(),
+        shard_key,
+        update_mode: UpdateMode::Upsert,
+    };
+    upsert(api, name, wait, Json(deletions)).await
 }
 
 pub(super) async fn retrieve(

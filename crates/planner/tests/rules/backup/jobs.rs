@@ -78,6 +78,7 @@ fn job() -> RestoreJob {
         until: None,
         lost_shards: None,
         further_losses: Default::default(),
+        put_back: None,
     }
 }
 

@@ -19,6 +19,7 @@ mod other_store;
 mod planning;
 mod preparing;
 mod protection;
+mod putting_back;
 mod refusals;
 mod repository;
 mod requests;

@@ -46,6 +46,7 @@ fn job() -> RestoreJob {
         until: None,
         lost_shards: None,
         further_losses: Default::default(),
+        put_back: None,
     }
 }
 

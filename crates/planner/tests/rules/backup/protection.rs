@@ -83,6 +83,7 @@ pub(crate) fn plan(
         until: None,
         lost_shards: None,
         further_losses: Default::default(),
+        put_back: None,
     };
     with_protections(job, request, existing.support, are_backups_enabled)
 }

@@ -42,6 +42,7 @@ fn refusal(shards: &[u64], replicas: u32, free: &[Option<u64>]) -> Option<String
         until: None,
         lost_shards: None,
         further_losses: Default::default(),
+        put_back: None,
     };
     let disk = |free| Usage {
         used_bytes: (1000 - free) * MIB,

@@ -105,7 +105,7 @@ fn an_outage_is_named_after_the_dead_timeout_with_the_time_left() {
             None
         );
         let later = scene.rounds(4);
-        let text = outage::describe(&scene.settings, &scene.memory, &later).unwrap();
+        let (_, text) = outage::describe(&scene.settings, &scene.memory, &later).unwrap();
         let rounds = (1..100)
             .find(|_| scene.round().action != Action::Wait)
             .unwrap();

@@ -54,17 +54,21 @@ async function aDeletionIsFoundAndUndone() {
   await see('No deletions found since 2026-12-22 21:55:00 UTC.');
   await click('Search earlier');
   await see('Deleted 100 points');
-  const started = { ...job('a', 'nothing', 'running'), until: BEFORE };
+  const started = { ...job('a', 'nothing', 'running'), until: BEFORE, put_back: { into: 'notes' } };
   routes['POST v1/restores'] = (body) => ({ job: started, until: BEFORE, does: [`To ${body.until}`], costs: [GAP] });
-  await click('Restore to just before 2026-12-22 21:50:00 UTC');
+  await click('Put the points back: 2026-12-22 21:50:00 UTC');
   await see('To 2026-12-22 21:49:59 UTC');
   assertEqual([shows(GAP), shows('Nothing is lost')], [true, false]);
   type('#owner', 'operator');
-  await click('Restore');
-  await see('Restore in progress');
-  assertEqual(sent.splice(0), [REQUEST]);
-  reportRestores({ job: job('a', 'nothing', 'finished'), until: BEFORE });
-  await see('Restored notes into new to 2026-12-22 21:49:59 UTC');
+  await click('Put back');
+  await see('Restoring the missing points of notes from 2026-12-22 21:49:59 UTC');
+  assertEqual(sent.splice(0), [
+    { route: 'POST v1/restores', collection: 'notes', until: BEFORE, put_back: true, owner: 'operator' },
+  ]);
+  const outcome = 'Put 100 missing points back into notes';
+  const operations = [{ id: 'a', kind: { restore: ['notes'] }, phase: 'finished', outcome }];
+  reportRestores({ job: job('a', 'nothing', 'finished'), operations });
+  await until('the result', () => document.getElementById('operations')?.innerText.includes(outcome));
 }
 
 async function aRelativeTimeDoesNotMoveBeforeItIsConfirmed() {
@@ -77,10 +81,11 @@ async function aRelativeTimeDoesNotMoveBeforeItIsConfirmed() {
   type('#options [type=datetime-local]', '2026-12-22T20:00');
   await see('To 2026-12-22 20:00:00 UTC');
   type('#options .time input', '10m ago');
-  await see(`To ${BEFORE}`);
+  await see('To 2026-12-22 21:49:59 UTC');
   tenMinutesAgo = '2026-12-22T21:50:30Z';
   await click('Restore');
-  await see('Recoverable until');
+  await see('Restored notes into new to 2026-12-22 21:49:59 UTC');
+  assertEqual(document.querySelectorAll('.operation').length, 1);
   assertEqual(sent.splice(0), [REQUEST]);
 }
 

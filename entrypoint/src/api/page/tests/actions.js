@@ -128,7 +128,7 @@ async function aWaitingRecoveryIsDecided() {
     { route: 'POST v1/restores', set: SET, newer_qdrant: true, owner: 'operator', expected_lost: [EVIL] },
   ]);
   reportRestores({ everything: { ...everything, set: SET, finished: true } });
-  await see('Disaster recovery finished');
+  await until('no offer', () => !findButton('Accept the loss'));
 }
 
 async function anAlarmOpensItsRunbookSection() {
@@ -157,8 +157,13 @@ async function everyVerdictIsShownAsItIs() {
   overviewFields.alarms = [];
   for (const verdict of Object.values(test_verdicts)) {
     overviewFields.verdict = verdict;
-    const { title, detail, action, level } = verdict;
-    const text = `${title}${detail}${action ? `Action: ${action}` : ''}`.replaceAll('`', '');
+    const { title, detail, action, level, recovery } = verdict;
+    const words = { done: 'Done', current: 'Now', pending: 'Then' };
+    const steps = (recovery?.steps ?? []).map((step) => words[step.state] + step.title + step.text).join('');
+    const text =
+      `${title}${detail}${steps}${action ? `Action: ${action}` : ''}${recovery?.acknowledge ? 'Acknowledge' : ''}`
+        .replaceAll('`', '')
+        .replace('2027-01-01T00:00:00Z', '2027-01-01 00:00:00 UTC');
     await until(text, () => document.querySelector(`#verdict [data-level="${level}"]`)?.textContent === text);
   }
 }
@@ -173,8 +178,14 @@ async function theLastGoodBackupIsOneClickAway() {
   await see('10 of 1002 shown');
   type('#search', 'Tenant-150');
   await click('Backups of tenant-150');
+  await see('It was deleted after its backup of 2026-12-22 21:45:00 UTC.');
+  const offers = [...document.querySelectorAll('#collection .act')].map((button) => button.textContent);
+  assertEqual(offers, ['Restore its last state']);
+  await click('Show its earlier states');
+  await until('the button', () => findButton(`Restore ${SET}`));
+  Object.assign(all[150], { exists: true });
+  await click('Backups of tenant-150');
   await see('It has 1,200 points, and 3 were left afterwards.');
-  assertEqual(document.querySelector('#collection .effect.warn button')?.textContent, 'Restore its last state');
   await until('the button', () => findButton(`Restore this backup ${SET}`));
 }
 

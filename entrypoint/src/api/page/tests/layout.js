@@ -47,7 +47,7 @@ function assertTwoScreens() {
 
 async function itFitsTwoScreensWithAndWithoutZones() {
   for (const text of [
-    'Recoverable until\n22:00:00 UTC',
+    'Latest restore point\n2026-12-22 22:00:00 UTC',
     'Replace',
     '1,200,000',
     'There were no requests in this period.',

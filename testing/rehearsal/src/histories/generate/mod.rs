@@ -67,6 +67,7 @@ enum Kind {
     Read,
     Check,
     Backup,
+    PutBack,
     Upload,
     Stream,
     Transfer,
@@ -111,11 +112,12 @@ const OTHER_REQUESTS: [(Kind, usize); 11] = [
     (Kind::CreateCollection, 4),
     (Kind::DeleteCollection, 2),
 ];
-const OTHER_STEPS: [(Kind, usize); 10] = [
+const OTHER_STEPS: [(Kind, usize); 11] = [
     (Kind::Promote, 3),
     (Kind::Read, 1500),
     (Kind::Check, 14),
     (Kind::Backup, 2),
+    (Kind::PutBack, 3),
     (Kind::Upload, 2),
     (Kind::Stream, 6),
     (Kind::Transfer, 2),
@@ -247,6 +249,8 @@ impl Generator {
             Kind::Read if self.scope != Scope::Everything => return None,
             Kind::Read => self.read()?,
             Kind::Backup => Step::Backup,
+            Kind::PutBack if self.scope != Scope::Everything => return None,
+            Kind::PutBack => Step::PutBack(replica()?.collection),
             Kind::Restore => {
                 let schema = &self.model.schema;
                 Step::Restore {

@@ -91,6 +91,7 @@ impl Disturbances {
             | Step::Read(..)
             | Step::Check
             | Step::Snapshot(_)
+            | Step::PutBack(_)
             | Step::Restore { .. }
             | Step::StoreOutage { .. }
             | Step::Partition(_)

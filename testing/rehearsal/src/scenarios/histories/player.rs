@@ -6,6 +6,7 @@ use super::disturbances::{Disturbances, ballast};
 use super::held::has_write_log;
 use super::older_file::OlderFile;
 use super::partition::Partition;
+use super::put_back::BackedUp;
 use super::reader::Reader;
 use super::recoveries::Recoveries;
 use crate::efs::Fault;
@@ -25,6 +26,7 @@ pub(super) struct Player<'w> {
     disturbances: Disturbances,
     reader: Reader,
     recoveries: Recoveries,
+    backed_up: Option<BackedUp>,
 }
 
 /// The failure that ended a history, and the number of steps until then.
@@ -48,6 +50,8 @@ pub(super) struct Tally {
     pub(super) transfers: usize,
     pub(super) crashes: usize,
     pub(super) restores: usize,
+    /// Points that restores have put back.
+    put_back: usize,
     pub(super) recoveries: usize,
     /// Restores and recoveries that lacked more than the last seconds, or were refused, and said so.
     pub(super) short: usize,
@@ -67,6 +71,7 @@ impl std::fmt::Display for Tally {
             transfers,
             crashes,
             restores,
+            put_back,
             recoveries,
             short,
         } = self;
@@ -74,7 +79,7 @@ impl std::fmt::Display for Tally {
             f,
             "{requests} requests, {unanswered} without an answer, {rewritten} points written again; {reads} reads, {checks} checks; \
              {backups} backups, {uploads} uploads, {streams} streams, {transfers} transfers, {crashes} crashes; \
-             {restores} restores, {recoveries} recoveries, {short} short"
+             {restores} restores, {put_back} points put back, {recoveries} recoveries, {short} short"
         )
     }
 }
@@ -87,6 +92,7 @@ impl<'w> Player<'w> {
             disturbances: Disturbances::default(),
             reader: Reader::default(),
             recoveries: Recoveries::default(),
+            backed_up: None,
         })
     }
 
@@ -96,6 +102,7 @@ impl<'w> Player<'w> {
         self.disturbances.end(&self.application).await?;
         let began = Timestamp::now();
         self.application.reset().await?;
+        self.backed_up = None;
         self.recoveries.timeline.found(Default::default(), began);
         for (played, step) in (1..).zip(steps.iter().chain([&Step::Check])) {
             let result = self.step(step).await;
@@ -167,6 +174,15 @@ impl<'w> Player<'w> {
                 return Ok(());
             }
             Step::Check => return self.check().await,
+            Step::PutBack(name) => {
+                self.disturbances.end(&self.application).await?;
+                self.check().await?;
+                if let Some(earlier) = self.backed_up.take() {
+                    self.tally.put_back += earlier.put_back(&self.application, name).await?;
+                    self.check().await?;
+                }
+                self.backed_up = Some(BackedUp::now(&self.application).await?);
+            }
             // The snapshot must have every write, whichever replica it comes from.
             Step::Upload { .. } | Step::Snapshot(_) => {
                 self.disturbances.end(&self.application).await?;
