@@ -1,4 +1,4 @@
-//! Checks that the manual's links resolve.
+//! Checks that the manual's links resolve, and that the output in it is real.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,4 +65,25 @@ fn every_link_and_anchor_resolves() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+/// The acceptance test compares the output on the pages that it pastes.
+#[test]
+fn the_output_on_the_other_pages_for_operators_is_that_of_the_commands() {
+    const PASTED: [&str; 2] = ["getting-started.md", "restore.md"];
+    let recorded = at("entrypoint/tests/integration/cli/golden/commands.txt");
+    let recorded = fs::read_to_string(recorded).unwrap();
+    let mut pages = pages_under(&at("docs"));
+    pages.retain(|it| !it.starts_with(at("docs/development")));
+    pages.retain(|it| !PASTED.iter().any(|pasted| it.ends_with(pasted)));
+    let mut compared = 0;
+    for page in pages {
+        let text = fs::read_to_string(&page).unwrap();
+        let blocks = text.split("```text\n").skip(1);
+        for block in blocks.filter_map(|rest| rest.split("```").next()) {
+            assert!(recorded.contains(block), "{}: {block}", page.display());
+            compared += 1;
+        }
+    }
+    assert_ne!(compared, 0);
 }
