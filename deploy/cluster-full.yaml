@@ -1591,7 +1591,7 @@ Resources:
   QdrantQuorumLost:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Raft cannot commit, usually because half of the nodes or more are unreachable. docs/runbook.md#quorum_lost"
+      AlarmDescription: "Raft cannot commit, usually for a lack of reachable nodes. docs/runbook.md#quorum_lost"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_lost
       Statistic: Maximum
@@ -2062,7 +2062,7 @@ Resources:
   QdrantBackupsNeedAttention:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Something is wrong with the backups, or a recovery has lost data. docs/runbook.md#backups_need_attention"
+      AlarmDescription: "Backups are degraded, or a recovery lost data. docs/runbook.md#backups_need_attention"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_backups_need_attention
       Statistic: Maximum

@@ -65,7 +65,7 @@ groups:
           severity: critical
           alarm: quorum_lost
         annotations:
-          summary: "Raft cannot commit, usually because half of the nodes or more are unreachable."
+          summary: "Raft cannot commit, usually for a lack of reachable nodes."
           description: "Writes fail, collections cannot be changed and no repairs run. Reads of available shards continue."
           action: "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it."
           runbook: docs/runbook.md#quorum_lost
@@ -406,7 +406,7 @@ groups:
           severity: critical
           alarm: backups_need_attention
         annotations:
-          summary: "Something is wrong with the backups, or a recovery has lost data."
+          summary: "Backups are degraded, or a recovery lost data."
           description: "The alarm message states what is at risk."
           action: "Follow the instructions in the alarm message."
           runbook: docs/runbook.md#backups_need_attention

@@ -218,7 +218,8 @@ impl Verdict {
                 && matches!(alarm.name, AlarmName::NodeSilent | AlarmName::CopiesMissing))
             || recovery.is_some_and(|it| {
                 it.of.causes(alarm.name)
-                    || (alarm.is_about_a_pinned_loss() && (it.acknowledge.is_some() || it.of == recovery::Loss::Shards))
+                    || (alarm.is_about_a_pinned_loss()
+                        && (it.acknowledge.is_some() || it.of == recovery::Loss::Shards))
             })
             || (self.state == State::NeedsDecision && alarm.name == AlarmName::RestoreFails)
     }
