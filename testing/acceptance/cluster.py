@@ -46,6 +46,7 @@ class Cluster:
         self.tasks: list[str] = []
         self._variables = VARIABLES | variables
         self._zones: dict[str, str] = {}
+        self._addresses: dict[str, str] = {}
         self._numbers = itertools.count()
         # The tasks can reach nothing outside their network.
         for kind, *options in (("network", "--internal"), ("volume",)):
@@ -93,6 +94,15 @@ class Cluster:
     def wait_until_ready(self) -> None:
         """Waits until the load balancer uses every task."""
         until("every task is ready", self.balancer.all_targets_are_healthy)
+
+    def is_every_task_ready(self) -> bool:
+        """Asks the tasks themselves, because the load balancer needs several checks to notice."""
+        with requests.Session() as direct:
+            direct.trust_env = False
+            try:
+                return all(direct.get(f"http://{self._addresses[it]}:6336/readyz", timeout=2).ok for it in self.tasks)
+            except requests.RequestException:
+                return False
 
     def write(self, collection: str, count: int) -> None:
         """Gives a collection the first `count` points, and creates it if necessary."""
@@ -156,7 +166,8 @@ class Cluster:
             docker("create", f"--name={task}", *place, *run_arguments(container), IMAGE)
             self.tasks.append(task)
         docker("start", *self.tasks)
-        self.balancer.register([address_of(task) for task in self.tasks])
+        self._addresses = {task: address_of(task) for task in self.tasks}
+        self.balancer.register(list(self._addresses.values()))
 
     def _destroy_tasks(self) -> None:
         for task in self.tasks:

@@ -1,10 +1,11 @@
 """The page stays open through each kind of loss, and says nothing that is not true."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from playwright.sync_api import Page
+from playwright.sync_api import Page, expect
 
 from browser import OPERATOR, button, sign_in
 from cluster import Cluster, points
@@ -27,7 +28,7 @@ CLAIMS: dict[str, Claim] = {
     # What the page does not know, and says so.
     "Cluster status unavailable|not known yet|The replicas are not known at the moment": lambda it: it.killed > 0,
     "The node that responds knows of no leader": lambda it: it.killed > 0,
-    "The leader (has not read the cluster yet|cannot be reached)": lambda it: it.killed > 0,
+    "The leader (has not read the cluster yet|is unreachable)": lambda it: it.killed > 0,
     "Action: Try again in a few seconds|If it lasts, check the logs of the tasks": lambda it: it.killed > 0,
     "The cluster does not respond|No node has answered this page for more than 15 seconds": lambda it: it.running == 0,
     f"Below is the last known state, of {TIME}": lambda it: it.running == 0,
@@ -36,7 +37,13 @@ CLAIMS: dict[str, Claim] = {
     "The cluster is repairing itself": lambda it: it.is_hurt,
     r"((. nodes? (not responding|missing)|. of . shards under-replicated)(, )?)+": lambda it: it.is_hurt,
     "Action: None, unless it lasts(. entrypoint plan shows what the repair waits for)?": lambda it: it.is_hurt,
-    "unreachable|dead|not ready|waiting to join": lambda it: it.is_hurt,
+    "unreachable|dead|not ready|waiting to join|Qdrant not responding": lambda it: it.is_hurt,
+    # Its alarms have cards of their own while no leader can tell their cause.
+    r"A node is not responding|node \w+ in . \(.*\): unreachable": lambda it: it.is_hurt,
+    "Action: No action is needed: the node is replaced and its replicas are rebuilt": lambda it: it.is_hurt,
+    "Check its task if the alarm lasts several minutes": lambda it: it.is_hurt,
+    r"Some shards are under-replicated|On node \w+: A shard has fewer reachable .*": lambda it: it.is_hurt,
+    "Action: No action is needed while a repair is in progress. entrypoint plan .*": lambda it: it.is_hurt,
     # A lost quorum.
     "Writes fail: the cluster has lost its quorum|Half of the nodes or more are missing": lambda it: it.lost_the_quorum,
     "Collections cannot be changed, and nothing is repaired or backed up": lambda it: it.lost_the_quorum,
@@ -44,8 +51,9 @@ CLAIMS: dict[str, Claim] = {
         it.lost_the_quorum
     ),
     "Of 3 nodes, 1 can be reached|Starting quorum recovery": lambda it: it.lost_the_quorum,
+    "Automatic quorum recovery is blocked: the store is being compared with this node": lambda it: it.lost_the_quorum,
     "Form a new cluster from the surviving nodes": lambda it: it.lost_the_quorum,
-    "Action: None, unless the recovery is blocked|Do not stop the remaining tasks": lambda it: it.lost_the_quorum,
+    "Action: None, unless the recovery stays blocked|Do not stop the remaining tasks": lambda it: it.lost_the_quorum,
     "Generation 2 began after the loss of 2 of 3 nodes": lambda it: it.lost_the_quorum,
     "The last changes to collections, aliases and indexes before that may be missing": lambda it: it.lost_the_quorum,
     "Wait for the missing nodes to return": lambda it: it.is_hurt and (it.lost_the_quorum or it.killed_a_shard),
@@ -72,7 +80,7 @@ CLAIMS: dict[str, Claim] = {
     "The node that responds has not found or joined a cluster yet": lambda it: it.lost_all and not it.reads_all,
     "Action: None, unless it lasts. reason in entrypoint status --all is what a node waits for": lambda it: it.lost_all,
     "New tasks have started, but the nodes that had the data do not respond": lambda it: it.lost_all and it.running > 0,
-    "Make sure that the former nodes are gone|Form a new cluster|Restore the collections": lambda it: it.lost_all,
+    "Wait until the former nodes count as lost|Form a new cluster|Restore the collections": lambda it: it.lost_all,
     r"Disaster recovery begins in \d+ s, or as soon as ECS reports the missing tasks as stopped": lambda it: (
         it.lost_all
     ),
@@ -89,7 +97,7 @@ CLAIMS: dict[str, Claim] = {
     # The end of both.
     r"[\d.]+ \w+ of about [\d.]+ \w+ are loaded": lambda it: it.lost_data,
     "Acknowledge what may be missing|The leader checks whether anything is missing": lambda it: it.lost_data,
-    f"{LOST_DATA}|Writes since {TIME} are missing( in shard . of notes)?": lambda it: (
+    f"{LOST_DATA}|Writes since {TIME} may be missing( in shard . of notes)?": lambda it: (
         it.lost_data and not it.is_acknowledged
     ),
     "Action: Write or restore what you need|Then acknowledge the loss on the status page, or with .*": lambda it: (
@@ -101,11 +109,13 @@ CLAIMS: dict[str, Claim] = {
 @contextmanager
 def _watching(cluster: Cluster, page: Page, name: str) -> Iterator[Watcher]:
     sign_in(page, cluster, KEY)
+    expect(page.locator("#recoverable")).to_contain_text(re.compile(TIME))
     watcher = Watcher(cluster, page, CLAIMS, name)
     watcher.until(HEALTHY)
     watcher.titles.clear()
     yield watcher
-    assert not watcher.faults, "\n".join(f"{line!r}: {why}" for line, why in watcher.faults.items())
+    faults = watcher.faults()
+    assert not faults, "\n".join(f"{line!r}: {why}" for line, why in faults.items())
 
 
 def _commands_agree(cluster: Cluster, page: Page) -> None:

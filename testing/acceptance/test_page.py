@@ -138,7 +138,7 @@ def test_a_deletion_at_an_unknown_time_is_found_and_undone(cluster: Cluster, pag
     # Whatever time an operator copies from the page, `--until` reads it.
     page.evaluate("document.querySelectorAll('details').forEach((it) => (it.open = true))")
     text = page.locator("body").inner_text()
-    assert re.findall(r"(?<!\d{4}-\d\d-\d\d )\d\d:\d\d:\d\d(?!\S*Z)", text) == []
+    assert re.findall(r".*(?<!\d{4}-\d\d-\d\d )\d\d:\d\d:\d\d(?!\S*Z).*", text) == []
     latest = max(re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC", text))
     pasted = cluster.command("restore", "--collection", "notes", "--until", latest, "--put-back", "--dry-run")
     assert pasted.returncode == 0

@@ -14,9 +14,11 @@ from containers import TIMEOUT_SECONDS
 
 # A sentence may be this old: the page takes 15 s to call the cluster unresponsive, and the cluster as long to notice.
 LAG_SECONDS = 25
+# The test sees a change this much later than the leader at most.
+LEAD_SECONDS = 5
 # What no part of the page may show.
 INTERNALS = re.compile(
-    r"[0-9a-f]{32}|os error|Connection refused|\b(ENTRYPOINT|QDRANT)_[A-Z]|alarm message|Raise `?Disk"
+    r"[0-9a-f]{32}|os error|Connection refused|client error|\b(ENTRYPOINT|QDRANT)_[A-Z]|alarm message|Raise `?Disk"
 )
 # The parts that state something. The steps that are still to come, and the buttons, do not.
 STATEMENTS = """
@@ -63,14 +65,14 @@ Claim = Callable[[Truth], bool]
 
 
 class Watcher:
-    """Collects the sentences that are not among `claims`, or whose claim has not held lately."""
+    """Finds the sentences that are not among `claims`, or whose claim did not hold at about their time."""
 
     def __init__(self, cluster: Cluster, page: Page, claims: dict[str, Claim], name: str) -> None:
         self._cluster, self._page, self._claims, self._name = cluster, page, claims, name
         self._truths = [(time.monotonic(), Truth())]
         self.titles: list[str] = []
-        # Each wrong sentence, with what is wrong.
-        self.faults: dict[str, str] = {}
+        self._sentences: list[tuple[float, str]] = []
+        self._internals: set[str] = set()
 
     def note(self, **facts: int) -> None:
         """Records what the test has done."""
@@ -84,12 +86,30 @@ class Watcher:
             self._page.wait_for_timeout(200)
         screenshots(self._page, f"{self._name}-{re.sub('[^a-z]+', '-', pattern.lower()).strip('-')}")
 
-    def _look(self) -> str:
+    def faults(self) -> dict[str, str]:
+        """Each wrong sentence so far, with what is wrong."""
+        end = time.monotonic() + LEAD_SECONDS
+        while time.monotonic() < end:
+            self._observe()
+        found = dict.fromkeys(self._internals, "it shows an internal")
+        for shown, sentence in self._sentences:
+            claims = [claim for pattern, claim in self._claims.items() if re.fullmatch(f"({pattern})\\.?", sentence)]
+            then = [truth for at, truth in self._truths if shown - LAG_SECONDS < at < shown + LEAD_SECONDS]
+            if not claims:
+                found.setdefault(sentence, "nothing is known about it")
+            elif not any(map(claims[0], then)):
+                found.setdefault(sentence, f"it is not true of {then[-1]}")
+        return found
+
+    def _observe(self) -> None:
         self.note(
             running=len(self._cluster.tasks),
             reads_all=self._reads_all(),
-            all_are_ready=self._cluster.balancer.all_targets_are_healthy(),
+            all_are_ready=self._cluster.is_every_task_ready(),
         )
+
+    def _look(self) -> str:
+        self._observe()
         whole, banner, statements = self._page.evaluate(
             """(parts) => [
                 document.body.innerText,
@@ -98,8 +118,7 @@ class Watcher:
             ]""",
             STATEMENTS,
         )
-        for line in filter(INTERNALS.search, whole.splitlines()):
-            self.faults.setdefault(line, "it shows an internal")
+        self._internals.update(filter(INTERNALS.search, whole.splitlines()))
         title = banner.partition("\n")[0]
         if self.titles[-1:] != [title]:
             self.titles.append(title)
@@ -107,13 +126,7 @@ class Watcher:
         # Under that title, the page says that the rest is the last known state.
         if title == "The cluster does not respond":
             sentences = [one for one in sentences if one in banner]
-        lately = [truth for at, truth in self._truths if at > time.monotonic() - LAG_SECONDS]
-        for sentence in sentences:
-            claims = [claim for pattern, claim in self._claims.items() if re.fullmatch(f"({pattern})\\.?", sentence)]
-            if not claims:
-                self.faults.setdefault(sentence, "nothing is known about it")
-            elif not any(map(claims[0], lately)):
-                self.faults.setdefault(sentence, f"it is not true of {lately[-1]}")
+        self._sentences += [(time.monotonic(), one) for one in sentences]
         return str(banner)
 
     def _reads_all(self) -> bool:

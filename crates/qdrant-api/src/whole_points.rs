@@ -4,9 +4,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use crate::request::Request;
-use crate::{
-    Client, Error, Page, PointId, Record, ShardKey, UpdateResult, WholePoint, WriteOrdering,
-};
+use crate::{Client, Error, Page, PointId, ShardKey, UpdateResult, WholePoint, WriteOrdering};
 
 impl Client {
     /// Reads the points with these ids, omitting those that do not exist. `key` is for custom sharding.
@@ -70,7 +68,7 @@ impl Client {
             .await
     }
 
-    /// Returns those of the ids that a point has.
+    /// Returns those of the ids that a point has. It scrolls, because a read rate limit counts each id of a retrieval.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection.
@@ -80,10 +78,17 @@ impl Client {
         key: Option<&ShardKey>,
         ids: &[PointId],
     ) -> Result<Vec<PointId>, Error> {
-        let body = json!({"ids": ids, "with_payload": false, "shard_key": key});
-        let request = Request::new(Method::POST, &["collections", collection, "points"]);
-        let found: Vec<Record> = self.ask(request.json(&body)).await?;
-        Ok(found.into_iter().map(|it| it.id).collect())
+        let body = json!({
+            "filter": {"must": [{"has_id": ids}]},
+            "limit": ids.len().max(1),
+            "with_payload": false,
+            "shard_key": key,
+        });
+        let path = ["collections", collection, "points", "scroll"];
+        let found: Page = self
+            .ask(Request::new(Method::POST, &path).json(&body))
+            .await?;
+        Ok(found.points.into_iter().map(|it| it.id).collect())
     }
 }
 

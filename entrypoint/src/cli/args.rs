@@ -326,7 +326,7 @@ pub(crate) struct Restore {
     pub new_name: Option<String>,
     /// Put back the points that the existing collection had then and lacks now. No point is overwritten, and clients
     /// can keep writing.
-    #[arg(long, requires = "collection", conflicts_with_all = ["new_name", "replace", "accept_loss", "cancel"])]
+    #[arg(long, requires = "collection", conflicts_with_all = ["new_name", "switch", "replace", "keep_name", "no_backup", "accept_loss", "cancel"])]
     pub put_back: bool,
     /// After the restore, move the existing collection's aliases to the restored one.
     #[arg(long, requires = "new_name", conflicts_with = "replace")]

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
+use planner::records::verdict::State;
 use planner::verdict::Level;
 use serde::de::DeserializeOwned;
 
@@ -31,7 +32,9 @@ pub(super) async fn plan(port: &ControlPort, json: bool) -> Result<()> {
         && let Some(verdict) = overview.verdict.filter(|it| it.level != Level::Ok)
     {
         print_styled(&(status::account(&verdict, &overview.alarms, table::output_width()) + "\n"));
-        if verdict.recovery.is_some() && overview.cluster.is_none() {
+        // A cluster that is being restored has no shards to repair yet.
+        let has_no_plan = overview.cluster.is_none() || verdict.state == State::Recovering;
+        if verdict.recovery.is_some() && has_no_plan {
             return Ok(());
         }
     }

@@ -31,6 +31,8 @@ type Status = (String, Option<Result<()>>);
 pub(super) async fn wait(port: &ControlPort, accepted: &AcceptedRequest) -> Result<String> {
     let (progress, began) = (Progress::new(), Instant::now());
     let (mut misses, mut confirmations) = (0, 0);
+    let puts_points_back =
+        matches!(accepted, AcceptedRequest::ManualRestore(job) if job.put_back.is_some());
     loop {
         let answer = port
             .request(Method::GET, ROUTE, NO_BODY, RAFT_COMMIT_TIMEOUT)
@@ -60,6 +62,8 @@ pub(super) async fn wait(port: &ControlPort, accepted: &AcceptedRequest) -> Resu
                         progress.show_activity("Waiting for the leader to apply the decision");
                     }
                     (line, None) if report.activity.is_empty() => progress.show_activity(&line),
+                    // The activity is then the same progress, only newer.
+                    _ if puts_points_back => progress.show_activity(&report.activity),
                     (line, None) => progress.show_activity(&format!("{line}; {}", report.activity)),
                 }
                 progress.set_bytes(report.bytes.map(|bytes| (bytes.done, bytes.total)));

@@ -125,7 +125,7 @@ impl Restore<'_, RestoreProgress> {
                 .reference
                 .filter(|_| order.is_false_end(&builder.history, previous))
             {
-                let loss = format!("writes since {} are missing", reference.time());
+                let loss = format!("writes since {} may be missing", reference.time());
                 pin_backup_with_loss(&self.context.backup_store, reference, loss).await?;
             }
             return Ok(false);
@@ -173,7 +173,7 @@ impl Restore<'_, RestoreProgress> {
         restore_quotas(self.context, reference).await?;
         if !is_complete {
             let loss = format!(
-                "writes since {} are missing, when all collections had been deleted",
+                "writes since {} may be missing, when all collections had been deleted",
                 second(fold.reached)
             );
             pin_backup_with_loss(&self.context.backup_store, reference.backup, loss).await?;

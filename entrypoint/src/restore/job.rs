@@ -49,7 +49,9 @@ impl RestoreRecord for RestoreJob {
             .map(|target| {
                 (
                     &target.name_in_backup,
-                    matches!(target.state, JobCollectionState::Done { .. }),
+                    // The points of a temporary collection are still to be put back.
+                    matches!(target.state, JobCollectionState::Done { .. })
+                        && self.put_back.is_none(),
                 )
             })
             .collect()

@@ -53,6 +53,7 @@ impl Restore<'_, RestoreJob> {
         if let Err(why) = check_is_whole(&before, &view.await?) {
             return self.abort(why.to_string()).await;
         }
+        self.context.publish_loaded_bytes(None);
         let mut progress = before.clone();
         match self.scan_a_slice(&mut progress).await {
             Err(StepError::NoCapacity(why) | StepError::CollectionConfigRejected(why)) => {
@@ -163,7 +164,8 @@ impl<'a> Scan<'a> {
             progress.pass == PutBackPass::Writing,
         );
         let offset = position.id.as_ref().map(id_out);
-        let page = (self.client).scroll_ids(&self.temporary.0, key, offset.as_ref(), IDS_PER_PAGE);
+        let limit = IDS_PER_PAGE.min(self.limits.max_ids_per_read);
+        let page = (self.client).scroll_ids(&self.temporary.0, key, offset.as_ref(), limit);
         let page = (page.await).map_err(|error| qdrant_error(self.temporary, &error))?;
         let ids = Vec::from_iter(page.points.into_iter().map(|it| it.id));
         let missing = self.missing_among(key, &ids, is_writing).await?;

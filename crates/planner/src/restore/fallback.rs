@@ -118,7 +118,7 @@ pub fn lost_writes_warning(
     let short = ends.partition_point(|(end, _)| newest.since(*end) > SAME_MOMENT);
     let (short, others) = ends.split_at(short.min(MAX_NAMED));
     let mut parts: Vec<_> = (short.iter())
-        .map(|(end, name)| format!("writes since {end} are missing in {name}"))
+        .map(|(end, name)| format!("writes since {end} may be missing in {name}"))
         .collect();
     let since = others.first().map_or(newest, |(end, _)| *end);
     let scope = if short.is_empty() {
@@ -126,7 +126,7 @@ pub fn lost_writes_warning(
     } else {
         " in the other collections"
     };
-    parts.push(format!("writes since {since} are missing{scope}"));
+    parts.push(format!("writes since {since} may be missing{scope}"));
     Some(parts.join("; "))
 }
 

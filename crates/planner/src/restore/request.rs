@@ -364,7 +364,7 @@ pub fn plan_job_collections(
             (None, false, Some(_)) => {
                 let other_way = match request.collection {
                     Some(_) => {
-                        "restore it under another name with --as (add --switch to move its aliases)"
+                        "add its missing points with --put-back, restore it under another name with --as (add --switch to move its aliases)"
                     }
                     None => "choose one collection with --collection",
                 };

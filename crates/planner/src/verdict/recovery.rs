@@ -48,7 +48,7 @@ pub enum StepState {
     Pending,
 }
 
-const WAIT_FOR_ALL: &str = "Make sure that the former nodes are gone";
+const WAIT_FOR_ALL: &str = "Wait until the former nodes count as lost";
 const WAIT_FOR_SOME: &str = "Wait for the missing nodes to return";
 const FORM: &str = "Form a new cluster";
 const REGROUP: &str = "Form a new cluster from the surviving nodes";
@@ -137,7 +137,7 @@ pub(super) fn without_members(stage: Option<RecoveryStage>, wait: &str) -> Verdi
         _ => WAIT_FOR_SOME,
     };
     let detail = "half of the nodes or more are missing. Collections cannot be changed, and nothing is repaired or backed up";
-    let action = "None, unless the recovery is blocked. Do not stop the remaining tasks.";
+    let action = "None, unless the recovery stays blocked. Do not stop the remaining tasks.";
     let title = AlarmName::QuorumLost.headline();
     Verdict::new(State::Unavailable, title, detail, Some(action)).at_step(
         Loss::Quorum,

@@ -129,7 +129,7 @@ pub(super) async fn plan(State(shared): State<Shared>, Query(query): Query<PlanQ
     {
         return match from_leader(answer) {
             Ok(plan) => Json(plan).into_response(),
-            Err(why) => (StatusCode::BAD_GATEWAY, format!("{why}\n")).into_response(),
+            Err(why) => (StatusCode::BAD_GATEWAY, format!("{why:#}\n")).into_response(),
         };
     }
     Json(own_plan(&shared.shared_state.borrow().status)).into_response()
@@ -188,6 +188,7 @@ pub(super) async fn cluster_overview(shared: &Shared) -> Value {
     let answer = forward_to_leader(shared, Method::GET, path, FORWARD_TIMEOUT).await;
     match answer.map(from_leader) {
         None => json!(own_overview(shared, None)),
+        // Without its cause, which is an error of the operating system that tells an operator nothing more.
         Some(Err(why)) => json!(own_overview(shared, Some(why.to_string()))),
         Some(Ok(mut theirs)) => {
             if let Some(fields) = theirs.as_object_mut() {
@@ -268,7 +269,7 @@ fn from_leader(answer: Result<(StatusCode, Value)>) -> Result<Value> {
     match answer {
         Ok((StatusCode::OK, value)) if !value.is_string() => Ok(value),
         Ok((code, _)) => bail!("the leader returned HTTP {code}"),
-        Err(why) => bail!("the leader is unreachable: {why:#}"),
+        Err(why) => Err(why.context("the leader is unreachable")),
     }
 }
 

@@ -16,7 +16,7 @@ use planner::alarms::{AlarmName, Severity};
 use planner::ids::TaskId;
 use planner::records::backup::ids::BackupId;
 use planner::time::Utc;
-use planner::verdict::{ClusterAlarm, Verdict};
+use planner::verdict::{ClusterAlarm, Level, Verdict};
 use planner::verify::plan::VerificationRecency;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -114,13 +114,20 @@ pub(crate) struct ShownAlarm {
 impl ShownAlarm {
     pub(crate) fn new(alarm: ClusterAlarm, verdict: &Verdict) -> Self {
         let entry = alarm.name.entry();
+        // A warning's meaning, such as that writes continue, assumes that nothing worse has happened.
+        let may_be_worse = matches!(verdict.level, Level::Critical | Level::Unknown);
+        let is_meaning_sure = entry.severity == Severity::Critical || !may_be_worse;
         Self {
             in_verdict: verdict.explains(&alarm),
             name: entry.name.to_owned(),
             severity: entry.severity,
             title: alarm.headline,
             text: alarm.message,
-            meaning: alarm.impact,
+            meaning: if is_meaning_sure {
+                alarm.impact
+            } else {
+                String::new()
+            },
             action: alarm.action,
             tasks: alarm.tasks,
         }

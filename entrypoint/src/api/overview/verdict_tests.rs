@@ -136,7 +136,7 @@ impl Cluster {
     fn lose_writes(&mut self, is_of_shards: bool) -> &mut Self {
         let loss = PinnedLoss {
             backup: "20270101T000000Z".parse().unwrap(),
-            what: "writes since 2027-01-01T00:00:00Z are missing".to_owned(),
+            what: "writes since 2027-01-01T00:00:00Z may be missing".to_owned(),
             is_of_shards,
         };
         self.alarm(AlarmName::BackupsNeedAttention, &loss.alarm_message());
@@ -354,5 +354,21 @@ fn the_verdict_absorbs_the_alarms_that_it_explains_and_no_others() {
         let alarms = build_overview(&cluster.leader, None).alarms;
         let apart = alarms.iter().filter(|it| !it.in_verdict).map(|it| &it.name);
         assert_eq!(Vec::from_iter(apart), expected);
+    }
+}
+
+#[test]
+fn a_warning_says_that_writes_continue_only_while_that_is_known() {
+    let cases: [(Change, bool); 3] = [
+        (Cluster::lose_node, true),
+        (Cluster::lose_shard, false),
+        (|it| it.unobserved("no leader"), false),
+    ];
+    for (change, expected) in cases {
+        let mut cluster = Cluster::new();
+        change(cluster.alarm(AlarmName::CopiesMissing, "it is so")).exchange_reports();
+        let alarms = build_overview(&cluster.leader, None).alarms;
+        let alarm = alarms.iter().find(|it| it.name == "copies_missing");
+        assert_eq!(alarm.unwrap().meaning.contains("writes continue"), expected);
     }
 }

@@ -42,21 +42,19 @@ function runbookLinks(alarms) {
 function drawAlarms(overview) {
   const inVerdict = alarmsInVerdict(overview);
   const others = overview.alarms.filter((alarm) => !inVerdict.includes(alarm));
-  const isCritical = overview.verdict?.level === 'critical';
   /** @param {Alarm[]} alike */
   const card = (alike) => {
     const [alarm] = alike;
     return div(
       `card alarm ${alarm.severity === 'critical' ? 'bad' : 'warn'}`,
       alarm.title && el('h3', null, alarm.title),
-      // A warning's meaning, such as that writes continue, assumes that nothing worse has happened.
-      (!isCritical || alarm.severity === 'critical') && alarm.meaning && para(words(alarm.meaning)),
+      alarm.meaning && para(words(alarm.meaning)),
       alike.map(({ text }) => soft(words(text))),
       alarm.action && actionLine(alarm.action),
       div('row spaced', alarmButtons(alarm), runbookLinks([alarm])),
     );
   };
-  draw('alarms', [others, isCritical, awaitingShardRestore(), state.access], () =>
+  draw('alarms', [others, awaitingShardRestore(), state.access], () =>
     [...groupBy(others, ({ name, title }) => title || name).values()].map(card),
   );
 }

@@ -23,6 +23,8 @@ pub(crate) struct TolerancesAndRateLimits {
     pub tolerances: VectorTolerances,
     /// The minimum time between two page reads of one shard.
     pub min_read_interval: Duration,
+    /// How many ids a client's read may name in its filter, and get back.
+    pub max_ids_per_read: usize,
     pub max_points_per_write: usize,
     /// The minimum time for each point that is written.
     write_gap: Duration,
@@ -56,10 +58,13 @@ impl TolerancesAndRateLimits {
             limit("upsert_max_batchsize"),
         ];
         let batch = batches.into_iter().flatten().min();
+        let reads = [limit("max_query_limit"), limit("condition_max_size")];
+        let ids = reads.into_iter().flatten().min();
         let gap = |per_minute| Duration::from_secs_f64(60.0 / (f64::from(per_minute) * RATE_SHARE));
         Self {
             tolerances: tolerances.collect(),
             min_read_interval: limit("read_rate_limit").map_or(Duration::ZERO, gap),
+            max_ids_per_read: ids.map_or(usize::MAX, |ids| ids as usize),
             max_points_per_write: batch.map_or(usize::MAX, |batch| batch as usize),
             write_gap: writes.map_or(Duration::ZERO, |writes| Duration::from_secs(60) / writes),
         }

@@ -152,7 +152,7 @@ impl Restore<'_, RestoreJob> {
                     _ => format!("writes since {}", it.started),
                 };
                 format!(
-                    "{writes} are missing in shard {} of {}",
+                    "{writes} may be missing in shard {} of {}",
                     it.shard, entry.name
                 )
             }));

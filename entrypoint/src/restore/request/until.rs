@@ -82,7 +82,7 @@ impl RestoreRequests {
             .filter(|_| manifest.collections.is_empty())
         {
             return Err(RequestError::NotFound(format!(
-                "there was no collection {name} at {until}: check the name, or choose a time before it was deleted"
+                "there was no collection {name} at {until}: check the name, or choose a time at which it existed"
             )));
         }
         let chosen = (request.collection.as_ref())

@@ -101,15 +101,21 @@ impl RestoreResponse {
             Some(0) => {
                 "Probably none returns: the write log shows no deletion since then.".to_owned()
             }
-            Some(1) => "About 1 point returns: the write log shows its deletion.".to_owned(),
+            Some(1) => "About 1 point returns, unless it exists again: the write log shows its deletion.".to_owned(),
             Some(count) => format!(
-                "About {count} points return: the write log shows that many deletions since then."
+                "About {count} points return, less any that exist again: the write log shows that many deletions since then."
             ),
             None => "They are counted before the first one is written.".to_owned(),
         });
         self.does.push(format!(
             "No point is overwritten, and clients keep reading and writing. The temporary collection {temporary} is deleted at the end."
         ));
+        if self.until.is_none() {
+            self.costs.push(format!(
+                "Changes to those points after {} do not return. To get them too, restore to the time just before the deletion instead.",
+                job.backup.time()
+            ));
+        }
     }
 
     fn word_collection(

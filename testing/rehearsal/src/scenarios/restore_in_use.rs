@@ -38,6 +38,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("total-loss", setup, total_loss),
         case!("chosen", waiting, chosen),
         case!("unindexed", one_real_task, unindexed),
+        case!("strict-put-back", one_real_task, strict_put_back),
         case!("expiry", frequent_backups, expiry),
         case!("dashboard", six_real_tasks, dashboard),
         case!("download", six_real_tasks, download),
@@ -334,6 +335,42 @@ async fn chosen(world: &World) -> Result<(), Failure> {
     command(&task, &["restore", "--backup", &older, "--wait"]).await?;
     world.rest(world.size()).await?;
     restored_ids(world, IN_BACKUP).await.map(drop)
+}
+
+/// Each limit of strict mode is below the number of points that a page of the restore has otherwise.
+async fn strict_put_back(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let leader = world.leader()?;
+    let (direct, host) = (Direct::new()?, leader.address.to_string());
+    direct.create(&host, NAME, WEIGHT, 1, 1).await?;
+    (direct.upsert(&host, NAME, 0..1100, WEIGHT, "wait=true")).await?;
+    let strict = json!({"strict_mode_config": {
+        "enabled": true,
+        "max_query_limit": 500,
+        "condition_max_size": 400,
+        "upsert_max_batchsize": 20,
+        "read_rate_limit": 900,
+        "write_rate_limit": 2400,
+        "unindexed_filtering_retrieve": false,
+    }});
+    direct.change(&host, NAME, &strict).await?;
+    let backup = made(world).await?.id.to_string();
+    let deletion = json!({"points": Vec::from_iter((0..1100).step_by(22))});
+    let path = format!("/collections/{NAME}/points/delete?wait=true");
+    direct.post(&host, &path, &deletion).await?;
+    let arguments = [
+        "restore",
+        "--collection",
+        NAME,
+        "--backup",
+        &backup,
+        "--put-back",
+        "--wait",
+    ];
+    let said = command(&leader, &arguments).await?;
+    let count = direct.count_copy(&host, NAME, 0).await?;
+    let is_whole = count == 1100 && said.contains("Put 50 missing points back");
+    expect("every point is put back", is_whole, (count, said))
 }
 
 /// The backup has settings that need an index and files without one, as if it had been made while indexing.

@@ -1,11 +1,14 @@
 //! `/collections/{name}/points`: write, retrieve, count, scroll.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::query::Filter;
 use super::{Api, timed};
 use crate::data::remote::{PointId, ReadRequest, Select};
 use crate::data::store::{deletion, id_of};
@@ -68,6 +71,7 @@ fn usually() -> bool {
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Scroll {
+    filter: Option<Filter>,
     shard_key: Option<Selector>,
     limit: Option<usize>,
     offset: Option<PointId>,
@@ -200,6 +204,7 @@ pub(super) async fn scroll(
     State(api): State<Api>,
     Path(name): Path<String>,
     Json(Scroll {
+        filter,
         shard_key,
         limit,
         offset,
@@ -210,7 +215,18 @@ pub(super) async fn scroll(
     let name = api.real(name);
     timed(async {
         let limit = limit.unwrap_or(10);
-        let found = read::scroll(&api.node, &name, shard_key.as_ref(), offset, limit + 1).await?;
+        let (node, keys) = (&api.node, shard_key.as_ref());
+        let found = match filter {
+            None => read::scroll(node, &name, keys, offset, limit + 1).await?,
+            Some(filter) => {
+                let mut ids = BTreeSet::from_iter(filter.into_ids());
+                ids.retain(|id| offset.as_ref().is_none_or(|first| id >= first));
+                let found = read::retrieve(node, &name, Vec::from_iter(ids), keys).await?;
+                let found = found.into_iter().take(limit + 1);
+                let found = found.map(|point| Ok((id_of(&point)?, point)));
+                found.collect::<Result<_, ApiError>>()?
+            }
+        };
         Ok(page(found, limit, with_payload, with_vector))
     })
     .await

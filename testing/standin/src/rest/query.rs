@@ -24,14 +24,22 @@ struct Query {
     shard_key: Option<Selector>,
 }
 
+/// The only filter that the stand-in knows.
 #[derive(Debug, Deserialize)]
-struct Filter {
+pub(super) struct Filter {
     must: [HasId; 1],
 }
 
 #[derive(Debug, Deserialize)]
 struct HasId {
     has_id: Vec<PointId>,
+}
+
+impl Filter {
+    pub(super) fn into_ids(self) -> Vec<PointId> {
+        let [HasId { has_id }] = self.must;
+        has_id
+    }
 }
 
 pub(super) async fn query(
@@ -44,9 +52,7 @@ pub(super) async fn query(
         let Query {
             query,
             using,
-            filter: Filter {
-                must: [HasId { has_id }],
-            },
+            filter,
             limit,
             shard_key,
         } = body(request)?;
@@ -63,7 +69,8 @@ pub(super) async fn query(
                 || ApiError::bad_input(format!("Not existing vector name error: {using}"));
             distance.map(str::to_owned).ok_or_else(unknown)
         })?;
-        let found = read::versioned(&api.node, &name, has_id, shard_key.as_ref()).await?;
+        let found =
+            read::versioned(&api.node, &name, filter.into_ids(), shard_key.as_ref()).await?;
         let mut scored = Vec::new();
         for (point, version) in found {
             let vector = point.get("vector");

@@ -106,7 +106,7 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
         chosen.collections[1].files[0].started,
     );
     let missing = Some(format!(
-        "writes since {earliest} are missing in {short}; writes since {others} are missing in the other collections"
+        "writes since {earliest} may be missing in {short}; writes since {others} may be missing in the other collections"
     ));
     assert_eq!(lost_writes_warning(&chosen, Some(&own)), missing);
     chosen.trigger = BackupTrigger::Final;
@@ -119,6 +119,6 @@ fn only_the_final_backup_of_the_previous_generation_has_every_write() {
     chosen.collections.truncate(1);
     assert_eq!(
         lost_writes_warning(&chosen, None),
-        Some(format!("writes since {earliest} are missing"))
+        Some(format!("writes since {earliest} may be missing"))
     );
 }

@@ -58,7 +58,7 @@ async function aDeletionIsFoundAndUndone() {
   routes['POST v1/restores'] = (body) => ({ job: started, until: BEFORE, does: [`To ${body.until}`], costs: [GAP] });
   await click('Put the points back: 2026-12-22 21:50:00 UTC');
   await see('To 2026-12-22 21:49:59 UTC');
-  assertEqual([shows(GAP), shows('Nothing is lost')], [true, false]);
+  assertEqual([shows(GAP), shows('This loses no data')], [true, false]);
   type('#owner', 'operator');
   await click('Put back');
   await see('Restoring the missing points of notes from 2026-12-22 21:49:59 UTC');
@@ -93,7 +93,7 @@ async function aPlanWithoutItsCostsCannotBeConfirmed() {
   routes['POST v1/restores'] = () => ({ job: job('c', 'nothing', 'running') });
   await click('Restore to a time');
   await see('does not say what would be lost');
-  assertEqual([shows('Nothing is lost'), findButton('Confirm')?.disabled], [false, true]);
+  assertEqual([shows('This loses no data'), findButton('Confirm')?.disabled], [false, true]);
   await click('Close');
 }
 
@@ -104,14 +104,7 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
     cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, shards: [{ id: 1, lost: true, copies: [] }] }] },
     alarms: [
       { name: 'shard_lost', severity: 'critical', title, text: 'shard notes/1', meaning: 'Reads fail.', action },
-      {
-        name: 'copies_missing',
-        severity: 'warning',
-        title: 'Replicas are missing',
-        text: '',
-        meaning: 'Reads continue.',
-        action: '',
-      },
+      { name: 'copies_missing', severity: 'warning', title: 'Replicas are missing', text: '', meaning: '', action: '' },
     ],
     verdict: { state: 'alarm', level: 'critical', title, detail: 'Shard notes/1.', action },
   });
@@ -120,7 +113,7 @@ async function aLostShardIsRestoredWithoutReplacingTheCollection() {
     (text) => document.body.innerText.split(text).length - 1,
   );
   assertEqual(counts, [1, 1, 1, 1]);
-  assertEqual([shows('Replicas are missing'), shows('Reads continue.')], [true, false]);
+  assertEqual(shows('Replicas are missing'), true);
   const started = { ...job('d', 'nothing', 'running'), lost_shards: { shards: [1] } };
   let folds = 0;
   routes['POST v1/restores'] = ({ replace }) =>

@@ -322,7 +322,7 @@ impl ReportedLoss {
             let (name, time) = match part.split_once(" comes from backup ") {
                 Some((name, _)) => (Some(name), time_after(part, " backup ")),
                 None => (
-                    part.split_once(" are missing in ").map(|it| it.1),
+                    part.split_once(" may be missing in ").map(|it| it.1),
                     match part.starts_with("all writes") {
                         true => Some(Timestamp::UNIX_EPOCH),
                         false => time_after(part, "writes since "),
