@@ -50,6 +50,9 @@ CLAIMS: dict[str, Claim] = {
     r"Quorum recovery (begins in \d+ s, or as soon as ECS reports the missing tasks as stopped|has begun)": lambda it: (
         it.lost_the_quorum
     ),
+    r"Quorum recovery begins \d+ s after the last sign of life \(\S+ is listed in DNS but unreachable\)": lambda it: (
+        it.lost_the_quorum
+    ),
     "Of 3 nodes, 1 can be reached|Starting quorum recovery": lambda it: it.lost_the_quorum,
     "Automatic quorum recovery is blocked: the store is being compared with this node": lambda it: it.lost_the_quorum,
     "Form a new cluster from the surviving nodes": lambda it: it.lost_the_quorum,

@@ -196,7 +196,6 @@ impl Task {
             let (stage, outage) =
                 outage::describe(&self.settings, &self.membership, decision).unzip();
             (status.details.recovery_stage, status.details.outage) = (stage, outage);
-            status.observations.makes_backups = self.config.backup_interval().is_some();
             status.record_restoring(outage::is_restoring(observation, decision));
             status.details.log_due = self.shipper.due();
             if let Observed::Known(store) = &observation.store {

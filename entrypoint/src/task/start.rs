@@ -96,7 +96,7 @@ impl Task {
             queued_orders,
         } = parts;
         let settings = membership_settings(&config, &identity);
-        let status = Status {
+        let mut status = Status {
             zone: identity.zone.clone(),
             details: NodeDetails {
                 revision: identity.revision.clone(),
@@ -122,6 +122,7 @@ impl Task {
                 qdrant.uri(),
             )
         };
+        status.observations.makes_backups = config.backup_interval().is_some();
         let state = status.state;
         let (shared_state, reader) = watch::channel(SharedState {
             signals: Default::default(),

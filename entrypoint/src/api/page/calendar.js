@@ -109,9 +109,7 @@ function periodBackups(backups, period) {
     const [tone, text] = backupState(backup);
     const label = backup.label ? `, ${backup.label}` : '';
     const name = `Backup ${backup.id}, ${text}${label}${backup.pinned ? ', pinned' : ''}`;
-    const time = isoTime(backup.at)
-      .slice(period.length > 7 ? 11 : 5, 19)
-      .replace('T', ' ');
+    const time = utcText(isoTime(backup.at));
     return button(`${time}${label}${backup.pinned ? ' ★' : ''}`, () => selectBackup(backup.id), {
       class: `pick ${tone}`,
       title: name,
@@ -123,7 +121,7 @@ function periodBackups(backups, period) {
   const choices = backups.filter((backup) => isoTime(backup.at).startsWith(period)).map(choice);
   return div(
     'part',
-    soft(`Backups of ${period}, UTC. Select one to see its collections.`),
+    soft(`Backups of ${period}. Select one to see its collections.`),
     div('steps', choices.reverse()),
   );
 }

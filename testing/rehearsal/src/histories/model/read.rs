@@ -1,5 +1,7 @@
 //! The requests that only read, independent of their protocol, and the points that they are about.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -184,6 +186,13 @@ impl<'m> Subject<'m> {
             {
                 false
             }
+            Question::Ordered { order, .. }
+                if self
+                    .points()
+                    .any(|(_, it)| has_a_value_twice(it, &order.key)) =>
+            {
+                false
+            }
             Question::Groups { key, .. }
                 if self.points().any(|(_, it)| has_null_in_a_list(it, key)) =>
             {
@@ -219,4 +228,10 @@ impl<'m> Subject<'m> {
 fn has_null_in_a_list(point: &Point, key: &str) -> bool {
     let list = point.payload.get(key).and_then(Value::as_array);
     list.is_some_and(|list| list.contains(&Value::Null))
+}
+
+fn has_a_value_twice(point: &Point, key: &str) -> bool {
+    let numbers = values(point, key).iter().filter_map(Value::as_f64);
+    let mut seen = BTreeSet::new();
+    numbers.map(f64::to_bits).any(|it| !seen.insert(it))
 }

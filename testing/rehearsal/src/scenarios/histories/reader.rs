@@ -52,11 +52,16 @@ impl Reader {
         else {
             return Ok(false);
         };
-        let answer = async {
-            self.finish_writes(application, task, &model).await?;
-            application.client.read(task, read, via.protocol).await
+        let ask = async || application.client.read(task, read, via.protocol).await;
+        let once_indexed = async || match ask().await {
+            Err(error) if lacks_a_new_index(&error) => Err(error.into()),
+            answer => Ok(answer),
         };
-        let (invariant, why) = match answer.await {
+        let answer = match self.finish_writes(application, task, &model).await {
+            Ok(()) => (application.world.eventually(ANSWERED, once_indexed)).await?,
+            Err(error) => Err(error),
+        };
+        let (invariant, why) = match answer {
             Ok(rows) => match reads::compare(&subject, &read.question, &rows) {
                 Ok(()) => return Ok(true),
                 Err(why) => (RIGHT, format!("{why:#}")),
@@ -87,4 +92,11 @@ impl Reader {
         self.unfinished.clear();
         Ok(())
     }
+}
+
+/// A segment gets a new index only once its snapshot or optimization has ended. docs/development/upstream.md lists that
+/// among the known faults, and tells clients to retry.
+fn lacks_a_new_index(error: &Error) -> bool {
+    let signs = ["No range index for", "No appropriate index for faceting"];
+    matches!(error, Error::Refused(_, why) if signs.iter().any(|it| why.contains(it)))
 }
