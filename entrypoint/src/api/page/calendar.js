@@ -119,11 +119,7 @@ function periodBackups(backups, period) {
     });
   };
   const choices = backups.filter((backup) => isoTime(backup.at).startsWith(period)).map(choice);
-  return div(
-    'part',
-    soft(`Backups of ${period}. Select one to see its collections.`),
-    div('steps', choices.reverse()),
-  );
+  return div('part', soft(`Backups of ${period}. Select one to see its collections.`), div('steps', choices.reverse()));
 }
 
 /**
