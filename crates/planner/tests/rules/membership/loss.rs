@@ -35,7 +35,7 @@ fn a_generation_is_lost_when_all_members_are_unreachable_for_the_loss_timeout() 
     for mut scene in [Scene::lost(), with_a_dead_member()] {
         waits(
             &scene.rounds(COMPLETE - 1),
-            "the current generation 1 (one)",
+            "the current generation 1 is reachable",
         );
         let decision = scene.round();
         acts(&decision, &second());
@@ -121,7 +121,7 @@ fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     scene.rounds(COMPLETE - 1);
     scene.record_formed(&formed(2, "two"));
     waits(&scene.round(), "loss timeout has just started");
-    waits(&scene.rounds(COMPLETE - 2), "generation 2 (two)");
+    waits(&scene.rounds(COMPLETE - 2), "generation 2 is reachable");
     assert!(claims(&scene.round()));
 }
 
