@@ -93,11 +93,9 @@ CLAIMS: dict[str, Claim] = {
     r"Restored so far: [0-2] of 2 collections|backup \w+ is being restored": lambda it: it.lost_all,
     "The restore has ended, and the nodes are getting ready": lambda it: it.lost_all and it.reads_all,
     "The nodes become ready when every collection is restored": lambda it: it.lost_all and not it.all_are_ready,
-    "The cluster serves again: disaster recovery is ending": lambda it: it.lost_all and it.reads_all,
-    "All nodes (had stopped|were lost), and the data has been restored from the store": lambda it: (
-        it.lost_all and it.reads_all
-    ),
+    "All nodes were lost, and the data has been restored from the store": lambda it: it.lost_all and it.reads_all,
     # The end of both.
+    "The cluster serves again: disaster recovery is ending": lambda it: it.lost_data and it.reads_all,
     r"[\d.]+ \w+ of about [\d.]+ \w+ are loaded": lambda it: it.lost_data,
     "Acknowledge what may be missing|The leader checks whether anything is missing": lambda it: it.lost_data,
     f"{LOST_DATA}|Writes since {TIME} may be missing( in shard . of notes)?": lambda it: (

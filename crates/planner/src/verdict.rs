@@ -300,9 +300,14 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
         }
         (_, Some(loss)) => Some(recovery::unacknowledged(loss)),
         (Some(alarm), None) => Some(of_alarm(State::Alarm, alarm, critical.len() - 1)),
-        (None, None) => situation
-            .is_ending_recovery
-            .then(recovery::checking_the_loss),
+        (None, None) => {
+            let is_all_read = |it: Cluster<'_>| it.view.first_read_error().is_none();
+            let is_of_shards = situation.restore.is_some()
+                && situation.restores_lost_shards
+                && situation.cluster.is_ok_and(is_all_read);
+            (is_of_shards || situation.is_ending_recovery)
+                .then(|| recovery::checking_the_loss(is_of_shards))
+        }
     }
 }
 

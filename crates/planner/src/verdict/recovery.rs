@@ -190,12 +190,26 @@ fn loaded(situation: &Situation<'_>) -> String {
     })
 }
 
-/// The restored cluster serves, and its leader has yet to read what was lost.
-pub(super) fn checking_the_loss() -> Verdict {
+/// The loss that a recovery has made up for, and the sentence that says so.
+fn restored(is_of_shards: bool) -> (Loss, &'static str) {
+    match is_of_shards {
+        true => (
+            Loss::Shards,
+            "all replicas of a shard were lost, and it has been restored from the store",
+        ),
+        false => (
+            Loss::Cluster,
+            "all nodes were lost, and the data has been restored from the store",
+        ),
+    }
+}
+
+/// What was restored serves, and the leader has yet to read what was lost.
+pub(super) fn checking_the_loss(is_of_shards: bool) -> Verdict {
     let title = "The cluster serves again: disaster recovery is ending";
-    let detail = "all nodes had stopped, and the data has been restored from the store";
+    let (of, detail) = restored(is_of_shards);
     Verdict::new(State::Recovering, title, detail, None).at_step(
-        Loss::Cluster,
+        of,
         ACKNOWLEDGE,
         "the leader checks whether anything is missing",
     )
@@ -239,16 +253,7 @@ pub(super) fn of_shards(
 
 /// Everything serves again, and only the acknowledgement is left.
 pub(super) fn unacknowledged(loss: &PinnedLoss) -> Verdict {
-    let (of, detail) = match loss.is_of_shards {
-        true => (
-            Loss::Shards,
-            "all replicas of a shard were lost, and it has been restored from the store",
-        ),
-        false => (
-            Loss::Cluster,
-            "all nodes were lost, and the data has been restored from the store",
-        ),
-    };
+    let (of, detail) = restored(loss.is_of_shards);
     let action = format!(
         "Write or restore what you need. Then acknowledge the loss on the status page, or with `entrypoint backup unpin {}`.",
         loss.backup
