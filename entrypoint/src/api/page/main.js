@@ -6,6 +6,8 @@ const BACKGROUND_REFRESH_MS = 30000;
 /** The list of changes is read from the store and has a rate limit. */
 const CHANGES_REFRESH_MS = 15000;
 const STALE_SECONDS = 15;
+/** A load balancer sends some requests to dead tasks until its health checks have failed. */
+const MOST_UNANSWERED = 5;
 /** One task may refuse a key that the others accept, during a key rotation or if it predates JWT access. */
 const MOST_REFUSALS = 3;
 
@@ -23,6 +25,9 @@ let state = emptyState();
 let answeredAt = 0;
 let changesDueAt = 0;
 let refusals = 0;
+let refreshes = 0;
+/** The number of the latest refresh that was answered, and how many later ones have failed. */
+let [answeredRefresh, unanswered] = [0, 0];
 let refreshTimer = 0;
 
 const isStale = () => Date.now() - answeredAt > STALE_SECONDS * 1000;
@@ -117,13 +122,18 @@ async function pollChanges(session) {
 }
 
 async function refresh() {
+  // The next refresh does not wait for this one, which may hang on a dead task.
+  const isInDoubt = unanswered > 0 && !state.outage;
   clearTimeout(refreshTimer);
-  const session = state;
+  refreshTimer = setTimeout(refresh, document.hidden && !isInDoubt ? BACKGROUND_REFRESH_MS : REFRESH_MS);
+  const [session, number] = [state, ++refreshes];
+  const isSuperseded = () => session !== state || number < answeredRefresh;
   const access = pollAccess(session);
   try {
     /** @type {Overview} */
     const overview = await poll('overview');
-    if (session !== state) return;
+    if (isSuperseded()) return;
+    [answeredRefresh, unanswered] = [number, 0];
     // Each of these is drawn when it arrives, so a slow one delays nothing else.
     pollRestores(session);
     pollChanges(session);
@@ -135,21 +145,19 @@ async function refresh() {
     render();
   } catch (error) {
     const answer = hasStatus(error, 401) ? await access : null;
-    if (session !== state) return;
+    if (isSuperseded()) return;
     if (hasStatus(error, 401)) {
       if (!apiKey()) return askForKey('');
       const refusedAtOnce = !answeredAt && answer?.access === 'none';
       if (refusedAtOnce || ++refusals >= MOST_REFUSALS)
         return askForKey(`Access denied: ${answer?.reason ?? 'invalid API key'}.`);
-    } else if (isStale()) {
+    } else if ((++unanswered >= MOST_UNANSWERED || !answeredAt) && isStale()) {
       // Age alone does not show an outage, because a background tab polls rarely.
       state.outage = outageVerdict(answeredAt);
       showPage();
       render();
     }
   }
-  clearTimeout(refreshTimer);
-  refreshTimer = setTimeout(refresh, document.hidden ? BACKGROUND_REFRESH_MS : REFRESH_MS);
 }
 
 function refreshAfterChange() {

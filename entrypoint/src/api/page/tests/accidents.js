@@ -157,6 +157,17 @@ async function aClusterThatDoesNotRespondIsNotHealthy() {
   assertEqual([document.title, icon()], ['The cluster is healthy · vectors', green]);
 }
 
+async function requestsThatHangOnDeadNodesAreNoOutage() {
+  const overview = await (await fetch('v1/overview')).json();
+  const timeOut = () => new Promise((_, reject) => setTimeout(reject, 8000, new Error('timed out')));
+  /** @type {string[]} */
+  const titles = [];
+  routes['GET v1/overview'] = () => (titles.push(document.title) % 5 ? timeOut() : overview);
+  for (const count of [5, 10, 15]) await until(`request ${count}`, () => titles.length >= count);
+  assertEqual([...new Set(titles)], ['The cluster is healthy · vectors']);
+  delete routes['GET v1/overview'];
+}
+
 routes['GET v1/access'] = () => ({ access: 'manage' });
 run([
   aDeletionIsFoundAndUndone,
@@ -165,4 +176,5 @@ run([
   aLostShardIsRestoredWithoutReplacingTheCollection,
   anUploadIsShownWhileItRunsAndAfterwards,
   aClusterThatDoesNotRespondIsNotHealthy,
+  requestsThatHangOnDeadNodesAreNoOutage,
 ]);

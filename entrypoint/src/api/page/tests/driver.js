@@ -33,7 +33,7 @@ window.fetch = async (url, options) => {
   const route = `${options?.method} ${path}`;
   const body = { ...Object.fromEntries(new URLSearchParams(query)), ...JSON.parse(String(options?.body ?? '{}')) };
   if (options?.method !== 'GET' && !body.dry_run) sent.push({ route, ...body });
-  const answer = routes[route]?.(body) ?? new Response('', { status: 404 });
+  const answer = (await routes[route]?.(body)) ?? new Response('', { status: 404 });
   return answer instanceof Response ? answer : new Response(JSON.stringify(answer));
 };
 
