@@ -177,6 +177,8 @@ pub struct Situation<'a> {
     pub joined_and_configured_tasks: (usize, usize),
     /// A disaster recovery has just ended, and what it has lost is not known yet.
     pub is_ending_recovery: bool,
+    /// The same for a restore of lost shards, which may still run.
+    pub is_loss_of_shards_unread: bool,
     pub loss: Option<&'a PinnedLoss>,
     /// The controller's view, or why this task has none.
     pub cluster: Result<Cluster<'a>, &'a str>,
@@ -302,9 +304,8 @@ fn outage(situation: &Situation<'_>) -> Option<Verdict> {
         (Some(alarm), None) => Some(of_alarm(State::Alarm, alarm, critical.len() - 1)),
         (None, None) => {
             let is_all_read = |it: Cluster<'_>| it.view.first_read_error().is_none();
-            let is_of_shards = situation.restore.is_some()
-                && situation.restores_lost_shards
-                && situation.cluster.is_ok_and(is_all_read);
+            let is_of_shards =
+                situation.is_loss_of_shards_unread && situation.cluster.is_ok_and(is_all_read);
             (is_of_shards || situation.is_ending_recovery)
                 .then(|| recovery::checking_the_loss(is_of_shards))
         }

@@ -10,7 +10,6 @@ use planner::cluster::missing_writes::ReplicaComparisonResult;
 use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardRef};
-use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
 use planner::time::Utc;
 use tokio::time::Instant;
@@ -81,8 +80,6 @@ pub(crate) struct RestoreSignals {
     pub allows_rebalancing: bool,
     /// Clients wait for an undo backup, or soon will. Until this time the scheduler polls often.
     pub hurries_backups_until: Option<Instant>,
-    /// The backup that the restore of lost shards has pinned last. The scheduler raises its alarm.
-    pub last_pinned: Option<BackupId>,
     /// When the last lost shard was restored. No backup since the loss is complete, so one follows at once.
     pub shards_restored_at: Option<Utc>,
 }

@@ -133,6 +133,12 @@ impl Cluster {
         self
     }
 
+    fn has_pinned_a_loss(&mut self) -> &mut Self {
+        self.leader.restore.unread_pin = Some("20270101T000000Z".parse().unwrap());
+        self.leader.observations.makes_backups = true;
+        self
+    }
+
     fn lose_writes(&mut self, is_of_shards: bool) -> &mut Self {
         let loss = PinnedLoss {
             backup: "20270101T000000Z".parse().unwrap(),
@@ -171,7 +177,7 @@ type Change = fn(&mut Cluster) -> &mut Cluster;
 
 /// Each state of a cluster, with its verdict's state and the exit code.
 #[rustfmt::skip]
-const STATES: [(&str, Change, &str, u8); 37] = [
+const STATES: [(&str, Change, &str, u8); 38] = [
     ("healthy", |it| it, "healthy", 0),
     ("empty", |it| { it.seen().report.shards = 0; it }, "healthy", 0),
     ("a task is drained", |it| {
@@ -205,7 +211,8 @@ const STATES: [(&str, Change, &str, u8); 37] = [
     ("a shard is unavailable, before its alarm", Cluster::shard_unavailable, "unavailable", 2),
     ("a shard is lost", Cluster::lose_shard, "alarm", 2),
     ("a lost shard is being restored", |it| { it.leader.restore.is_of_lost_shards = true; it.lose_shard().restore().lose_writes(true) }, "alarm", 2),
-    ("a lost shard is back, before its restore ends", |it| { it.leader.restore.is_of_lost_shards = true; it.restore() }, "recovering", 2),
+    ("a lost shard is back, before its restore ends", |it| it.has_pinned_a_loss().restore(), "recovering", 2),
+    ("a lost shard is back, and the loss is not read yet", Cluster::has_pinned_a_loss, "recovering", 2),
     ("a lost shard is back, before its alarm ends", |it| it.alarm(AlarmName::ShardLost, "shard notes/1 is lost").lose_writes(true), "alarm", 2),
     ("no member is left", |it| {
         it.unready().unobserved("").stage(RecoveryStage::AwaitingLostMembers, Some("disaster recovery begins in 200 s"))

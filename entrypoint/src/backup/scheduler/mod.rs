@@ -126,8 +126,6 @@ struct ClusterContext {
 
 /// The state that the scheduler keeps between iterations.
 struct SchedulerState {
-    /// The last pin of a restore that the catalog has been reloaded for.
-    last_pinned: Option<BackupId>,
     clock: BackupSchedule,
     idle: RaftCommitWatch,
     /// The catalog of backups, reloaded after every change that this scheduler makes to the store.
@@ -223,10 +221,8 @@ impl BackupScheduler {
             bail!("backups and retention are suspended while the cluster is being restored");
         }
         self.add_password();
-        let pinned = self.shared_state.borrow().signals.restore.last_pinned;
-        if std::mem::replace(&mut state.last_pinned, pinned) != pinned
-            || self.is_loss_acknowledged().await
-        {
+        let unread_pin = self.shared_state.borrow().status.restore.unread_pin;
+        if unread_pin.is_some() || self.is_loss_acknowledged().await {
             state.catalog.invalidate();
         }
         // Before any backup is deleted, always check whether an operator has paused the controller.
@@ -267,6 +263,9 @@ impl BackupScheduler {
             let requested = !matches!(stored_request, StoredRequest::Absent);
             self.reload_and_prune(state, &cluster, now, paused, requested)
                 .await?;
+            if let Some(pin) = unread_pin {
+                self.publish_loss_of(pin);
+            }
         }
         let catalog = &state.catalog;
         // Resume the backups that a former controller started, oldest first.
@@ -277,6 +276,15 @@ impl BackupScheduler {
         let off = paused.then_some(HoldReason::PausedOrDisabled);
         self.begin_due_backup(state, &cluster, stored_request, off, now)
             .await
+    }
+
+    /// In this order, the status is never without both the pin and its loss.
+    fn publish_loss_of(&self, pin: BackupId) {
+        self.publish_status();
+        self.shared_state.send_if_modified(|shared_state| {
+            let unread = &mut shared_state.status.restore.unread_pin;
+            unread.take_if(|it| *it == pin).is_some()
+        });
     }
 
     /// Any task may remove the pin, and an operator waits to see the effect.
@@ -528,7 +536,6 @@ impl LeaderJob for BackupScheduler {
                     qdrant: None,
                     reloaded_for: None,
                     last_plan_failure: None,
-                    last_pinned: None,
                 });
                 let done = self.iterate(now, &mut state).await;
                 self.state = Some(state);

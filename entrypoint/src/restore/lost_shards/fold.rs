@@ -160,7 +160,7 @@ impl Restore<'_, RestoreJob> {
         pin_backup_with_loss(store, pinned, losses.join("; ")).await?;
         self.context
             .shared_state
-            .send_modify(|it| it.signals.restore.last_pinned = Some(pinned));
+            .send_modify(|it| it.status.restore.unread_pin = Some(pinned));
         Ok(())
     }
 }

@@ -146,6 +146,9 @@ pub struct RestoreStatus {
     /// The running restore is that of lost shards.
     #[serde(skip)]
     pub is_of_lost_shards: bool,
+    /// The backup that such a restore has pinned, until the scheduler has read the pin and raised its alarm.
+    #[serde(skip)]
+    pub unread_pin: Option<BackupId>,
     /// The names that were closed to clients at the last step of a restore.
     #[serde(skip)]
     pub closed_names: BTreeSet<CollectionName>,

@@ -88,6 +88,8 @@ impl Status {
             stage: latest.and_then(|it| it.recovery_stage),
             joined_and_configured_tasks: (joined, size),
             is_ending_recovery: self.is_ending_recovery(),
+            is_loss_of_shards_unread: self.observations.makes_backups
+                && restore.unread_pin.is_some(),
             loss: self.backups.loss.as_ref(),
             alarms: &self.cluster_alarms(),
             is_any_task_ready: self.is_any_task_ready(),
