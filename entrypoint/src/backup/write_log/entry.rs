@@ -9,6 +9,8 @@ use serde_json::Value;
 
 pub(super) const CREATE_VECTOR: &str = "create_vector_name";
 pub(super) const DELETE_VECTOR: &str = "delete_vector_name";
+pub(super) const CREATE_INDEX: &str = "create_index";
+pub(super) const DELETE_INDEX: &str = "delete_index";
 /// The fields that lead from an entry to its points. A payload or a filter can have fields of any name.
 const WAY_TO_POINTS: [&str; 9] = [
     "upsert_points",
@@ -46,6 +48,17 @@ pub(super) fn vector_change(entry: &[u8]) -> Option<(&str, &str)> {
     entry.map().ok()?;
     let operation = (entry.str().ok()).filter(|it| [CREATE_VECTOR, DELETE_VECTOR].contains(it))?;
     Some((operation, field(entry, "vector_name")?.str().ok()?))
+}
+
+/// The field, if the entry creates or deletes its payload index.
+pub(super) fn changed_index(entry: &[u8]) -> Option<&str> {
+    let mut entry = Decoder::new(entry);
+    entry.map().ok()?;
+    match entry.str().ok()? {
+        CREATE_INDEX => field(entry, "field_name")?.str().ok(),
+        DELETE_INDEX => entry.str().ok(),
+        _ => None,
+    }
 }
 
 /// Which points an entry deletes.

@@ -23,6 +23,7 @@ use planner::records::backup::{
 use planner::records::write_log::{Millis, millis, second};
 use planner::time::Utc;
 
+use super::changed_indexes::ChangedIndexes;
 use super::fold_shard::FoldError;
 use super::read::{Log, ReadProgress};
 use super::vector_filter::VectorFilter;
@@ -442,21 +443,22 @@ impl FoldBuilder {
         for id in ids {
             vectors.insert(id, self.description(listed, id).await?.vectors());
         }
-        let at_end = self
-            .description(listed, listed.description)
-            .await?
-            .vectors();
-        let in_base = self
-            .sources
-            .base_description(chain)
-            .map(CollectionDescription::vectors);
-        let is_base = chain.sections.is_empty() && in_base.as_ref() == Some(&at_end);
+        let base = self.sources.base_description(chain);
+        let end = self.description(listed, listed.description).await?;
+        let mut indexes =
+            ChangedIndexes::between(base.map(|it| &it.payload_indexes), &end.payload_indexes);
+        let (in_base, at_end) = (base.map(CollectionDescription::vectors), end.vectors());
+        let is_base =
+            chain.sections.is_empty() && in_base.as_ref() == Some(&at_end) && indexes.is_empty();
         if let Some(tree) = file.restic_tree_id.filter(|_| is_base) {
             return self.log.check_base(tree).await.map(|()| file);
         }
         let mut pass = Some(VectorFilter::new(in_base.unwrap_or_default(), at_end));
         while let Some(mut filter) = pass {
-            let written = self.log.write_shard(chain, &vectors, &mut filter).await?;
+            let written = self
+                .log
+                .write_shard(chain, &vectors, &mut filter, &mut indexes)
+                .await?;
             (file.restic_tree_id, file.bytes) = (Some(written.tree), written.size);
             pass = filter.second_pass();
         }

@@ -15,6 +15,7 @@ use planner::records::backup::vectors::VectorDefinitions;
 use repository::{Repository, Writer, Written};
 use tar::{EntryType, Header};
 
+use super::changed_indexes::ChangedIndexes;
 use super::object::entries;
 use super::read::Log;
 use super::vector_filter::VectorFilter;
@@ -146,6 +147,7 @@ impl Log {
         chain: &Chain<'_>,
         vectors: &BTreeMap<DescriptionId, VectorDefinitions>,
         filter: &mut VectorFilter,
+        indexes: &mut ChangedIndexes<'_>,
     ) -> Result<Written, FoldError> {
         let (mut writer, mut index) = self.begin(chain).await?;
         let mut close = |file: &mut WalFile, output: &mut Vec<u8>| {
@@ -178,12 +180,16 @@ impl Log {
             let (content, description) = block?;
             filter.enter_section(description.and_then(|id| vectors.get(&id)));
             for entry in entries(&content).filter_map(|entry| filter.apply(entry)) {
+                indexes.note(&entry);
                 file.append(&entry);
             }
             if file.bytes.len() >= FILE_BYTES {
                 close(&mut file, &mut output)?;
                 writer = self.push(writer, std::mem::take(&mut output)).await?;
             }
+        }
+        for entry in indexes.last_entries()? {
+            file.append(&entry);
         }
         if file.entries > 0 {
             close(&mut file, &mut output)?;

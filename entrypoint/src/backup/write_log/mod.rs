@@ -15,10 +15,12 @@
 //! | `fold_lost` | writes one that has only the lost shards of a collection |
 //! | `fold_shard` | writes one shard of it |
 //! | `vector_filter` | fits its entries to the final vectors |
+//! | `changed_indexes` | ends them with the final payload indexes |
 //! | `replays` | counts how often disaster recovery has begun to replay it |
 //! | [`deletions`] | lists the deletions of a collection's points |
 //! | [`watch`] | on the leader: how far a fold would get, and deletes old objects |
 
+mod changed_indexes;
 pub(crate) mod deletions;
 pub(crate) mod end;
 mod entry;

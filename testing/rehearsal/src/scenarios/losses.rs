@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
-use self::single_replicas::{loader_without_store, many_collections};
+use self::single_replicas::{index_deleted, loader_without_store, many_collections};
 use self::unusual::{
     Newest, before_first_backup, left_behind, left_behind_by_a_backup, lose_after_partition,
 };
@@ -55,6 +55,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         ),
         case!("before-first-backup", with_ecs, before_first_backup),
         case!("loader-without-store", store_faults, loader_without_store),
+        case!("index-deleted", real_store_faults, index_deleted),
         case!("many-collections", one_replica, many_collections),
         case!("any", partitions, any),
     ],
@@ -150,6 +151,12 @@ fn store_faults(store: &mut Setup) {
     (store.breakable_store, store.breakable_network) = (true, true);
     store.allowed.events.push("set.not_lent");
     store.allowed.alarms.push(AlarmName::StoreFails);
+}
+
+/// The stand-in's shards have no indexes of their own.
+fn real_store_faults(real: &mut Setup) {
+    store_faults(real);
+    real.real = true;
 }
 
 fn three(three: &mut Setup) {

@@ -250,11 +250,9 @@ pub(crate) fn replay(
                 Ok("delete_points") => entry.skip().and_then(|()| entry.str()),
                 operation => operation,
             };
-            // A fold begins by defining its vectors, which never change in the stand-in.
-            if !operation
-                .map_err(io::Error::other)?
-                .ends_with("_vector_name")
-            {
+            // A fold also defines its vectors and indexes, which the stand-in keeps only for the collection.
+            let operation = operation.map_err(io::Error::other)?;
+            if !operation.ends_with("_vector_name") && !operation.ends_with("_index") {
                 let text = entry.str().map_err(io::Error::other)?;
                 points.extend(serde_json::from_str::<Vec<Value>>(text)?);
                 advance(ticks, &decode_tag(entry).map_err(io::Error::other)?);

@@ -82,6 +82,33 @@ pub(super) async fn loader_without_store(world: &World) -> Result<(), Failure> {
     settled(world).await
 }
 
+/// The log of the lost shard lacks the deletion of an index that its backup has.
+pub(super) async fn index_deleted(world: &World) -> Result<(), Failure> {
+    let names = create(world, 1).await?;
+    let name = names.first().context("there is no collection")?;
+    let without_index = world.described().await?;
+    world.index(name, "colour").await?;
+    backups::made(world).await?;
+    pass(WINDOW).await;
+    let [victim, _] = followers(world)?;
+    world.fault(&[&victim], "cannot reach the store");
+    world.cut_off_from_store(&victim, true)?;
+    let (host, path) = (
+        world.leader()?.address.to_string(),
+        format!("/collections/{name}/index/colour?wait=true"),
+    );
+    Direct::new()?.delete(&host, &path).await?;
+    pass(WINDOW).await;
+    lose(world, &[victim], &names).await?;
+    settled(world).await?;
+    let restored = world.described().await?;
+    expect(
+        "a deleted index stays deleted",
+        restored == without_index,
+        restored,
+    )
+}
+
 /// `--times` collections lose a shard, and then all of them.
 pub(super) async fn many_collections(world: &World) -> Result<(), Failure> {
     let names = create(world, world.times.unwrap_or(6)).await?;
