@@ -561,15 +561,20 @@ impl Restore<'_, RestoreProgress> {
         }
         self.write_record(&disaster_recovery::marked_finished(record))
             .await?;
-        let from = backup.map_or_else(
-            || "no backup".to_owned(),
-            |backup| format!("backup {backup}"),
-        );
+        let result = match backup {
+            Some(backup) => format!(
+                "restored {} collections from backup {backup}; later writes are lost",
+                record.collections.len()
+            ),
+            None if record.deleted_collections.is_empty() => {
+                "starting an empty cluster without a backup; all earlier data is lost".to_owned()
+            }
+            None => "all collections had been deleted, so none was restored".to_owned(),
+        };
         tracing::warn!(
             event = events::RESTORE_FINISHED,
             accepted = record.loss_accepted_by.as_deref(),
-            "Disaster recovery finished: restored {} collections from {from}; later writes are lost",
-            record.collections.len()
+            "Disaster recovery finished: {result}"
         );
         Ok(())
     }

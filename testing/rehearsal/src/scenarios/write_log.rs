@@ -99,7 +99,8 @@ fn rolling(rolling: &mut Setup) {
 
 fn without_quorum(minority: &mut Setup) {
     setup(minority);
-    minority.allowed.alarms.push(AlarmName::QuorumLost);
+    // On a busy machine, the last task lives long enough to begin one.
+    super::quorum_loss::allow_quorum_recovery(minority);
 }
 
 fn restoring(restoring: &mut Setup) {

@@ -217,7 +217,7 @@ impl Recoveries {
             tokio::time::sleep(USUAL_LOSS.unsigned_abs()).await;
         }
         let (world, ended) = (application.world, Timestamp::now());
-        let earlier_alarms = total_loss_alarms(world);
+        let earlier_empty_starts = empty_starts(world);
         let backed_up = match has_write_log(world) {
             true => None,
             false => Some(newest_whole_backup(world)?.unwrap_or(Timestamp::UNIX_EPOCH)),
@@ -239,8 +239,8 @@ impl Recoveries {
         world.step(format!("Ended at {ended:.1}; {}", loss.text));
         delete_copy(application).await?;
         let (layout, mut model) = (application.settled_layout().await?, Model::default());
-        // A cluster that starts empty has no backup to pin. Its alarm says that everything is lost.
-        if total_loss_alarms(world) > earlier_alarms {
+        // A cluster that starts empty has no backup to pin. It logs that everything is lost.
+        if empty_starts(world) > earlier_empty_starts {
             loss.in_general = loss.in_general.min(held.in_store);
         }
         let failure = |why| Failure::new(EXISTED, format!("{why}\n  {held:?}; {}", loss.text));
@@ -345,8 +345,8 @@ impl ReportedLoss {
 }
 
 /// How often the tasks have logged that a cluster without a backup is lost.
-fn total_loss_alarms(world: &World) -> usize {
-    times_logged(world, "no backup exists: starting an empty cluster")
+fn empty_starts(world: &World) -> usize {
+    times_logged(world, "starting an empty cluster")
 }
 
 /// When the newest backup began that has all collections whole.
