@@ -39,7 +39,7 @@ pub struct MembershipState {
     pub(crate) consensus_stop_count: u8,
     /// How long Qdrant's consensus thread has run since it last stopped or lost its leader.
     pub consensus_stable_for: Duration,
-    /// Why this disk's peer must not run again. Kept until the disk is wiped or quarantined.
+    /// Why this disk's peer must not run again. Kept until the disk is wiped or quarantined, or a removal proves false.
     pub must_not_run_reason: Option<QdrantMustNotRun>,
     /// How long this task has held its claim without being able to form it.
     pub claim_held_for: Duration,

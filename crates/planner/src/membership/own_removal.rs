@@ -1,7 +1,8 @@
 //! Detects that this peer has been removed from the cluster, and stops its Qdrant (R9).
 //!
 //! The result is remembered because killing Qdrant removes the evidence: a stopped Qdrant reports nothing, and a
-//! two-node cluster has only one other witness. Otherwise Qdrant would be started and killed in an endless loop.
+//! two-node cluster has only one other witness. Otherwise Qdrant would be started and killed in an endless loop. It is
+//! forgotten only once a majority lists the peer: members that apply Raft's log late do not list a new peer either.
 
 use core::time::Duration;
 
@@ -27,6 +28,13 @@ pub(crate) fn stop_if_removed_or_broken(
     observation: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
+    // The two majorities share a member, which has therefore added this peer since. That never follows a removal.
+    if let Some(QdrantMustNotRun::PeerRemoved(_)) = memory.must_not_run_reason
+        && let Some(us) = observation.disk.peer_id
+        && raft_membership_reports(settings, observation, label, us).majority_includes_us()
+    {
+        memory.must_not_run_reason = None;
+    }
     if memory.must_not_run_reason.is_none() {
         memory.must_not_run_reason =
             majority_does_not_list_us(settings, memory, observation, label);
@@ -218,6 +226,13 @@ impl RaftMembershipReports<'_> {
             .max();
         let majority = voters.is_some_and(|voters| self.without_us_in_raft.len() * 2 > voters);
         majority && self.without_us_in_raft.len() > self.with_us_in_raft.len()
+    }
+
+    /// Whether this peer and the members that list it form a majority of their Raft configuration.
+    pub(crate) fn majority_includes_us(&self) -> bool {
+        let listing = self.with_us_in_raft.iter();
+        let voters = listing.map(|report| report.raft_peers.len()).max();
+        voters.is_some_and(|voters| (1 + self.with_us_in_raft.len()) * 2 > voters)
     }
 }
 

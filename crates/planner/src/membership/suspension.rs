@@ -60,13 +60,8 @@ pub(crate) fn must_suspend(
 
 /// Whether this peer and the members that list it form a majority of their Raft peers, or this is the only voter.
 fn lists_us(listings: &RaftMembershipReports<'_>, observation: &Observation) -> bool {
-    match listings
-        .with_us_in_raft
-        .iter()
-        .map(|report| report.raft_peers.len())
-        .max()
-    {
-        Some(listed) => (1 + listings.with_us_in_raft.len()) * 2 > listed,
-        None => listings.without_us_in_raft.is_empty() && observation.disk.voters.len() <= 1,
-    }
+    let is_alone = listings.with_us_in_raft.is_empty()
+        && listings.without_us_in_raft.is_empty()
+        && observation.disk.voters.len() <= 1;
+    listings.majority_includes_us() || is_alone
 }

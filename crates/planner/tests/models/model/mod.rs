@@ -149,6 +149,14 @@ fn schedules_that_begin_with_survivors_that_were_left_behind() {
 }
 
 #[test]
+fn schedules_in_which_members_learn_late_of_a_new_one() {
+    let count = depth::schedules(3_000);
+    if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::lagging_schedule) {
+        panic!("{found}");
+    }
+}
+
+#[test]
 fn schedules_that_begin_with_a_total_loss() {
     use std::sync::atomic::Ordering::Relaxed;
     let count = if deep() { 200_000 } else { 2_000 };

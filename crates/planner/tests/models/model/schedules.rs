@@ -100,6 +100,30 @@ pub fn left_behind_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()>
     run_random_steps(world, rng, calm)
 }
 
+/// Replaces a task while the Qdrants of some others apply no Raft entries, as during the load of a large snapshot. Once
+/// they have caught up, the cluster must be whole without an operator.
+pub fn lagging_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut world = World::new(rng.random_range(3..=5), 0, sabotage).converged()?;
+    world.take(Step::Use);
+    for task in world.tasks.iter_mut().filter(|_| rng.random_ratio(3, 4)) {
+        let voters = task.group.map(|it| world.groups[it].voters.keys());
+        task.outdated_voters = voters.map(|it| it.copied().collect());
+    }
+    let replaced = rng.random_range(0..world.tasks.len());
+    world.hit(replaced, Fault::Crash { reuse: false });
+    for _ in 0..rng.random_range(0..24) {
+        world = world.run_without_faults(1)?;
+        if world.steps().contains(&Step::Tick) {
+            world.take(Step::Tick);
+        }
+    }
+    for task in &mut world.tasks {
+        task.outdated_voters = None;
+    }
+    world.converged().map(drop)
+}
+
 /// Counts the schedules that started a restore. `RESTORED` counts those that finished one.
 pub static RESTORES: AtomicU64 = AtomicU64::new(0);
 pub static RESTORED: AtomicU64 = AtomicU64::new(0);

@@ -185,7 +185,8 @@ impl World {
             is_leader: task.leads,
             is_membership_verified: task.memory.is_membership_verified,
             raft_peers: match group {
-                Some(group) if is_member => self.groups[group].voters.keys().copied().collect(),
+                Some(group) if is_member => (task.outdated_voters.clone().filter(|_| !task.leads))
+                    .unwrap_or_else(|| self.groups[group].voters.keys().copied().collect()),
                 _ => BTreeSet::new(),
             },
             peer_id: task.disk.peer_id,

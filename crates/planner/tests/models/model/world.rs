@@ -110,6 +110,9 @@ pub struct Task {
     pub disk: Disk,
     /// The Raft cluster that the peer on this disk belongs to.
     pub group: Option<usize>,
+    /// The voters that its Qdrant lists while it applies no Raft entries. A leader ignores them: one that lags has
+    /// given a new peer no data yet, which the model cannot tell from data that is needed.
+    pub outdated_voters: Option<BTreeSet<PeerId>>,
     pub up: bool,
     pub leads: bool,
     pub memory: MembershipState,
@@ -270,6 +273,7 @@ impl World {
             probe_commit: false,
             read_log_after: None,
             hides_quarantine: false,
+            outdated_voters: None,
             quorum_lost: false,
             recovery: RecoveryStatus::default(),
             commit: 0,

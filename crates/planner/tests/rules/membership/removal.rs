@@ -89,6 +89,19 @@ fn the_only_other_member_is_trusted_after_a_grace_period() {
 }
 
 #[test]
+fn a_peer_starts_again_if_the_other_member_had_only_not_applied_its_join() {
+    let mut scene = stopped_in_a_pair();
+    scene.round();
+    scene.seen.qdrant_process = QdrantProcess::Backoff("back-off".to_owned());
+    kept_for_the_operator(&scene.rounds(10));
+    scene.seen.qdrant_process = QdrantProcess::Stopped;
+    let mut other = report(2, NodeState::Member, Some(id(1, "one")));
+    other.raft_peers = [PeerId(1), PeerId(2)].into();
+    scene.at(2, probe(other, Some(formed(1, "one"))));
+    acts(&scene.round(), &Action::StartMember);
+}
+
+#[test]
 fn qdrant_of_another_generation_is_not_started_again() {
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "uno")));
