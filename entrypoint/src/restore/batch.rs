@@ -7,7 +7,6 @@ use futures::future::join_all;
 use planner::cluster::view::ClusterView;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
-use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection, ManifestSnapshotEntry};
 use planner::restore::disaster_recovery::ReplicaHolders;
@@ -178,16 +177,15 @@ impl<R: RestoreRecord> Restore<'_, R> {
         uuid: &str,
     ) -> StepResult<bool> {
         let name = source.target_name;
-        let collection = view.collections.known().and_then(|all| all.get(name));
-        let Some(Observed::Known(collection)) = collection else {
+        if view.collection(name).is_none() {
             return Err(WaitReason::ReplicasUnreadable(name.clone()).into());
-        };
+        }
         let reports = self.context.replica_load_states(view, uuid).await?;
         let files = source.manifest_entry.files.iter();
         let files = files
             .map(|file| (file.shard, source.file_url_path(self.context, file)))
             .collect();
-        let verdict = replicas::may_resume_collection(view, collection, &files, &reports);
+        let verdict = replicas::may_resume_collection(view, name, &files, &reports);
         if let Err(why) = &verdict {
             tracing::debug!("Cannot resume the restore of {name}: {why}");
         }

@@ -410,7 +410,13 @@ impl CollectionRestore<'_> {
         let mut before: Option<(ReplicaHolders, Instant)> = None;
         loop {
             let observed_at = Instant::now();
-            let holders = self.read_cluster().await.and_then(|view| {
+            let view = self.read_cluster().await;
+            // An earlier controller's loads can fail after this one has chosen to resume.
+            if let (Ok(view), Some(uuid)) = (&view, self.uuid_to_resume) {
+                replicas::every_shard_has_a_source(view, target_name)
+                    .map_err(|why| self.mark_not_resumable(uuid, &why.to_string()))?;
+            }
+            let holders = view.and_then(|view| {
                 // Any replica move in the batch counts as progress, because this collection may have to wait its turn.
                 let now = self.batch_placement(&view);
                 if now != placement {

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::disaster_recovery::ReplicaHolders;
-use crate::cluster::view::{ClusterView, Collection, Peer};
+use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
-use crate::names::ShardId;
+use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
 use crate::repair::moves_await_shard_sizes;
@@ -64,13 +64,13 @@ pub struct LoadFailure {
 /// The backup files that one task is loading or has loaded for one collection, by shard.
 pub type SnapshotLoadsByShard = BTreeMap<ShardId, ReplicaSnapshotLoad>;
 
-/// Checks that the restore of `collection` from `files` can continue with what the peers have loaded.
+/// Checks that the restore of the collection `name` from `files` can continue with what the peers have loaded.
 ///
 /// # Errors
 /// Why the collection must be deleted and restored again.
 pub fn may_resume_collection(
     view: &ClusterView,
-    collection: &Collection,
+    name: &CollectionName,
     files: &BTreeMap<ShardId, String>,
     reports: &BTreeMap<PeerId, SnapshotLoadsByShard>,
 ) -> Result<(), Obstacle> {
@@ -85,11 +85,28 @@ pub fn may_resume_collection(
             return Err(format!("the result of loading shard {shard} is unknown: {why}").into());
         }
     }
-    for (id, shard) in &collection.shards {
+    every_shard_has_a_source(view, name)
+}
+
+/// Checks that repair can still give each shard its replicas, which it can only copy from an Active one. A load that
+/// Qdrant has rejected leaves its replica unusable, and the last of them stays Active all the same.
+///
+/// # Errors
+/// The shard for which the collection must be deleted and restored again.
+pub fn every_shard_has_a_source(view: &ClusterView, name: &CollectionName) -> Result<(), Obstacle> {
+    for (id, shard) in view.collection(name).iter().flat_map(|it| &it.shards) {
+        let this_shard = ShardRef {
+            collection: name.clone(),
+            shard: *id,
+        };
+        let is_usable = |peer: &PeerId| {
+            let health = view.peers.get(peer).map(|it| &it.details.health);
+            !is_gone(view, *peer)
+                && health.is_some_and(|it| !it.replicas_failed_to_load.contains(&this_shard))
+        };
         let mut replicas = shard.replicas.iter();
-        // Repair can replace a lost replica only from an Active one.
-        if !replicas.any(|(peer, replica)| replica.is_active() && !is_gone(view, *peer)) {
-            return Err(format!("shard {id} has no Active replica left").into());
+        if !replicas.any(|(peer, replica)| replica.is_active() && is_usable(peer)) {
+            return Err(format!("shard {id} has no Active replica left that can be read").into());
         }
     }
     Ok(())

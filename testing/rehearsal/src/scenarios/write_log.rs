@@ -16,7 +16,7 @@ use planner::alarms::AlarmName;
 
 use self::changes::{bulk, catalog, exact, recovered, uploaded};
 pub(super) use self::damage::{corrupt, sessions};
-use self::damage::{damaged, poisoned, store_hangs};
+use self::damage::{damaged, poisoned, poisoned_in_election, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 pub(super) use self::endings::stop_and_start;
 use self::endings::{
@@ -53,6 +53,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("store-hangs", breakable_store, store_hangs),
         case!("damaged", setup, damaged),
         case!("poisoned", with_poison, poisoned),
+        case!("poisoned-in-election", real_poison, poisoned_in_election),
         case!("fatal", fatal_replays, fatal),
         case!("restarted", rolling, restarted),
         case!("restarted-unlogged", rolling, restarted_unlogged),
@@ -122,6 +123,12 @@ fn failing_restore(failing: &mut Setup) {
 fn with_poison(poisoned: &mut Setup) {
     setup(poisoned);
     poisoned.allowed.events.push("restore.failed");
+}
+
+/// The stand-in keeps a replica usable whose load has failed.
+fn real_poison(real: &mut Setup) {
+    with_poison(real);
+    real.real = true;
 }
 
 fn single(single: &mut Setup) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, Transfer};
 use planner::ids::PeerId;
-use planner::names::ShardId;
+use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::restore::replicas::{
     ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard, check_snapshot_loads_ended,
     dead_voters, is_any_replica_holder_lost, may_delete_partly_restored, may_keep_loading,
@@ -40,6 +40,10 @@ fn reports(
         .into(),
     );
     reports
+}
+
+fn articles() -> CollectionName {
+    CollectionName("articles".to_owned())
 }
 
 fn with_dead(peers: &[u64]) -> ClusterView {
@@ -85,16 +89,37 @@ fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_r
             Some("no Active replica"),
         ),
     ] {
-        let mut view = with_dead(dead);
-        let articles = collection(&mut view, "articles").clone();
+        let view = with_dead(dead);
         match (
-            may_resume_collection(&view, &articles, &files, &reports),
+            may_resume_collection(&view, &articles(), &files, &reports),
             refusal,
         ) {
             (Ok(()), None) => {}
             (Err(why), Some(expected)) if why.to_string().contains(expected) => {}
             other => panic!("{other:?} for {reports:?}"),
         }
+    }
+}
+
+#[test]
+fn a_collection_is_not_resumed_if_qdrant_has_failed_to_load_every_live_replica_of_a_shard() {
+    let files = [(ShardId(0), "new".to_owned())].into();
+    let failed = reports("new", SnapshotLoadState::Failed("500".into()));
+    for (dead, unloaded, is_resumed) in [
+        (&[][..], &[1, 2][..], true),
+        (&[], &[1, 2, 3], false),
+        (&[3], &[1, 2], false),
+    ] {
+        let mut view = with_dead(dead);
+        for peer in unloaded {
+            let health = &mut view.peers.get_mut(&PeerId(*peer)).unwrap().details.health;
+            health.replicas_failed_to_load.insert(ShardRef {
+                collection: articles(),
+                shard: ShardId(0),
+            });
+        }
+        let verdict = may_resume_collection(&view, &articles(), &files, &failed);
+        assert_eq!(verdict.is_ok(), is_resumed, "{dead:?}, {unloaded:?}");
     }
 }
 

@@ -5,13 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::ledger::WINDOW;
-use super::{begin, check, expect, has_logged, host, kill, lose, pass, recover};
+use super::{RESTORED, begin, check, expect, has_logged, host, kill, lose, pass, recover};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
+
+/// What Qdrant logs for an entry that it cannot read.
+const REJECTED: &str = "Failed to read WAL";
 
 /// Flips the last bit of an object, which is in its last block if it has one.
 pub(in crate::scenarios) fn corrupt(object: &Path) -> Result<()> {
@@ -136,6 +139,20 @@ pub(super) async fn poisoned(world: &World) -> Result<(), Failure> {
     lose(world, &ledger).await?;
     let ids = direct.ids(&super::host(world)?, HARMFUL).await?;
     expect("the collection is back", ids.len() == 10, ids)?;
-    let text = "Failed to read WAL";
-    expect("the log says why", has_logged(world, text), text)
+    expect("the log says why", has_logged(world, REJECTED), REJECTED)
+}
+
+/// The next leader finds the replicas that the rejected replay has left unusable.
+pub(super) async fn poisoned_in_election(world: &World) -> Result<(), Failure> {
+    let election = async {
+        let is_rejected = async || {
+            ensure!(has_logged(world, REJECTED), "no replay has failed");
+            Ok(())
+        };
+        world.attempts(RESTORED * 2, is_rejected).await??;
+        let leader = world.leader()?;
+        world.freeze(&leader, timing::DEAD * 2 / 3).await;
+        Ok(())
+    };
+    tokio::try_join!(poisoned(world), election).map(drop)
 }
