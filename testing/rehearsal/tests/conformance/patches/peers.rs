@@ -15,7 +15,7 @@ pub const CLUSTER: &str = "/collections/c/cluster";
 
 /// The types of Raft messages.
 const PROPOSE: u8 = 2;
-const APPEND: u8 = 3;
+pub const APPEND: u8 = 3;
 const SNAPSHOT: u8 = 7;
 
 pub struct Peer {

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::grpc::{Call, Message};
 use super::peers::{
-    catch_up, cluster, cluster_with, place, promptly, raft_type, route, stays_pending,
+    APPEND, catch_up, cluster, cluster_with, place, promptly, raft_type, route, stays_pending,
 };
 use super::tap::method;
-use crate::cluster::points;
+use crate::cluster::{View, points};
 use crate::subject::{Lab, Spec, s};
 
 async fn a_silent_replica_gets_one_attempt(lab: Lab) {
@@ -87,7 +87,6 @@ async fn writes_continue_while_a_target_catches_up(lab: Lab) {
 /// The append claims to follow the last entry, and holds earlier ones.
 async fn a_follower_does_not_confirm_a_broken_append(lab: Lab) {
     const ENTRIES: u64 = 50;
-    const APPEND: u64 = 3;
     const APPEND_RESPONSE: u8 = 4;
     let peers = cluster::<2>(&lab).await;
     catch_up(&peers).await;
@@ -96,7 +95,7 @@ async fn a_follower_does_not_confirm_a_broken_append(lab: Lab) {
         .number(2, view.term)
         .number(3, view.commit);
     let fields = [
-        (1, APPEND),
+        (1, APPEND.into()),
         (2, 2),
         (3, 1),
         (4, view.term),
@@ -140,6 +139,26 @@ async fn a_node_ignores_every_raft_message_for_another_peer(lab: Lab) {
     assert!(peers[1].view().await.term < later_term);
 }
 
+/// The follower's responses are slow, so the message about the commit is still queued when the removal is committed.
+async fn the_follower_of_two_leads_after_the_leader_has_left(lab: Lab) {
+    const LATENCY: Duration = Duration::from_millis(400);
+    let [leader, follower] = cluster(&lab).await;
+    let mut appends = (follower.tap).hold(|call| raft_type(call) == Some(APPEND));
+    let slow_link = tokio::spawn(async move {
+        loop {
+            let append = appends.next().await;
+            let reply = append.forward().await;
+            tokio::time::sleep(LATENCY).await;
+            append.reply(reply);
+        }
+    });
+    let removal = format!("/cluster/peer/{}", leader.id);
+    leader.delete(&removal).await.result();
+    let leads = |view: &View| view.leader == Some(follower.id) && view.peers.len() == 1;
+    follower.until_view("the only voter", 20, leads).await;
+    slow_link.abort();
+}
+
 super::proofs!(
     "silent-holders": [
         a_silent_replica_gets_one_attempt,
@@ -149,5 +168,6 @@ super::proofs!(
     "steady-leader": [
         a_follower_does_not_confirm_a_broken_append,
         a_node_ignores_every_raft_message_for_another_peer,
+        the_follower_of_two_leads_after_the_leader_has_left,
     ],
 );
