@@ -465,13 +465,12 @@ impl CollectionRestore<'_> {
 
     /// Whether repair may still move this collection's empty replicas once its current transfer has ended.
     fn waits_for_moves(&self, since_last_move: Duration) -> bool {
-        let files = self.source.manifest_entry.files.iter();
-        let largest = files.map(|file| file.bytes).max().unwrap_or(0);
+        let files = &self.source.manifest_entry.files;
         let shared_state = self.context.shared_state.borrow();
         let planned_from = shared_state.signals.controller.cluster.as_deref();
         self.uuid_to_resume.is_none()
             && planned_from.is_some_and(|cluster| {
-                replicas::should_wait_for_replica_moves(&cluster.view, largest, since_last_move)
+                replicas::should_wait_for_replica_moves(&cluster.view, files, since_last_move)
             })
     }
 

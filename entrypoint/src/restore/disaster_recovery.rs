@@ -485,11 +485,9 @@ impl Restore<'_, RestoreProgress> {
         let entries = manifests.values().flat_map(|it| &it.collections);
         let left =
             entries.filter(|manifest_entry| restored.get(&manifest_entry.name) == Some(&false));
-        let sizes = left
-            .flat_map(|manifest_entry| &manifest_entry.files)
-            .map(|file| file.bytes);
+        let files = left.flat_map(|manifest_entry| &manifest_entry.files);
         self.context
-            .set_rebalancing_allowed(should_rebalance_first(sizes));
+            .set_rebalancing_allowed(should_rebalance_first(files));
         Ok(self.restore_batch(&sources, &existing).await)
     }
 

@@ -15,6 +15,7 @@ use crate::cluster::view::{ClusterView, Peer};
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::obstacle::Obstacle;
+use crate::records::backup::ManifestSnapshotEntry;
 use crate::records::backup::ids::BackupId;
 use crate::repair::moves_await_shard_sizes;
 
@@ -22,6 +23,8 @@ use crate::repair::moves_await_shard_sizes;
 pub const COLLECTIONS_PER_BATCH: usize = 32;
 /// A shard whose backup file is smaller than this is about as cheap to move after it is loaded as before.
 const SMALL_FILE_BYTES: u64 = 32 << 20;
+/// So is one with fewer points. Its file is mostly zeros, because each segment with a payload has a page of 32 MiB.
+const FEW_POINTS: u64 = 1000;
 /// Moving an empty replica takes less than this. A longer transfer is copying data, and may take hours.
 const EMPTY_MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -112,23 +115,27 @@ pub fn every_shard_has_a_source(view: &ClusterView, name: &CollectionName) -> Re
     Ok(())
 }
 
-/// Whether replicas should be spread over the zones during a disaster recovery that has yet to load files of these
-/// sizes. Qdrant ignores zones when it places a new collection. A large replica is moved while it is empty, but moving
+/// Whether replicas should be spread over the zones during a disaster recovery that has yet to load these
+/// files. Qdrant ignores zones when it places a new collection. A large replica is moved while it is empty, but moving
 /// a small one takes longer than loading it, so that can wait until clients are served.
-pub fn should_rebalance_first(mut file_sizes: impl Iterator<Item = u64>) -> bool {
-    file_sizes.any(|bytes| bytes >= SMALL_FILE_BYTES)
+pub fn should_rebalance_first<'a>(
+    files: impl IntoIterator<Item = &'a ManifestSnapshotEntry>,
+) -> bool {
+    files.into_iter().any(|file| {
+        file.bytes >= SMALL_FILE_BYTES && file.points_after_snapshot.points >= FEW_POINTS
+    })
 }
 
 /// Whether a new collection should stay empty for now, although the repair plan made from `planned_from` has no
 /// actions. While moves wait for a transfer or for a shard's size, the plan is empty even if this collection is next.
-/// `largest_file` is the size of the collection's largest backup file, and `since_last_move` is the time since the
-/// placement of its batch last changed.
+/// `files` are the collection's backup files, and `since_last_move` is the time since the placement of its batch last
+/// changed.
 pub fn should_wait_for_replica_moves(
     planned_from: &ClusterView,
-    largest_file: u64,
+    files: &[ManifestSnapshotEntry],
     since_last_move: Duration,
 ) -> bool {
-    largest_file >= SMALL_FILE_BYTES
+    should_rebalance_first(files)
         && since_last_move < EMPTY_MOVE_TIMEOUT
         && (planned_from.transfers().next().is_some() || moves_await_shard_sizes(planned_from))
 }

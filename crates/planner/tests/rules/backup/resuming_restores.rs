@@ -7,6 +7,7 @@ use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, Transfer};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
+use planner::records::backup::ManifestSnapshotEntry;
 use planner::restore::replicas::{
     ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard, check_snapshot_loads_ended,
     dead_voters, is_any_replica_holder_lost, may_delete_partly_restored, may_keep_loading,
@@ -14,7 +15,7 @@ use planner::restore::replicas::{
     should_wait_for_replica_moves,
 };
 
-use crate::backup::sample::{cluster, collection};
+use crate::backup::sample::{cluster, collection, manifest};
 
 /// Peer 1 reports loading one snapshot into shard 0; the other peers report none.
 fn reports(
@@ -180,9 +181,16 @@ fn only_a_voter_that_dies_during_a_batch_interrupts_its_loads() {
     assert_eq!(verdict(&view), Ok(()));
 }
 
+fn file(bytes: u64, points: u64) -> ManifestSnapshotEntry {
+    let mut file = manifest().collections.remove(0).files.remove(0);
+    (file.bytes, file.points_after_snapshot.points) = (bytes, points);
+    file
+}
+
 #[test]
 fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
-    let (large, just_now) = (1 << 30, Duration::from_secs(1));
+    let (large, small) = (&[file(1 << 30, 100_000)], &[file(1 << 20, 100)]);
+    let just_now = Duration::from_secs(1);
     let mut view = cluster();
     assert!(!should_wait_for_replica_moves(&view, large, just_now));
     collection(&mut view, "notes").transfers.push(Transfer {
@@ -194,7 +202,7 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
         stalled_for: Duration::ZERO,
     });
     assert!(should_wait_for_replica_moves(&view, large, just_now));
-    assert!(!should_wait_for_replica_moves(&view, 1 << 20, just_now));
+    assert!(!should_wait_for_replica_moves(&view, small, just_now));
     assert!(!should_wait_for_replica_moves(
         &view,
         large,
@@ -204,7 +212,7 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
     let mut view = cluster();
     for peer in view.peers.values_mut() {
         let resources = &mut peer.details.resources;
-        (resources.disk_size, resources.disk_free) = (Some(large), Some(large));
+        (resources.disk_size, resources.disk_free) = (Some(1 << 30), Some(1 << 30));
     }
     assert!(!should_wait_for_replica_moves(&view, large, just_now));
     for shard in collection(&mut view, "notes").shards.values_mut() {
@@ -218,8 +226,12 @@ fn a_large_collection_is_not_loaded_while_repair_is_moving_empty_replicas() {
 
 #[test]
 fn only_a_large_file_makes_disaster_recovery_wait_for_moves() {
-    assert!(!should_rebalance_first([1 << 20, 31 << 20].into_iter()));
-    assert!(should_rebalance_first([1 << 20, 32 << 20].into_iter()));
+    let waits_for =
+        |bytes, points| should_rebalance_first(&[file(1 << 20, 10), file(bytes, points)]);
+    assert!(waits_for(32 << 20, 1000));
+    assert!(!waits_for(31 << 20, 1000));
+    // Four segments, each with a nearly empty page for payloads.
+    assert!(!waits_for(137_000_000, 999));
 }
 
 #[test]
