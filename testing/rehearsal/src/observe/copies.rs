@@ -64,6 +64,8 @@ pub(crate) struct Holder {
     pub paused: bool,
     /// The task's Raft state; `None` if its Qdrant did not respond.
     pub raft: Option<Raft>,
+    /// The peer id on the task's disk. It identifies a task that never responds, such as one that serves only TLS.
+    pub stored_peer: Option<u64>,
     /// The task's view of each collection; `None` if any collection could not be read.
     pub collections: Option<BTreeMap<String, Collection>>,
 }
@@ -160,8 +162,16 @@ async fn holder(client: &reqwest::Client, task: &Task) -> Holder {
         address: host,
         paused: task.paused(),
         raft,
+        stored_peer: stored_peer(task),
         collections,
     }
+}
+
+/// `None` before Qdrant's first start, and after a scenario has damaged the file.
+fn stored_peer(task: &Task) -> Option<u64> {
+    let state = std::fs::read(task.disk.join("storage/raft_state.json")).ok()?;
+    let state: Value = serde_json::from_slice(&state).ok()?;
+    state.get("this_peer_id")?.as_u64()
 }
 
 async fn collections(

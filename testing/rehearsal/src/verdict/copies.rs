@@ -18,7 +18,7 @@ const APPLYING: f64 = 5.0;
 /// tasks may differ at any moment.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// The latest peer id of each task that has ever responded.
+    /// The latest peer id of each task that has ever had one.
     peers: BTreeMap<usize, u64>,
     /// Peer ids of the currently faulted tasks, including the ids they had before rejoining.
     harmed: BTreeSet<u64>,
@@ -47,11 +47,10 @@ impl Watch {
     /// Checks one observation. `harmed` holds the tasks that the scenario has killed or frozen and that are not yet
     /// repaired.
     pub(crate) fn look(&mut self, look: &Look, harmed: &BTreeSet<usize>) -> Vec<Failure> {
-        let answered = look.holders.iter();
-        let answered = answered.filter_map(|holder| Some((holder.task, holder.peer()?)));
+        let peer_of = |holder: &Holder| Some((holder.task, holder.peer().or(holder.stored_peer)?));
         self.hurt.retain(|task, _| harmed.contains(task));
         self.note_hurt(harmed);
-        self.peers.extend(answered);
+        self.peers.extend(look.holders.iter().filter_map(peer_of));
         self.note_hurt(harmed);
         self.harmed = self.hurt.values().flatten().copied().collect();
         let voting: BTreeSet<usize> = look.live().filter(|h| h.votes()).map(|h| h.task).collect();
@@ -357,6 +356,17 @@ mod tests {
             assert_eq!(watch.look(&look, &BTreeSet::new()), []);
         }
         assert_eq!(watch.deactivated, 1);
+    }
+
+    #[test]
+    fn a_stopping_task_that_has_never_responded_may_lose_its_replica() {
+        let mut before = look(&[(1, A), (2, A), (3, A)], &[]);
+        let mut after = look(&[(1, A), (2, A)], &[]);
+        for look in [&mut before, &mut after] {
+            (look.holders[2].raft, look.holders[2].stored_peer) = (None, Some(3));
+        }
+        assert_eq!(judge(&[before.clone(), after.clone()], &[]), [TAKEN]);
+        assert_eq!(judge(&[before, after], &[3]), [""; 0]);
     }
 
     #[test]

@@ -43,6 +43,7 @@ fn look(zones: &str, layout: Layout<'_>) -> Look {
                 is_voter: true,
                 ..Raft::default()
             }),
+            stored_peer: Some(me),
             collections: Some([("c".to_owned(), collection)].into()),
         }
     };
