@@ -87,11 +87,15 @@ class Stack:
         return set(self.ecs("list-tasks", "--service-name", self.outputs["ServiceName"])["taskArns"])
 
     def replaced(self, old: set[str]) -> None:
-        """Fails until these tasks are gone, as many as desired are ready, and every replica is Active."""
+        """Fails until these tasks have left, as many as desired are ready, one leads, and every replica is Active."""
         require(not old & self.tasks(), "old tasks are still running; check the service's events in ECS")
         service = self.ecs("describe-services", "--services", self.outputs["ServiceName"])["services"][0]
         ready = [peer for peer in self.call("GET", "/v1/peers")["peers"] if peer["ready"]]
         require(len(ready) == service["desiredCount"], f"{len(ready)} tasks are ready; check the status page")
+        # A stopping task stays a member for a while. If it is the leader, an election follows.
+        cluster = self.call("GET", "/cluster")["result"]
+        require(set(cluster["peers"]) == {peer["peer_id"] for peer in ready}, "old tasks are still members")
+        require(str(cluster["raft_info"]["leader"]) in cluster["peers"], "the cluster has no leader")
         layout = self.call("GET", f"/collections/{self.collection}/cluster")["result"]
         states = [replica["state"] for replica in layout["local_shards"] + layout["remote_shards"]]
         require(states == ["Active"] * 3 * layout["shard_count"], f"unexpected replica states: {states}")
