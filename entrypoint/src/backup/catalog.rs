@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::{StreamExt as _, stream};
 use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::deletions::{Deletions, shared_with};
 use planner::backup::folder::{BackupFolder, RecordRead, catalog_entry};
 use planner::backup::request;
 use planner::backup::schedule::ScheduledBackups;
@@ -186,8 +187,9 @@ impl BackupCatalog {
         // Drop the contents of a backup that is being deleted, to save memory: there may be tens of thousands.
         if let (true, BackupState::Finished(contents)) = (seen.tombstoned, &mut seen.state) {
             contents.collections.clear();
-            contents.deleted_collections.clear();
+            contents.deleted_collections = Deletions::default();
         }
+        self.share_deletions(&mut seen);
         let plan = match folder.plan {
             RecordRead::Valid(plan) => Some(plan),
             RecordRead::Absent | RecordRead::Invalid(_) | RecordRead::Unreadable(_) => None,
@@ -222,6 +224,21 @@ impl BackupCatalog {
         match self.find(backup) {
             Ok(at) => drop(self.backups.splice(at..=at, [seen])),
             Err(at) => self.backups.insert(at, seen),
+        }
+    }
+
+    /// Lets `seen` share the memory of its deletions with the previous backup that has any.
+    fn share_deletions(&self, seen: &mut CatalogedBackup) {
+        let (Ok(at) | Err(at)) = self.find(seen.id);
+        let earlier = self.backups.iter().take(at).rev();
+        let similar = earlier
+            .filter_map(CatalogedBackup::contents)
+            .map(|contents| &contents.deleted_collections)
+            .find(|deleted| !deleted.is_empty());
+        if let (Some(similar), BackupState::Finished(contents)) = (similar, &mut seen.state)
+            && !contents.deleted_collections.is_empty()
+        {
+            contents.deleted_collections = shared_with(&contents.deleted_collections, similar);
         }
     }
 

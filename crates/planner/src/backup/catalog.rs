@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::backup::deletions::{self, Deletions};
 use crate::backup::findings::FileVerificationHistory;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
@@ -60,7 +61,7 @@ pub struct BackupContents {
     /// The status of each collection in the manifest.
     pub collections: BTreeMap<CollectionName, BackedUpCollection>,
     /// Collections known to have been deleted, each with the first backup taken after its deletion.
-    pub deleted_collections: BTreeMap<CollectionName, BackupId>,
+    pub deleted_collections: Deletions,
     /// The total size of the backup's files.
     pub bytes: u64,
     /// Whether the files are in the restic repository rather than in separate archives.
@@ -139,7 +140,7 @@ impl BackupContents {
                 .clone()
                 .map(|e| (e.name.clone(), collection_status(e)))
                 .collect(),
-            deleted_collections: manifest.deleted_collections.clone(),
+            deleted_collections: deletions::from_record(&manifest.deleted_collections),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
             is_in_restic_repository,
             delay_seconds: manifest.started.since(manifest.backup.time()).as_secs(),

@@ -12,7 +12,7 @@
 //! | [`create`] | which replica of each shard is read, and what the manifest contains |
 //! | [`prune`] | which backups are kept, and why |
 //! | [`write_log`] | how backups and the log are folded into a newer backup |
-//! | [`folder`], [`catalog`] | nothing: they describe the state of each backup |
+//! | [`folder`], [`catalog`], [`deletions`] | nothing: they describe the state of each backup |
 //!
 //! # Special cases
 //!
@@ -30,6 +30,7 @@
 
 pub mod catalog;
 pub mod create;
+pub mod deletions;
 pub(crate) mod findings;
 pub mod folder;
 pub mod prune;

@@ -26,7 +26,10 @@ pub fn deletions_to_record(
         .flat_map(|contents| contents.collections.keys())
         .collect();
     let before = newest_full_backup(backups).map(|(_, contents)| &contents.deleted_collections);
-    let before = before.cloned().unwrap_or_default();
+    let before = before
+        .into_iter()
+        .flatten()
+        .map(|(name, by)| (name.clone(), *by));
     let own = made().filter(|contents| contents.generation == *generation);
     let own = own.flat_map(|contents| contents.collections.keys());
     let ended = own.chain(accepted).map(|name| (name.clone(), backup));

@@ -11,6 +11,7 @@ use planner::records::backup::{BackupTrigger, ManifestCollection, Requester};
 use super::sample::{self, backup};
 use super::{LONG, bench};
 use crate::api::control_port::tests::config;
+use crate::backup::catalog::BackupCatalog;
 use crate::backup::inventory::{CollectionBackup, Inventory};
 use crate::clock::now_utc;
 
@@ -119,4 +120,25 @@ async fn a_search_until_now_says_that_the_log_lags() {
             "{notes:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_catalog_holds_each_deletion_once() {
+    let bench = bench(LONG);
+    let mut manifest = sample::manifest();
+    for id in BACKUPS {
+        let mut plan = sample::plan(1);
+        (plan.backup, manifest.backup) = (backup(id), backup(id));
+        manifest.deleted_collections.insert(id.into(), backup(id));
+        let _ = bench.backup_store.create_record(&plan).await.unwrap();
+        let _ = bench.backup_store.create_record(&manifest).await.unwrap();
+    }
+    let store_id = "store".into();
+    let catalog = BackupCatalog::read(&bench.backup_store, &store_id, "");
+    let catalog = catalog.await.unwrap();
+    let contents = catalog.backups().iter().map(|it| it.contents().unwrap());
+    let entries = contents.flat_map(|it| it.deleted_collections.values());
+    let addresses = Vec::from_iter(entries.map(std::ptr::from_ref));
+    assert_eq!(addresses.len(), 1 + 2 + 3);
+    assert_eq!(BTreeSet::from_iter(addresses).len(), BACKUPS.len());
 }

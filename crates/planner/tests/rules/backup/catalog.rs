@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::catalog::{BackupContents, CatalogedBackup};
+use planner::backup::deletions::Deletions;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionDirectoryIndex;
@@ -241,7 +242,7 @@ fn lost_collections_are_those_in_any_backup_without_a_recorded_deletion() {
     let newest = contents(&mut backups[2]);
     newest
         .deleted_collections
-        .insert(name("b"), backup_id("20260228T093000Z"));
+        .insert_mut(name("b"), backup_id("20260228T093000Z"));
     assert_eq!(
         lost_if_only_restoring(&backups, &names(&["a"])),
         names(&["c", "d"])
@@ -276,7 +277,7 @@ fn deletion_within_one_generation_is_recorded() {
 #[test]
 fn deletion_stays_recorded_until_the_collection_is_recreated_or_in_no_backup() {
     let mut newest = seen("20260228T093000Z", &["a"]);
-    contents(&mut newest).deleted_collections = BTreeMap::from([
+    contents(&mut newest).deleted_collections = Deletions::from_iter([
         (name("b"), backup_id("20260228T093000Z")),
         (name("c"), backup_id("20260101T000000Z")),
     ]);

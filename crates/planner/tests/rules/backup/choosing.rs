@@ -142,7 +142,7 @@ fn backups_with_unexplained_missing_collections_are_never_chosen() {
     let last = backups.last_mut().unwrap();
     contents(last)
         .deleted_collections
-        .insert(name("b"), backup_id(MIDDLE));
+        .insert_mut(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
     assert!(unexpectedly_missing_collections(&backups).is_empty());
     // A manual backup of one collection does not show whether the other collections still exist.

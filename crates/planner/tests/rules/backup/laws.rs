@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
+use planner::backup::deletions::{from_record, shared_with};
 use planner::backup::prune::reasons::KeepReason;
 use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
 use planner::backup::schedule::Interval;
+use planner::names::CollectionName;
 use planner::records::BackupKind;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupTrigger, VerificationLevel};
@@ -99,7 +101,7 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
                 generation: generation(1),
                 newer_qdrant_version: None,
                 collections: collections.clone(),
-                deleted_collections: deleted.clone(),
+                deleted_collections: from_record(&deleted),
                 is_in_restic_repository: false,
                 bytes: 0,
                 delay_seconds: 0,
@@ -342,8 +344,9 @@ proptest! {
         for backup in &mut moved {
             backup.id = BackupId::from_time(backup.id.time().plus(cycle));
             if let BackupState::Finished(contents) = &mut backup.state {
-                for ended in contents.deleted_collections.values_mut() {
-                    *ended = BackupId::from_time(ended.time().plus(cycle));
+                for (name, ended) in &contents.deleted_collections.clone() {
+                    let later = BackupId::from_time(ended.time().plus(cycle));
+                    contents.deleted_collections.insert_mut(name.clone(), later);
                 }
             }
         }
@@ -352,5 +355,20 @@ proptest! {
         let here: Vec<_> = here.iter().map(|id| id.time().plus(cycle)).collect();
         let there: Vec<_> = there.iter().map(|id| id.time()).collect();
         prop_assert_eq!(here, there);
+    }
+}
+
+fn deletions() -> impl Strategy<Value = BTreeMap<CollectionName, BackupId>> {
+    let backups = ["20260228T090000Z", "20260228T091500Z"].map(crate::backup::sample::backup_id);
+    let names = "[a-f]".prop_map(|text| name(&text));
+    prop::collection::btree_map(names, prop::sample::select(backups.to_vec()), 0..6)
+}
+
+proptest! {
+    #[test]
+    fn sharing_memory_changes_no_list_of_deletions(own in deletions(), other in deletions()) {
+        let similar = from_record(&other);
+        prop_assert_eq!(shared_with(&from_record(&own), &similar), from_record(&own));
+        prop_assert_eq!(similar, from_record(&other));
     }
 }

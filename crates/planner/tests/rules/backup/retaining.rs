@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
+use planner::backup::deletions::Deletions;
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, RetentionTier};
 use planner::backup::prune::retention::{
     RetentionDecision, RetentionSettings, decide_retention, keep_until_bad_packs_checked,
@@ -285,7 +286,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
         if at < 4 {
             standing(backup, "b").has_all_shards = true;
         } else {
-            contents(backup).deleted_collections.insert(
+            contents(backup).deleted_collections.insert_mut(
                 name("b"),
                 crate::backup::sample::backup_id("20260228T010000Z"),
             );
@@ -295,7 +296,7 @@ fn backups_of_a_deleted_collection_expire_gradually() {
     assert!(!kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
     // Without a recorded deletion, the last backup of `b` is kept forever.
     for backup in &mut backups {
-        contents(backup).deleted_collections.clear();
+        contents(backup).deleted_collections = Deletions::default();
     }
     assert!(kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use planner::backup::catalog::{BackedUpCollection, BackupContents, BackupState, CatalogedBackup};
 use planner::backup::create::manifest::{ClusterAtBackupEnd, create_manifest};
 use planner::backup::create::plan::{BackupPlanInput, CollectionDescriptions, plan_backup};
+use planner::backup::deletions::Deletions;
 use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{
     ClusterView, Collection, Peer, Replica, ReplicaState, ServiceView, Shard,
@@ -238,7 +239,7 @@ pub fn seen_at(id: BackupId, complete: &[&str]) -> CatalogedBackup {
             generation: generation(1),
             newer_qdrant_version: None,
             collections: complete.iter().map(|text| (name(text), good)).collect(),
-            deleted_collections: BTreeMap::new(),
+            deleted_collections: Deletions::default(),
             is_in_restic_repository: false,
             bytes: 0,
             delay_seconds: 0,
