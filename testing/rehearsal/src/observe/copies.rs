@@ -64,7 +64,7 @@ pub(crate) struct Holder {
     pub paused: bool,
     /// The task's Raft state; `None` if its Qdrant did not respond.
     pub raft: Option<Raft>,
-    /// The peer id on the task's disk. It identifies a task that never responds, such as one that serves only TLS.
+    /// The peer id on the task's disk, if its Qdrant did not respond. One that serves only TLS never does.
     pub stored_peer: Option<u64>,
     /// The task's view of each collection; `None` if any collection could not be read.
     pub collections: Option<BTreeMap<String, Collection>>,
@@ -161,8 +161,8 @@ async fn holder(client: &reqwest::Client, task: &Task) -> Holder {
         zone: task.zone.clone(),
         address: host,
         paused: task.paused(),
+        stored_peer: raft.is_none().then(|| stored_peer(task)).flatten(),
         raft,
-        stored_peer: stored_peer(task),
         collections,
     }
 }

@@ -43,7 +43,7 @@ fn look(zones: &str, layout: Layout<'_>) -> Look {
                 is_voter: true,
                 ..Raft::default()
             }),
-            stored_peer: Some(me),
+            stored_peer: None,
             collections: Some([("c".to_owned(), collection)].into()),
         }
     };
