@@ -1,6 +1,9 @@
-//! Reads that several replicas or shards answer (patch `whole-reads`).
+//! Reads that several segments, replicas or shards answer (patch `whole-reads`).
+
+use std::time::Instant;
 
 use anyhow::ensure;
+use futures::future::join_all;
 use qdrant_api::PointId;
 use serde_json::json;
 
@@ -131,6 +134,52 @@ async fn an_exact_facet_counts_every_shard(lab: Lab) {
     }
 }
 
+/// Each overwrite moves its point out of an indexed segment, and the optimizers then change the list of segments.
+async fn a_point_that_is_being_written_is_never_missed(lab: Lab) {
+    const POINTS: u64 = 2000;
+    let node = lab.founder().await;
+    let collection = json!({
+        "vectors": {"size": 64, "distance": "Dot"},
+        "hnsw_config": {"m": 0},
+        "optimizers_config": {"indexing_threshold": 1, "default_segment_number": 6},
+    });
+    node.put("/collections/c", collection).await.result();
+    let write = async |ids: Vec<u64>, value: u64| {
+        let point = |id| json!({"id": id, "vector": vec![value; 64]});
+        let points = json!({"points": Vec::from_iter(ids.into_iter().map(point))});
+        (node.put("/collections/c/points?wait=true", points).await).result();
+    };
+    let all = Vec::from_iter(0..POINTS);
+    write(all.clone(), 0).await;
+
+    let end = Instant::now() + s(30);
+    let turns = || (1_u64..).take_while(|_| Instant::now() < end);
+    let overwrite = async |writer: u64| {
+        for turn in turns() {
+            let ids = (0..20).map(|n| (n * 100 + turn * 2 + writer) % POINTS);
+            write(ids.collect(), turn).await;
+        }
+    };
+    let count = async |_| {
+        for turn in turns() {
+            assert_eq!(node.count().await.unwrap(), POINTS, "count {turn}");
+        }
+    };
+    let retrieve = async |_| {
+        for turn in turns() {
+            let request = json!({"ids": all, "with_payload": false});
+            let found = node.post("/collections/c/points", request).await.result();
+            let found = found.as_array().unwrap().len();
+            assert_eq!(found, all.len(), "retrieval {turn}");
+        }
+    };
+    tokio::join!(
+        join_all((0..2).map(overwrite)),
+        join_all((0..4).map(count)),
+        join_all((0..2).map(retrieve)),
+    );
+}
+
 super::proofs!("whole-reads": [
     every_level_is_answered_without_a_dead_replica,
     a_hit_that_one_replica_has_alone_displaces_no_other,
@@ -138,4 +187,5 @@ super::proofs!("whole-reads": [
     a_shard_without_replicas_is_not_read_as_empty,
     a_lost_shard_key_is_not_read_as_empty,
     an_exact_facet_counts_every_shard,
+    a_point_that_is_being_written_is_never_missed,
 ]);
