@@ -27,7 +27,7 @@ fn accepted() -> BTreeSet<String> {
 /// For this machine's architecture.
 fn of_entrypoint() -> Licenses {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--package=entrypoint", "--edges=normal"])
+        .args(["tree", "--locked", "--package=entrypoint", "--edges=normal"])
         .args(["--prefix=none", "--format={l}|{p}"])
         .output()
         .unwrap();

@@ -6,7 +6,7 @@ use std::process::Command;
 /// What `cargo tree` prints for these arguments, one crate in a line.
 fn tree(arguments: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"])
+        .args(["tree", "--locked", "--prefix=none", "--format={p} {f}"])
         .args(arguments)
         .current_dir("..")
         .output()
