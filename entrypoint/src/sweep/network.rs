@@ -176,11 +176,22 @@ impl Network {
             None => call(server, request).await.map(Content::Whole),
         };
         if let Some(job) = job.filter(|_| response.status().is_success()) {
-            let job: RestoreJob = serde_json::from_slice(&job).unwrap();
-            self.script.note(format!("the job is {:?}", job.state));
-            self.jobs.lock().unwrap().push((Instant::now(), job));
+            self.note_job(serde_json::from_slice(&job).unwrap());
         }
         response
+    }
+
+    fn note_job(&self, job: RestoreJob) {
+        self.script.note(format!("the job is {:?}", job.state));
+        self.jobs.lock().unwrap().push((Instant::now(), job));
+    }
+
+    /// A Qdrant that hangs or dies in the middle of a write does not acknowledge it, although the others may commit it.
+    pub(super) fn note_if_unacknowledged(&self, job: RestoreJob) {
+        let is_known = self.jobs.lock().unwrap().iter().any(|(_, it)| *it == job);
+        if !is_known {
+            self.note_job(job);
+        }
     }
 }
 

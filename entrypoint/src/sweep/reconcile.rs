@@ -25,6 +25,9 @@ const DEAD_TIMEOUT: Duration = Duration::from_secs(10);
 impl Cluster {
     pub(super) fn reconcile(&self) {
         self.remove_dead_peer();
+        if let Some(job) = self.leader().and_then(Self::job) {
+            self.network.note_if_unacknowledged(job);
+        }
         for task in self.living() {
             self.publish_status(task);
             self.assign_work(task);
