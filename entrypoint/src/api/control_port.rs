@@ -12,6 +12,7 @@ mod internal_routes;
 mod jwt;
 mod limits;
 mod manual_backup_routes;
+mod membership;
 mod node_routes;
 mod openapi;
 mod origin;

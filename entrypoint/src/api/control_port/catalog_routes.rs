@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use utoipa::{IntoParams, ToSchema};
 
 use super::collection_routes::live_names;
+use super::membership::Membership;
 use super::overview_routes::ForwardQuery;
-use super::restore_routes::{Membership, fetch_from_leader, is_leader};
+use super::restore_routes::{fetch_from_leader, is_leader};
 use super::{Caller, OperatorNameQuery, Shared, to_leader};
 use crate::backup::error::RequestRejection;
 use crate::backup::export::Export;

@@ -15,6 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::Shared;
 use super::catalog_routes::{CatalogErrorResponse, store_id};
+use super::membership::Membership;
 use crate::backup::error::RequestRejection;
 use crate::backup::inventory::{CollectionBackup, mark_drops};
 use crate::backup::write_log::deletions::DeletionList;
@@ -83,7 +84,8 @@ pub(super) async fn collections(
     let names = live_names(&shared).await;
     let is_known = names.is_ok();
     let mut live = names.unwrap_or_else(|why| {
-        problems.push(format!("cannot list the live collections: {why:#}"));
+        let why = Membership::of(&shared).explain(&format!("{why:#}"));
+        problems.push(format!("cannot list the live collections: {why}"));
         BTreeMap::new()
     });
     if let Some(name) = &name {

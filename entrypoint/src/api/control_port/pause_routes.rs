@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 
+use super::membership::Membership;
 use super::{Caller, OperatorNameQuery, Shared};
 use crate::events;
 use crate::log::printable::truncated_line;
@@ -19,11 +21,12 @@ pub(super) async fn set_pause(
     State(shared): State<Shared>,
     caller: Caller,
     Json(request): Json<pause::Request>,
-) -> (StatusCode, String) {
+) -> Response {
     let (owner, reason) = (
         truncated_line(&request.owner, pause::MAX_SHOWN_CHARS),
         truncated_line(&request.reason, pause::MAX_SHOWN_CHARS),
     );
+    let membership = Membership::of(&shared);
     match pause::set(&shared.qdrant, request).await {
         Ok(until) => {
             tracing::warn!(
@@ -33,9 +36,9 @@ pub(super) async fn set_pause(
             );
             let what = format!("paused the leader until {until:.0}: {reason}");
             caller.record_change(&owner, &what).await;
-            (StatusCode::OK, format!("paused until {until}\n"))
+            format!("paused until {until}\n").into_response()
         }
-        Err(error) => refused(&error),
+        Err(error) => refused(&membership, &error),
     }
 }
 
@@ -48,21 +51,22 @@ pub(super) async fn end_pause(
     State(shared): State<Shared>,
     caller: Caller,
     Query(by): Query<OperatorNameQuery>,
-) -> (StatusCode, String) {
+) -> Response {
+    let membership = Membership::of(&shared);
     match pause::resume(&shared.qdrant).await {
         Ok(()) => {
             tracing::info!(event = events::RESUMED, "Leader resumed");
             caller.record_change(by.name(), "resumed the leader").await;
-            (StatusCode::OK, "resumed\n".to_owned())
+            "resumed\n".into_response()
         }
-        Err(error) => refused(&error),
+        Err(error) => refused(&membership, &error),
     }
 }
 
-fn refused(error: &PauseError) -> (StatusCode, String) {
+fn refused(membership: &Membership, error: &PauseError) -> Response {
     let code = match error {
         PauseError::Invalid(_) => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, format!("{}\n", crate::log::error_chain(error)))
+    membership.error_response(code, &crate::log::error_chain(error))
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use planner::alarms::AlarmName;
@@ -16,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
+use super::membership::Membership;
 use super::overview_routes::{FORWARD_TIMEOUT, ForwardQuery, forward_to_leader};
 use super::{Caller, Shared, to_leader, upload_routes};
 use crate::events;
@@ -389,36 +389,6 @@ pub(super) async fn fetch_from_leader<T: serde::de::DeserializeOwned>(
     parsed
         .inspect_err(|why| tracing::debug!("Cannot get {path} from the leader: {why:#}"))
         .ok()
-}
-
-/// Whether this task was a cluster member when a request arrived.
-pub(super) enum Membership {
-    Member,
-    /// Holds what the task is waiting for.
-    NotMember(String),
-}
-
-impl Membership {
-    pub(super) fn of(shared: &Shared) -> Self {
-        let status = &shared.shared_state.borrow().status;
-        match status.raft_role {
-            Some(_) => Self::Member,
-            None => Self::NotMember(status.phase_reason.clone()),
-        }
-    }
-
-    /// An error response. A task outside the cluster cannot have changed anything, so it asks the client to retry.
-    pub(super) fn error_response(&self, code: StatusCode, why: &str) -> Response {
-        match self {
-            Self::NotMember(reason) if code == StatusCode::SERVICE_UNAVAILABLE => {
-                let line = format!(
-                    "this node is not a cluster member at the moment ({reason}); retry, so that another node answers: {why}\n"
-                );
-                (code, [(RETRY_AFTER, "1")], line).into_response()
-            }
-            _ => (code, format!("{why}\n")).into_response(),
-        }
-    }
 }
 
 #[derive(utoipa::OpenApi)]

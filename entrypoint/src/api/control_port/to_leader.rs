@@ -13,8 +13,8 @@ use axum::response::{IntoResponse, Response};
 use planner::ids::PeerId;
 use qdrant_api::Cluster;
 
+use super::membership::Membership;
 use super::overview_routes::control_port_url;
-use super::restore_routes::Membership;
 use super::{Caller, Shared};
 use crate::qdrant::other_qdrant::host_of_peer;
 use crate::qdrant::probe_commit;

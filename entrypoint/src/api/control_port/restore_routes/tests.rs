@@ -217,3 +217,22 @@ async fn only_a_task_outside_the_cluster_asks_the_client_to_retry() {
         "{code} {why}"
     );
 }
+
+#[tokio::test]
+async fn a_task_outside_the_cluster_says_so_instead_of_a_failed_connection() {
+    let task = Task::without_qdrant(1).await;
+    let pause = json!({"owner": "ann", "reason": "a test", "seconds": 60});
+    for (route, body) in [
+        (START, json!({"owner": "ann"})),
+        ("DELETE /v1/restores", json!({"owner": "ann"})),
+        ("POST /v1/backups", json!({"owner": "ann"})),
+        ("GET /v1/backups", Value::Null),
+        ("POST /v1/pause", pause),
+        ("DELETE /v1/pause", Value::Null),
+        ("GET /v1/overview/collections", Value::Null),
+    ] {
+        let answer = task.send(route, body).await.1.to_string();
+        assert!(answer.contains("not a cluster member"), "{route}: {answer}");
+        assert!(!answer.contains("os error"), "{route}: {answer}");
+    }
+}
