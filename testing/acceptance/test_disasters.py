@@ -14,7 +14,7 @@ from watcher import Claim, Watcher
 
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC"
 HEALTHY = "The cluster is healthy"
-LOST_DATA = "Disaster recovery lost data"
+LOST_DATA = "Disaster recovery may have lost data"
 
 # Every sentence that the page may show, with what must be so for it to be true.
 CLAIMS: dict[str, Claim] = {

@@ -126,7 +126,7 @@ def test_a_deletion_at_an_unknown_time_is_found_and_undone(cluster: Cluster, pag
     deletions.get_by_role("button", name="Put the points back").last.click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Your name").fill(OPERATOR)
-    expect(dialog.locator("#plan")).to_contain_text("About 40 points return")
+    expect(dialog.locator("#plan")).to_contain_text("Up to 40 points return")
     screenshots(page, "put-back")
     rewritten = points(1)[0] | {"payload": {"text": "since"}}
     cluster.call("PUT", "/collections/notes/points?wait=true", {"points": [rewritten]})

@@ -90,7 +90,7 @@ pub struct ClusterAlarm {
 
 impl ClusterAlarm {
     fn is_about_a_pinned_loss(&self) -> bool {
-        self.headline.starts_with(PinnedLoss::HEADLINE)
+        self.headline.starts_with(PinnedLoss::ALARM_HEADLINE)
     }
 
     /// Whether the leader's view shows that it is over. An alarm outlasts its cause by an iteration or more.

@@ -77,7 +77,8 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
     if json {
         print_json(&serde_json::json!({"restore": answer, "done": done}));
     } else {
-        let accepted = "The request is accepted; follow it with `entrypoint status`";
+        let accepted =
+            "The request is accepted. Within a few seconds, `entrypoint status` shows its progress";
         outln!("{}", done.as_deref().unwrap_or(accepted));
     }
     Ok(())

@@ -152,7 +152,8 @@ pub struct PinnedLoss {
 }
 
 impl PinnedLoss {
-    pub const HEADLINE: &'static str = "Disaster recovery lost data";
+    /// How the alarm's message begins, also in earlier releases.
+    pub const ALARM_HEADLINE: &'static str = "Disaster recovery lost data";
 
     pub fn alarm_message(&self) -> String {
         let Self { backup, what, .. } = self;

@@ -258,8 +258,13 @@ pub(super) fn unacknowledged(loss: &PinnedLoss) -> Verdict {
         "Write or restore what you need. Then acknowledge the loss on the status page, or with `entrypoint backup unpin {}`.",
         loss.backup
     );
-    let mut verdict = Verdict::new(State::Alarm, PinnedLoss::HEADLINE, detail, Some(&action))
-        .at_step(of, ACKNOWLEDGE, &loss.what);
+    // The cluster cannot know whether anything was written in its last seconds.
+    let title = "Disaster recovery may have lost data";
+    let mut verdict = Verdict::new(State::Alarm, title, detail, Some(&action)).at_step(
+        of,
+        ACKNOWLEDGE,
+        &loss.what,
+    );
     if let Some(recovery) = &mut verdict.recovery {
         recovery.acknowledge = Some(loss.backup);
     }

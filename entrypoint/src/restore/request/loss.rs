@@ -143,7 +143,7 @@ impl RestoreRequests {
         Ok(response.worded(request, &idle))
     }
 
-    /// About how many points a job would put back.
+    /// Up to how many points a job would put back. The log also has deletions of points that did not exist then.
     async fn deleted_since(&self, job: &RestoreJob, request: &RestoreRequest) -> Option<u64> {
         let has_log = self.has_write_log && job.source_store.is_none();
         let into = job.put_back.as_ref().filter(|_| has_log)?.into.clone();

@@ -101,9 +101,9 @@ impl RestoreResponse {
             Some(0) => {
                 "Probably none returns: the write log shows no deletion since then.".to_owned()
             }
-            Some(1) => "About 1 point returns, unless it exists again: the write log shows its deletion.".to_owned(),
+            Some(1) => "Up to 1 point returns: the write log shows one deletion since then.".to_owned(),
             Some(count) => format!(
-                "About {count} points return, less any that exist again: the write log shows that many deletions since then."
+                "Up to {count} points return: the write log shows that many deletions since then. Fewer return if some exist again, or did not exist then."
             ),
             None => "They are counted before the first one is written.".to_owned(),
         });
