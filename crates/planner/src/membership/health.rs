@@ -233,7 +233,9 @@ impl QdrantHealthTracker {
             .commit_index
             .saturating_sub(own.unapplied_raft_entries);
         let ahead = |report: &&NodeReport| report.details.commit_index > Some(qdrant.commit_index);
-        let behind = own.unapplied_raft_entries > 0 || others.iter().any(ahead);
+        // Only a leader tells a node of a commit, and a minority cannot elect one.
+        let majority_runs = (others.len() + 1) * 2 > qdrant.peers.len();
+        let behind = own.unapplied_raft_entries > 0 || (majority_runs && others.iter().any(ahead));
         process.stalled = match behind && applied == process.applied {
             true => process.stalled + step,
             false => Duration::ZERO,

@@ -160,6 +160,23 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
     }
 }
 
+/// The leader died when it had told only one of the survivors of its last commit.
+#[test]
+fn a_node_that_is_behind_is_stalled_only_if_a_majority_runs() {
+    for (voters, is_stalled) in [(5, true), (6, false)] {
+        let mut node = Node::new();
+        node.scene.qdrant().peers = peers(1..=voters);
+        node.others(|report| {
+            (report.raft_peers, report.is_leader) = (peers(1..=voters), false);
+            report.details.commit_index = Some(COMMIT + 1);
+        });
+        for _ in 0..5 {
+            node.round();
+        }
+        assert_eq!(node.health.fault().is_some(), is_stalled, "{voters}");
+    }
+}
+
 #[test]
 fn an_empty_learner_that_receives_nothing_is_restarted_while_the_others_serve() {
     for (commit, has_collections, others_serve, is_restarted) in [
