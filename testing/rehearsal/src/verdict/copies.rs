@@ -39,6 +39,10 @@ pub(crate) struct Watch {
     owed: BTreeMap<(ShardView, u64), (u64, f64)>,
     /// The transfers that the entrypoint started, as each task last reported them.
     ours: BTreeMap<usize, BTreeSet<(String, Transfer)>>,
+    /// When any task last showed a replica as Dead, by collection, shard and peer.
+    dead: BTreeMap<(String, u32, u64), f64>,
+    /// When each task last showed its replicas.
+    shown: BTreeMap<usize, f64>,
     /// Number of replicas on live tasks that Qdrant itself marked Dead after a failed write.
     pub deactivated: usize,
 }
@@ -55,6 +59,7 @@ impl Watch {
         self.harmed = self.hurt.values().flatten().copied().collect();
         let voting: BTreeSet<usize> = look.live().filter(|h| h.votes()).map(|h| h.task).collect();
         let before = std::mem::replace(&mut self.voting, voting);
+        self.note_dead(look);
         let mut failures = Vec::new();
         for holder in look.live().filter(|holder| before.contains(&holder.task)) {
             let Some(collections) = &holder.collections else {
@@ -64,8 +69,20 @@ impl Watch {
             for (name, collection) in collections {
                 failures.extend(self.never_fewer(look.at, holder.task, name, collection));
             }
+            self.shown.insert(holder.task, look.at);
         }
         failures
+    }
+
+    fn note_dead(&mut self, look: &Look) {
+        let voters = look.live().filter(|holder| holder.votes());
+        for (name, collection) in voters.flat_map(|it| it.collections.iter().flatten()) {
+            for (shard, copies) in &collection.shards {
+                let dead = copies.iter().filter(|(_, copy)| copy.state == "Dead");
+                self.dead
+                    .extend(dead.map(|(peer, _)| ((name.clone(), *shard, *peer), look.at)));
+            }
+        }
     }
 
     fn note_hurt(&mut self, harmed: &BTreeSet<usize>) {
@@ -146,10 +163,14 @@ impl Watch {
                     continue;
                 }
                 let revives = |t: &Transfer| t.revives && (t.shard, t.to) == (*shard, *peer);
+                let dead = self.dead.get(&(name.to_owned(), *shard, *peer));
+                let was_dead = dead.is_some_and(|dead| Some(dead) >= self.shown.get(&task));
                 match copies.get(peer).map(|copy| copy.state.as_str()) {
                     Some("Dead") => self.deactivated += 1,
                     // Qdrant is recovering the replica, so it must have been Dead between two observations.
                     Some(_) if now.transfers.iter().any(revives) => self.deactivated += 1,
+                    // That recovery may have fallen back to a snapshot before this task responded again.
+                    Some(_) if was_dead => self.deactivated += 1,
                     Some(state) => failures.push(taken(peer, state)),
                     // A shard move started and finished between two observations, so its target is now Active.
                     None if active.iter().any(|other| !before.contains(other)) => {}
@@ -311,6 +332,21 @@ mod tests {
                 .collect();
         }
         assert_eq!(judge(&[before, revived], &[]), [""; 0]);
+    }
+
+    #[test]
+    fn a_replica_may_be_overwritten_if_another_task_has_shown_it_dead_meanwhile() {
+        let at = |at, look| Look { at, ..look };
+        let whole = look(&[(1, A), (2, A), (3, A)], &[]);
+        let mut dead = look(&[(1, A), (2, A), (3, "Dead")], &[]);
+        dead.holders[1].collections = dead.holders[0].collections.take();
+        let overwritten = at(
+            2.0,
+            look(&[(1, A), (2, A), (3, "Recovery")], &[(1, 3, true)]),
+        );
+        let meanwhile = [whole.clone(), at(1.0, dead.clone()), overwritten.clone()];
+        assert_eq!(judge(&meanwhile, &[]), [""; 0]);
+        assert_eq!(judge(&[dead, at(1.0, whole), overwritten], &[]), [TAKEN]);
     }
 
     #[test]
