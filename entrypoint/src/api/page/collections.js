@@ -11,16 +11,34 @@ let collectionsShown = COLLECTIONS_AT_FIRST;
 const collectionSource = slowSource('overview/collections', COLLECTIONS_REFRESH_MS);
 
 /**
- * Whether a collection has come or gone, or a backup has ended, between the two.
+ * Whether a collection has come, gone or been restored, or a backup has ended, between the two.
  * @type {(before: Overview, after: Overview) => boolean}
  */
 function outdatesCollections(before, after) {
   /** @param {Overview} overview */
   const key = (overview) => {
     const ended = overview.backups.kept?.all?.filter(({ complete }) => complete !== null);
-    return JSON.stringify([collectionsOf(overview)?.map(({ name }) => name), ended?.length, ended?.at(-1)?.id]);
+    const collections = collectionsOf(overview)?.map(({ name, restoring }) => [name, restoring]);
+    return JSON.stringify([collections, ended?.length, ended?.at(-1)?.id]);
   };
   return Boolean(after.cluster) && key(before) !== key(after);
+}
+
+/**
+ * Whether no data is on its way back. Until then a count is too low, and looks like a drop.
+ * @param {Overview} overview
+ */
+function hasAllPoints(overview) {
+  const recovery = overview.verdict?.recovery;
+  if (recovery && !recovery.acknowledge) return false;
+  return Boolean(collectionsOf(overview)?.every(({ restoring }) => !restoring));
+}
+
+/** @type {(before: Overview | null, after: Overview) => void} */
+function refreshCollections(before, after) {
+  const hasRestoreEnded = before !== null && !hasAllPoints(before) && hasAllPoints(after);
+  if (hasRestoreEnded) collectionSource.forget();
+  collectionSource.refresh(hasRestoreEnded || (before !== null && outdatesCollections(before, after)));
 }
 
 /**
@@ -40,7 +58,7 @@ function collectionEntry(name, live, listed, overview) {
   const progress = isRestoringAll() && state.restores?.everything?.collections[name];
   const restoring = Boolean(live?.restoring) || progress === 'pending';
   const last = listed?.backups[0];
-  const dropped = Boolean(live) && !isRestoringAll() && typeof last?.drops_to === 'number';
+  const dropped = Boolean(live) && !restoring && !isRestoringAll() && typeof last?.drops_to === 'number';
   const urgency = deleted ? -1 : degraded + transfers.length + Number(dropped) + Number(Boolean(live?.unknown));
   return { name, live, listed, health, deleted, restoring, last, dropped, urgency };
 }
@@ -67,7 +85,7 @@ function collectionRow({ name, live, listed, health, deleted, restoring, last, d
     'tr',
     null,
     el('th', { scope: 'row' }, div('row', open, notes)),
-    cell('Points', live && !isRestoringAll() && listed?.points?.toLocaleString('en')),
+    cell('Points', live && !restoring && !isRestoringAll() && listed?.points?.toLocaleString('en')),
     cell('Size', typeof live?.bytes === 'number' && bytes(live.bytes)),
     cell('Last backup', last && backupTime(last.backup)),
     el('td', null, div(health.length > 24 ? 'shards many' : 'shards', cells)),

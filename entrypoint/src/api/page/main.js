@@ -137,7 +137,7 @@ async function refresh() {
     // Each of these is drawn when it arrives, so a slow one delays nothing else.
     pollRestores(session);
     pollChanges(session);
-    collectionSource.refresh(Boolean(state.overview && outdatesCollections(state.overview, overview)));
+    refreshCollections(state.overview, overview);
     loadSource.refresh(false);
     operations.filter(({ kind, running }) => kind === 'backup' && running).forEach(pollBackup);
     [state.overview, state.outage, answeredAt, refusals] = [overview, null, Date.now(), 0];

@@ -139,6 +139,42 @@ async function anUploadIsShownWhileItRunsAndAfterwards() {
   await see('news waiting: Its turn');
 }
 
+async function aCountFromTheMiddleOfARestoreIsNoDrop() {
+  const { cluster } = await (await serverFetch('v1/overview')).json();
+  /** @type {(restoring: boolean, recovery?: object) => Promise<unknown>} */
+  const report = (restoring, recovery) => {
+    const title = JSON.stringify([restoring, recovery]);
+    Object.assign(overviewFields, {
+      cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, restoring, shards: [] }] },
+      verdict: { state: 'recovering', level: 'ok', title, detail: '', action: null, recovery },
+    });
+    return see(title);
+  };
+  /** @type {(points: number, drops_to: number | null) => object} */
+  const list = (points, drops_to) => {
+    const backup = { backup: SET, name: 'notes', points: 1234, bytes: 9, restorable: true, drops_to };
+    return { collections: [{ name: 'notes', exists: true, points, aliases: [], backups: [backup] }], problems: [] };
+  };
+  let isDropShown = false;
+  const watcher = new MutationObserver(() => {
+    isDropShown ||= shows('points dropped');
+  });
+  watcher.observe(document.body, { subtree: true, childList: true });
+  for (const of of ['cluster', 'shards', null]) {
+    const recovery = of ? { of, steps: [], acknowledge: null } : undefined;
+    await report(of !== 'cluster', recovery);
+    let counts = 0;
+    routes['GET v1/overview/collections'] = () => ++counts && list(0, 0);
+    await click('Refresh the collections');
+    await until('the count of the empty collection', () => counts > 0);
+    routes['GET v1/overview/collections'] = () => new Promise((resolve) => setTimeout(resolve, 4000, list(1234, null)));
+    await report(false, recovery && { ...recovery, acknowledge: SET });
+    await see('1,234');
+  }
+  watcher.disconnect();
+  assertEqual(isDropShown, false);
+}
+
 async function aClusterThatDoesNotRespondIsNotHealthy() {
   const icon = () => document.querySelector('#icon')?.getAttribute('href');
   overviewFields.verdict = { state: 'healthy', level: 'ok', title: 'The cluster is healthy', detail: '', action: null };
@@ -175,6 +211,7 @@ run([
   aPlanWithoutItsCostsCannotBeConfirmed,
   aLostShardIsRestoredWithoutReplacingTheCollection,
   anUploadIsShownWhileItRunsAndAfterwards,
+  aCountFromTheMiddleOfARestoreIsNoDrop,
   aClusterThatDoesNotRespondIsNotHealthy,
   requestsThatHangOnDeadNodesAreNoOutage,
 ]);
