@@ -43,9 +43,11 @@ impl ReplicaCopyLineage {
     }
 
     /// Forgets all but these replicas. A family of all replicas is forgotten too: damage that they share makes no
-    /// replica differ, so it explains no vote.
+    /// replica differ, so it explains no vote. A replica of unknown origin leaves its families first, because it may
+    /// have been overwritten with sound data.
     pub fn retain_replicas(&mut self, replicas: &BTreeSet<PeerId>) {
-        let families = self.copied_groups.iter().map(|family| family & replicas);
+        let known = replicas - &self.of_unknown_origin;
+        let families = self.copied_groups.iter().map(|family| family & &known);
         let is_part = |family: &BTreeSet<PeerId>| (2..replicas.len()).contains(&family.len());
         self.copied_groups = families.filter(is_part).collect();
         self.of_unknown_origin

@@ -75,6 +75,16 @@ fn a_replica_that_appears_or_recovers_unobserved_is_no_witness() {
 }
 
 #[test]
+fn copies_stay_one_witness_when_their_source_is_recovered_from_a_replica_that_then_dies() {
+    let mut lineage = ReplicaCopyLineage::default();
+    lineage.record_copy(ONE, FOUR);
+    lineage.record_copy(ONE, TWO);
+    lineage.of_unknown_origin.insert(ONE);
+    lineage.retain_replicas(&[ONE, TWO, FOUR].into());
+    assert!(!lineage.are_independent(&[TWO, FOUR].into()));
+}
+
+#[test]
 fn a_crash_has_the_replicas_of_that_node_compared_again() {
     let (mut view, mut tracker) = two_replicas();
     for (peer, expected) in [(THREE, vec![]), (TWO, vec![shard(0)])] {
