@@ -167,8 +167,8 @@ fn is_logged(
 
 /// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
-/// disk may still hold the data, so the same timeout applies. A new shard is not lost while a peer can still activate
-/// its Initializing replica.
+/// disk may still hold the data, so the same timeout applies. An Initializing replica counts as Active, because its
+/// peer activates it on its return.
 ///
 /// That wait can gain nothing from a task that has stopped or quarantined its data, and only seconds if the write log has the shard. The loss
 /// timeout is then enough, which a quorum recovery has already waited for.
@@ -182,9 +182,8 @@ pub(crate) fn ensure_shard_permanently_lost(
     if !replica_set.replicas.contains_key(&peer) {
         return Err(Refusal::NotFound);
     }
-    let serves_or_will = |(holder, replica): &(&PeerId, &Replica)| match replica.state {
-        ReplicaState::Active => true,
-        ReplicaState::Initializing => view.liveness(**holder).is_some_and(|it| !it.is_dead()),
+    let serves_or_will = |(_, replica): &(&PeerId, &Replica)| match replica.state {
+        ReplicaState::Active | ReplicaState::Initializing => true,
         ReplicaState::Dead | ReplicaState::Other(_) => false,
     };
     let holders = replica_set.replicas.iter().filter(serves_or_will);

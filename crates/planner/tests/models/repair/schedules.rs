@@ -94,6 +94,12 @@ fn a_move_off_a_stopping_task_stays_urgent_after_a_failed_probe() {
     schedule(88_334, Sabotage::None).unwrap_or_else(|why| panic!("{why}"));
 }
 
+/// In this schedule, a new shard is Initializing on a task that has stopped and on one that is only frozen.
+#[test]
+fn a_new_shard_is_not_lost_while_a_frozen_task_may_return() {
+    schedule(43_741, Sabotage::None).unwrap_or_else(|why| panic!("{why}"));
+}
+
 fn settings() -> ControllerSettings {
     let seconds = Duration::from_secs;
     ControllerSettings {
