@@ -65,6 +65,17 @@ impl World {
         Ok(())
     }
 
+    /// Whether the store was emptied, DNS lists no member, and no member can write its records again. A new task may
+    /// then bootstrap a second cluster: `docs/runbook.md` documents that limit.
+    pub fn is_without_trace(&self) -> bool {
+        let is_hidden = |task: &Task| {
+            let can_write = task.awake() && task.store;
+            !task.listed && !can_write && !self.store.members.contains_key(&task.id())
+        };
+        let members = || self.tasks.iter().filter(|task| task.is_member());
+        self.store.outcomes.is_empty() && members().next().is_some() && members().all(is_hidden)
+    }
+
     /// Detects a split brain: two groups with published identities accept writes, and a task in the older one keeps
     /// running although the store or a probe could have shown it the newer one for several iterations.
     fn two_serve(&self) -> bool {
@@ -177,6 +188,7 @@ impl World {
         for (g, group) in self.groups.iter().enumerate() {
             let holders = self.tasks.iter().filter(|task| {
                 task.group == Some(g)
+                    && !self.waits_for_a_wiped_claim(task)
                     && task
                         .disk
                         .peer_id
@@ -196,6 +208,19 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Whether the task has stopped its Qdrant for a claim that an emptied store no longer has. Only an operator can
+    /// release it: `docs/runbook.md` documents that.
+    fn waits_for_a_wiped_claim(&self, task: &Task) -> bool {
+        let label = task.disk.label.as_ref();
+        let held = label.and_then(|it| it.stopped_for_recovery_claim.as_ref());
+        held.is_some_and(|it| {
+            !self
+                .store
+                .claims
+                .contains_key(&it.claimed_generation.number)
+        })
     }
 
     /// Whether all tasks are members of one serving group with no unfinished restore.

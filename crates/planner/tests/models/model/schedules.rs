@@ -188,10 +188,14 @@ fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::R
             break;
         };
         path.push(step);
+        let (was_without_trace, generations) = (world.is_without_trace(), world.history.len());
         world.take(step);
         world
             .is_sound()
             .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.describe()))?;
+        if was_without_trace && world.history.len() > generations {
+            return Ok(());
+        }
     }
     let by_survivors = world
         .history

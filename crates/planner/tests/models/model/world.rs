@@ -546,6 +546,11 @@ impl World {
             );
             let commit = self.groups[group].commit;
             for i in electors {
+                // An outdated survivor gives way with its Qdrant running, and catches up if a task that counts as lost
+                // resumes. The others need time to notice that, as they do for the task that has resumed.
+                if self.tasks[i].commit < commit && self.is_behind_store(&self.tasks[i]) {
+                    self.tasks[i].reset_steady();
+                }
                 self.tasks[i].commit = commit;
                 self.tasks[i].leads = i == leader;
                 self.tasks[i].disk.has_collections |= data && cluster_identity;
