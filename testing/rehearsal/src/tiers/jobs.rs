@@ -24,6 +24,14 @@ const WITH_TEMPLATE: [(&str, &str, Tier); 6] = [
     ("daily-shutdown", "deploy/single.yaml", Tier::Full),
 ];
 
+/// Benchmarks that expect a recovery to take a certain course, with arguments that keep them short. They run so that
+/// they follow the product; their figures are not judged.
+const BENCHMARKS: [(&str, &str); 3] = [
+    ("bench-restore", "--points 2000 --dim 16 --runs 2"),
+    ("bench-small", "--times 3 --runs 1"),
+    ("bench-large", "--points 200 --runs 1"),
+];
+
 /// The jobs of `tier`, which include those of the tiers below it.
 pub(super) fn of_tier(tier: Tier, plan: &Plan, programs: &Programs, target: &Path) -> Vec<Job> {
     let maker = JobMaker {
@@ -37,6 +45,7 @@ pub(super) fn of_tier(tier: Tier, plan: &Plan, programs: &Programs, target: &Pat
     jobs.extend(maker.tests());
     jobs.extend(maker.scripts());
     jobs.extend(cases);
+    jobs.extend(maker.benchmarks());
     jobs
 }
 
@@ -174,6 +183,21 @@ impl JobMaker<'_> {
             }
         }
         jobs
+    }
+
+    /// They compare with plain Qdrant, so they need the real one.
+    fn benchmarks(&self) -> Vec<Job> {
+        let job = |(name, arguments): (&str, &str)| {
+            if self.plan.qdrant.standin {
+                return Job::new(name, Load::Idle, "echo skipped: it requires a real Qdrant");
+            }
+            let job = self.rehearse(name, name, false);
+            arguments.split_whitespace().fold(job, Job::arg)
+        };
+        match self.tier {
+            Tier::Gate => Vec::new(),
+            Tier::Full => BENCHMARKS.map(job).into(),
+        }
     }
 
     fn case(&self, name: &str, case: &Case) -> Job {

@@ -12,7 +12,7 @@ use crate::bench::{Pair, broken};
 use crate::direct::Weight;
 use crate::observe::logs::Tails;
 use crate::timing;
-use crate::world::backups::Backup;
+use crate::world::backups::{self, Backup};
 use crate::world::{Plan, World};
 
 /// The durations of one total loss, in seconds.
@@ -66,7 +66,10 @@ pub(crate) async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Kills every task and deletes its disk, then waits until the cluster serves the data of `backup`, the newest backup.
+/// Kills every task and deletes its disk, then waits until the cluster serves the data of `backup`.
+///
+/// Nothing may have been written since `backup`. The leader adds backups of its own, for example after a recovery, so
+/// any later one holds the same data.
 pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
     let tasks = world.ecs.running();
     let (wanted, last) = (tasks.len(), tasks.iter().map(|task| task.number).max());
@@ -91,6 +94,8 @@ pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
 
 /// The time between the restore's start and end events in the logs of the newest tasks.
 fn restored(world: &World, last: Option<usize>, backup: &Backup) -> Result<f64> {
+    let stored = backups::all(world)?.into_iter().map(|it| it.id);
+    let with_same_data: Vec<_> = stored.filter(|id| *id >= backup.id).collect();
     let mut tails = Tails::default();
     let (mut from, mut to) = (None::<Timestamp>, None::<Timestamp>);
     for task in world.ecs.tasks() {
@@ -101,8 +106,12 @@ fn restored(world: &World, last: Option<usize>, backup: &Backup) -> Result<f64> 
             let at = || line.timestamp.parse::<Timestamp>();
             match line.event.as_str() {
                 "restore.begun" => {
-                    let of = backup.id.to_string();
-                    ensure!(line.text.contains(&of), "not {of}: {}", line.text);
+                    ensure!(
+                        (with_same_data.iter()).any(|id| line.text.contains(&id.to_string())),
+                        "neither backup {} nor a later one was restored: {}",
+                        backup.id,
+                        line.text
+                    );
                     from = Some(at().context("a time")?);
                 }
                 "restore.finished" => to = Some(at().context("a time")?),
