@@ -15,12 +15,12 @@ ARG ENTRYPOINT_BINARY_IMAGE=scratch
 
 # All images are named here, because dependency bots do not read ARG values. A release requires NAME:TAG@sha256:….
 # The builder uses an older Debian than the runtime, so the binaries never need a newer libc than the runtime has.
-FROM rust:1.97.1-bookworm AS rust
+FROM rust:1.100.1-bookworm AS rust
 FROM debian:13-slim AS debian
 FROM qdrant/qdrant:v1.19.0 AS official
 
 FROM ${RUST_IMAGE} AS compiler
-RUN cargo install --locked cargo-auditable@0.7.7
+RUN cargo install --locked cargo-auditable@0.7.8
 # Keep symbols for panic backtraces. Use thin LTO, because fat LTO of Qdrant needs more memory than many machines have.
 ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_STRIP=debuginfo CARGO_TARGET_DIR=/target
 

@@ -1,10 +1,11 @@
-//! Checks and updates the Dockerfile's base images, in lines such as `FROM rust:1.97.1-bookworm@sha256:… AS rust`.
+//! Checks and updates the Dockerfile's base images, in lines such as `FROM rust:1.100.1-bookworm@sha256:… AS rust`.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
+use semver::{Version, VersionReq};
 
 use crate::run;
 
@@ -26,7 +27,23 @@ fn named(dockerfile: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Reports a Qdrant image that does not match `tag` and, with `release`, every image without a digest.
+/// The version of the first `rust:` or `cargo-chef:…-rust-` image of a Dockerfile. A missing patch number counts as 0.
+pub fn compiler(dockerfile: &str) -> Option<Version> {
+    let mut images = dockerfile.lines().filter(|line| line.starts_with("FROM "));
+    images.find_map(|line| {
+        let (_, after) = line
+            .split_once("rust:")
+            .or_else(|| line.split_once("rust-"))?;
+        let version = after
+            .split(|c: char| !c.is_ascii_digit() && c != '.')
+            .next()?;
+        let complete = Version::parse(version);
+        complete.or(Version::parse(&format!("{version}.0"))).ok()
+    })
+}
+
+/// Reports a Qdrant image that does not match `tag`, a Rust image that cannot compile this workspace and, with
+/// `release`, every image without a digest.
 pub fn findings(dockerfile: &str, tag: &str, release: bool) -> Vec<String> {
     let (mut found, names) = (Vec::new(), named(dockerfile));
     let official = format!("qdrant/qdrant:{tag}");
@@ -36,6 +53,13 @@ pub fn findings(dockerfile: &str, tag: &str, release: bool) -> Vec<String> {
     {
         found.push(format!(
             "Dockerfile: no FROM {official}, the release in pin.toml: run `cargo ci pin set TAG` to update both"
+        ));
+    }
+    let least = env!("CARGO_PKG_RUST_VERSION");
+    let compiles = |rust| VersionReq::parse(least).is_ok_and(|wanted| wanted.matches(&rust));
+    if !compiler(dockerfile).is_some_and(compiles) {
+        found.push(format!(
+            "Dockerfile: no FROM rust:{least} or newer, the rust-version in Cargo.toml: change the image's tag"
         ));
     }
     found.extend(
@@ -111,7 +135,7 @@ fn digest(name: &str) -> anyhow::Result<String> {
 mod tests {
     use super::*;
 
-    const DOCKERFILE: &str = "ARG BASE=debian\nFROM rust:1.97.1-bookworm@sha256:00 AS rust\nFROM debian:13-slim AS debian\n\
+    const DOCKERFILE: &str = "ARG BASE=debian\nFROM rust:1.900.1-bookworm@sha256:00 AS rust\nFROM debian:13-slim AS debian\n\
                               FROM qdrant/qdrant:v9.8.7 AS official\nFROM ${BASE}\n";
 
     #[test]
@@ -134,11 +158,25 @@ mod tests {
     }
 
     #[test]
+    fn a_compiler_that_is_too_old_for_the_workspace_is_reported() {
+        let with = |rust| findings(&DOCKERFILE.replace("1.900.1", rust), "v9.8.7", false);
+        assert_eq!(with(env!("CARGO_PKG_RUST_VERSION")), Vec::<String>::new());
+        for rust in ["1.99.1", "latest"] {
+            let found = with(rust);
+            assert_eq!(found.len(), 1, "{rust}: {found:?}");
+            assert!(found[0].contains("the rust-version in Cargo.toml"));
+        }
+    }
+
+    #[test]
     fn changing_the_tag_removes_the_old_digest() {
-        let new = with_tag(DOCKERFILE, "rust", "1.98.0-bookworm").unwrap();
-        assert!(new.contains("FROM rust:1.98.0-bookworm AS rust\n"), "{new}");
+        let new = with_tag(DOCKERFILE, "rust", "1.901.0-bookworm").unwrap();
+        assert!(
+            new.contains("FROM rust:1.901.0-bookworm AS rust\n"),
+            "{new}"
+        );
         assert_eq!(
-            with_tag(DOCKERFILE, "rust", "1.97.1-bookworm").unwrap(),
+            with_tag(DOCKERFILE, "rust", "1.900.1-bookworm").unwrap(),
             DOCKERFILE
         );
         assert!(with_tag(DOCKERFILE, "alpine", "3").is_err());

@@ -30,8 +30,12 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
     let commit = git(&["rev-parse", "FETCH_HEAD^{commit}"])?;
     let tree = git(&["rev-parse", "FETCH_HEAD^{tree}"])?;
     let theirs = git(&["show", "FETCH_HEAD:Dockerfile"])?;
-    let rust = compiler(&theirs)
+    let theirs = images::compiler(&theirs)
         .with_context(|| format!("the Dockerfile of {tag} names no rust image"))?;
+    let dockerfile = images::read(root)?;
+    let ours = images::compiler(&dockerfile).context("the Dockerfile names no rust image")?;
+    // The same image compiles the entrypoint, so it never gets older.
+    let rust = ours.max(theirs);
 
     let path = root.join("qdrant-src/pin.toml");
     let mut pin = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
@@ -43,7 +47,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
         // Replace only the first occurrence of the value, which is in the [upstream] table of pin.toml.
         pin = pin.replacen(&format!("\"{old}\""), &format!("\"{new}\""), 1);
     }
-    let dockerfile = images::with_tag(&images::read(root)?, "qdrant/qdrant", tag)?;
+    let dockerfile = images::with_tag(&dockerfile, "qdrant/qdrant", tag)?;
     let dockerfile = images::with_tag(&dockerfile, "rust", &format!("{rust}-bookworm"))?;
     fs::write(&path, pin).with_context(|| format!("write {}", path.display()))?;
     fs::write(root.join("Dockerfile"), dockerfile).context("write the Dockerfile")?;
@@ -51,20 +55,6 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
         "{tag} at {commit}, built with Rust {rust}; run `cargo ci pin resolve` to add the image digests"
     );
     Ok(())
-}
-
-/// The version of the first `rust:` or `cargo-chef:…-rust-` image of a Dockerfile.
-fn compiler(dockerfile: &str) -> Option<&str> {
-    let mut images = dockerfile.lines().filter(|line| line.starts_with("FROM "));
-    images.find_map(|line| {
-        let (_, after) = line
-            .split_once("rust:")
-            .or_else(|| line.split_once("rust-"))?;
-        after
-            .split(|c: char| !c.is_ascii_digit() && c != '.')
-            .next()
-            .filter(|version| !version.is_empty())
-    })
 }
 
 #[cfg(test)]
@@ -108,6 +98,14 @@ mod tests {
         assert_eq!(
             images::read(root.path()).unwrap(),
             "FROM rust:1.98.2-bookworm AS rust\nFROM qdrant/qdrant:v9.9.0 AS official\n"
+        );
+
+        let newer = ours.replace("1.97.1", "1.100.1");
+        fs::write(root.path().join("Dockerfile"), newer).unwrap();
+        run(root.path(), &new.upstream, "v9.9.0", from).unwrap();
+        assert_eq!(
+            images::read(root.path()).unwrap(),
+            "FROM rust:1.100.1-bookworm@sha256:00 AS rust\nFROM qdrant/qdrant:v9.9.0 AS official\n"
         );
     }
 }

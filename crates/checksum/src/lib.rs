@@ -38,8 +38,8 @@ impl FromStr for Sha256 {
             .and_then(|digits| digits.try_into().ok())
             .ok_or_else(malformed)?;
         let mut hash = [0; 32];
-        for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = pair.iter().fold(0, |byte, digit| byte << 4 | digit);
+        for (byte, [high, low]) in hash.iter_mut().zip(digits.as_chunks().0) {
+            *byte = high << 4 | low;
         }
         Ok(Self(hash))
     }

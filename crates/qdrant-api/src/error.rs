@@ -11,7 +11,8 @@ use crate::wire::Broken;
 pub struct Error {
     method: &'static str,
     path: String,
-    base: BaseUrl,
+    /// Boxed, because every result is as large as its error.
+    base: Box<BaseUrl>,
     kind: ErrorKind,
 }
 
@@ -109,7 +110,7 @@ impl Error {
         Self {
             method,
             path,
-            base,
+            base: Box::new(base),
             kind,
         }
     }

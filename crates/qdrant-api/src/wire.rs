@@ -117,6 +117,7 @@ struct NoTls;
 
 impl Tls {
     fn trusting(roots: RootCertStore) -> Result<Self, rustls::Error> {
+        #[expect(deprecated, reason = "Qdrant uses ring too")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?

@@ -11,9 +11,9 @@ use super::tree::Entry;
 use super::{Error, Id, Repository};
 
 /// Chunk sizes similar to restic's own.
-const MIN_CHUNK: u32 = 512 * 1024;
-const AVERAGE_CHUNK: u32 = 1024 * 1024;
-const MAX_CHUNK: u32 = 4 * 1024 * 1024;
+const MIN_CHUNK: usize = 512 * 1024;
+const AVERAGE_CHUNK: usize = 1024 * 1024;
+const MAX_CHUNK: usize = 4 * 1024 * 1024;
 
 /// A streaming writer for one file. If it is dropped before [`Writer::finish`], the next writer reuses most of the
 /// uploaded data, and a prune marks the rest after the grace period.
@@ -77,7 +77,7 @@ impl Writer {
         self.rest.extend_from_slice(bytes);
         // Cut a chunk only when the buffer holds at least the maximum chunk size, so that chunk boundaries do not
         // depend on the sizes of the writes.
-        while self.rest.len() - self.chunked >= MAX_CHUNK as usize {
+        while self.rest.len() - self.chunked >= MAX_CHUNK {
             self.cut()?;
         }
         Ok(())
@@ -139,9 +139,7 @@ impl Writer {
 
     fn cut(&mut self) -> Result<(), Error> {
         let rest = self.rest.get(self.chunked..).unwrap_or_default();
-        let (_, length) =
-            FastCDC::new(rest, MIN_CHUNK, AVERAGE_CHUNK, MAX_CHUNK).cut(0, rest.len());
-        let chunk = rest.get(..length.max(1)).unwrap_or(rest);
+        let chunk = first_chunk(rest);
         let id = self.packer.add(&self.repository, Of::Data, chunk)?;
         self.chunked += chunk.len();
         if 2 * self.chunked >= self.rest.len() {
@@ -173,5 +171,41 @@ impl Writer {
             size: self.size,
             added,
         })
+    }
+}
+
+fn first_chunk(bytes: &[u8]) -> &[u8] {
+    let (_, length) = FastCDC::new(bytes, MIN_CHUNK, AVERAGE_CHUNK, MAX_CHUNK).cut(0, bytes.len());
+    bytes.get(..length.max(1)).unwrap_or(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With other boundaries, the first backup after an update would share no chunk with the earlier ones.
+    #[test]
+    fn chunks_end_where_the_released_versions_end_them() {
+        let mut state = 1_u32;
+        let next = |_| {
+            state ^= state << 13;
+            state ^= state >> 17;
+            state ^= state << 5;
+            state.to_be_bytes()[1]
+        };
+        let noise: Vec<u8> = (0..12 * 1024 * 1024).map(next).collect();
+        let (mut rest, mut lengths) = (noise.as_slice(), Vec::new());
+        while !rest.is_empty() {
+            let length = first_chunk(rest).len();
+            lengths.push(length);
+            rest = &rest[length..];
+        }
+        assert_eq!(
+            lengths,
+            [
+                2_040_695, 1_631_926, 1_160_168, 1_681_495, 1_907_225, 1_466_505, 1_170_540,
+                1_524_358
+            ]
+        );
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn tls_config_trusting_only(path: &Path) -> Result<Tls> {
         "SSL_CERT_FILE {} contains no PEM certificate",
         path.display()
     );
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::platform::tls::provider();
     let chains =
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
             .build()?;

@@ -6,6 +6,9 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+// Only its features matter: they let this program share one build with the tests.
+use features as _;
+
 mod bench;
 pub mod cli;
 mod direct;

@@ -64,14 +64,13 @@ impl Drop for Task {
 
 impl Task {
     fn start(n: u8, folder: &Path) -> Self {
-        let programs = std::env::current_exe().unwrap();
-        let programs = programs.parent().and_then(Path::parent).unwrap().to_owned();
+        let standin = Path::new(env!("CARGO_BIN_EXE_standin"));
         let real = std::env::var_os("QDRANT_BIN").map(PathBuf::from);
-        let qdrant = real.unwrap_or_else(|| env!("CARGO_BIN_EXE_standin").into());
+        let qdrant = real.unwrap_or_else(|| standin.to_owned());
         let host = format!("fd00:77::{n}");
         let disk = folder.join(&host);
         std::fs::create_dir(&disk).unwrap();
-        let process = Command::new(programs.join("entrypoint"))
+        let process = Command::new(standin.with_file_name("entrypoint"))
             .env_clear()
             .envs(timing::ENTRYPOINT.iter().copied())
             .env("PATH", std::env::var_os("PATH").unwrap())

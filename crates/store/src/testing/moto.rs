@@ -139,7 +139,7 @@ impl Drop for Moto {
 /// one of several concurrent tests installs it.
 fn installed() -> Result<PathBuf> {
     let this = std::env::current_exe()?;
-    let built = |dir: &&Path| dir.join("deps").is_dir();
+    let built = |dir: &&Path| dir.join(".cargo-lock").is_file();
     let cache = this
         .ancestors()
         .find(built)

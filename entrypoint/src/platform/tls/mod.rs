@@ -293,6 +293,7 @@ impl Identity {
 }
 
 /// Uses `ring`, the same crypto provider as Qdrant.
-fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

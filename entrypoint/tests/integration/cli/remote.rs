@@ -315,13 +315,13 @@ async fn tls_server(name: &str, last_year: i32) -> (u16, String) {
     params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
     let certificate = params.self_signed(&key).expect("a certificate");
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
-    let config = rustls::ServerConfig::builder_with_provider(
-        rustls::crypto::ring::default_provider().into(),
-    )
-    .with_safe_default_protocol_versions()
-    .expect("a protocol version")
-    .with_no_client_auth()
-    .with_single_cert(vec![certificate.der().clone()], key.into());
+    #[expect(deprecated, reason = "Qdrant uses ring too")]
+    let provider = rustls::crypto::ring::default_provider();
+    let config = rustls::ServerConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("a protocol version")
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.into());
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.expect("a matching key")));
     let listener = TcpListener::bind("127.0.0.1:0")
         .await

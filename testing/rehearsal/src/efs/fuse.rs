@@ -11,16 +11,17 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, Per
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 
 use super::Fault;
-use super::translate::{attributes, kind, options};
+use super::translate::{attributes, kind, options, permissions};
 use crate::lock;
 
 /// How often a hanging operation checks whether its caller was killed.
@@ -272,25 +273,16 @@ impl Filesystem for Through {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let work = || {
-            if let Some(mode) = mode {
-                fs::set_permissions(self.path(node)?, Permissions::from_mode(mode))?;
+            if let Some(mode) = changes.mode {
+                fs::set_permissions(self.path(node)?, Permissions::from_mode(permissions(mode)))?;
             }
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 OpenOptions::new()
                     .write(true)
                     .open(self.path(node)?)?
@@ -308,13 +300,17 @@ impl Filesystem for Through {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let work = || {
             let path = self.child(parent, name)?;
-            fs::DirBuilder::new().mode(mode & !umask).create(&path)?;
+            fs::DirBuilder::new()
+                .mode(permissions(mode - umask))
+                .create(&path)?;
             self.remember(&path)
         };
         answer!(self, request, Touch::Add, reply, { work() }, |attr| reply
@@ -351,6 +347,7 @@ impl Filesystem for Through {
         to_parent: INodeNo,
         to_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let work = || {
@@ -383,7 +380,7 @@ impl Filesystem for Through {
         });
     }
 
-    fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let work = || Ok(self.keep(options(flags.0).open(self.path(node)?)?));
         answer!(
             self,
@@ -403,16 +400,19 @@ impl Filesystem for Through {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let work = || {
             let path = self.child(parent, name)?;
-            let mut how = options(flags);
-            how.write(true).mode(mode & !umask);
-            match flags & 0o200 {
+            let mut how = options(flags.0);
+            how.write(true).mode(permissions(mode - umask));
+            match flags.0 & 0o200 {
                 0 => how.create(true),
                 _ => how.create_new(true),
             };

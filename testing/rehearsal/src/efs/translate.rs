@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::time::SystemTime;
 
-use fuser::{FileAttr, FileType, INodeNo};
+use fuser::{FileAttr, FileType, INodeNo, Mode};
 
 pub(super) fn kind(metadata: &Metadata) -> FileType {
     if metadata.is_dir() {
@@ -41,6 +41,10 @@ pub(super) fn attributes(metadata: &Metadata, root: bool) -> FileAttr {
         blksize: 4096,
         flags: 0,
     }
+}
+
+pub(super) fn permissions(mode: Mode) -> u32 {
+    mode.bits().into()
 }
 
 /// Converts `open(2)` flags to `OpenOptions`.

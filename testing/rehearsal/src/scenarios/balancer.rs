@@ -116,7 +116,7 @@ async fn ask(address: SocketAddr, number: u64, seen: Arc<Seen>) {
         Ok(client) => client,
         Err(error) => return lock(&seen.failed).push(error.to_string()),
     };
-    for id in number * 1_000_000.. {
+    for id in number * 1_000_000..u64::MAX {
         let vector = [(id % 97) as f32, 1.0, 1.0, 1.0];
         let (method, path, body) = match id % 2 {
             0 => {

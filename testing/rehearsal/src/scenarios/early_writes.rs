@@ -34,7 +34,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     made(world).await?;
     let (mut acknowledged, mut refused) = (BTreeSet::new(), 0);
     let writes = async {
-        for id in 0.. {
+        for id in 0..u64::MAX {
             for task in world
                 .ecs
                 .running()

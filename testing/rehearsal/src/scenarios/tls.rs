@@ -221,6 +221,7 @@ fn trust(world: &World) -> anyhow::Result<Tls> {
     let certificate = certificate.context("the authority has no certificate")?;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(certificate.as_bytes())?)?;
+    #[expect(deprecated, reason = "Qdrant uses ring too")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

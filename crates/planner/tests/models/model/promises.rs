@@ -114,11 +114,8 @@ impl World {
         while !world.store.late.is_empty() {
             world.take(Step::Land(0));
         }
-        for i in 0..world.tasks.len() {
-            for lasting_fault in LASTING_FAULTS
-                .into_iter()
-                .filter(|a| self.tasks[i].has_fault(*a))
-            {
+        for (i, task) in self.tasks.iter().enumerate() {
+            for lasting_fault in LASTING_FAULTS.into_iter().filter(|a| task.has_fault(*a)) {
                 world.take(Step::Heal(i, lasting_fault));
             }
         }

@@ -42,7 +42,7 @@ async fn a_collection_snapshot_has_no_gap(lab: Lab) {
         upsert(&node, first..first + 500, point).await;
     }
     let insert = async {
-        for id in BEFORE.. {
+        for id in BEFORE..u64::MAX {
             upsert(&node, id..id + 1, point).await;
         }
     };
