@@ -67,6 +67,8 @@ fn start_of(body: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -102,11 +104,8 @@ mod tests {
 
     #[test]
     fn codes_become_kinds() {
-        assert!(matches!(refusal(401, b""), ErrorKind::Unauthorized { .. }));
-        assert!(matches!(refusal(403, b""), ErrorKind::Forbidden { .. }));
-        assert!(matches!(
-            refusal(405, b""),
-            ErrorKind::Status { code: 405, .. }
-        ));
+        assert_matches!(refusal(401, b""), ErrorKind::Unauthorized { .. });
+        assert_matches!(refusal(403, b""), ErrorKind::Forbidden { .. });
+        assert_matches!(refusal(405, b""), ErrorKind::Status { code: 405, .. });
     }
 }

@@ -106,6 +106,8 @@ impl fmt::Debug for BaseUrl {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -131,15 +133,12 @@ mod tests {
     #[test]
     fn anything_else_is_refused() {
         let parse = |text: &str| text.parse::<BaseUrl>().unwrap_err();
-        assert!(matches!(
-            parse("127.0.1.1:6333"),
-            InvalidBaseUrl::NotAUrl { .. }
-        ));
-        assert!(matches!(parse(""), InvalidBaseUrl::NotAUrl { .. }));
-        assert!(matches!(
+        assert_matches!(parse("127.0.1.1:6333"), InvalidBaseUrl::NotAUrl { .. });
+        assert_matches!(parse(""), InvalidBaseUrl::NotAUrl { .. });
+        assert_matches!(
             parse("ftp://127.0.1.1:6333"),
             InvalidBaseUrl::NotHttp { .. }
-        ));
+        );
         for more in [
             "http://a:1/path",
             "http://a:1/?q",

@@ -13,6 +13,7 @@ mod keys;
 #[path = "repository/size.rs"]
 mod size;
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ fn a_wrong_password_is_reported_and_changes_nothing() {
     let written = write(&ours, &noise(6, 10));
     for wrong in [OPEN, "", "battery staple"] {
         let error = Repository::open(files.clone(), wrong).err();
-        assert!(matches!(error, Some(Error::Password { .. })), "{error:?}");
+        assert_matches!(error, Some(Error::Password { .. }));
     }
     let again = Arc::new(Repository::open(files, "correct horse").unwrap());
     assert!(read(&again, written.tree).unwrap() == noise(6, 10));
@@ -163,7 +164,7 @@ fn every_corrupt_pack_is_detected_without_false_positives() {
             let (one, two) = (read(&fresh, written.tree), read(&fresh, other.tree));
             let bad = [one, two].into_iter().filter_map(Result::err);
             for error in bad {
-                assert!(matches!(error, Error::Damaged { .. }), "{error}");
+                assert_matches!(error, Error::Damaged { .. });
                 found += 1;
             }
         }
@@ -187,7 +188,7 @@ fn no_snapshot_is_created_if_a_chunk_is_missing() {
         vec![Node::Written("shard-0".to_owned(), written.tree)],
         false,
     );
-    assert!(matches!(kept, Err(Error::Damaged { .. })), "{kept:?}");
+    assert_matches!(kept, Err(Error::Damaged { .. }));
     assert!(ours.snapshots().unwrap().is_empty());
 }
 
@@ -359,7 +360,7 @@ fn the_configuration_of_another_repository_is_not_overwritten() {
     fs::remove_dir_all(dir.path()).unwrap();
     let theirs = open(dir.path());
     write(&theirs, &noise(18, 10));
-    assert!(matches!(ours.mend(), Err(Error::Password { .. })));
+    assert_matches!(ours.mend(), Err(Error::Password { .. }));
     assert!(theirs.is_still_there().unwrap());
 }
 
@@ -500,7 +501,7 @@ fn the_next_backup_uploads_lost_chunks_again() {
     let (largest, _) = packs.iter().max_by_key(|(_, size)| *size).unwrap();
     fs::remove_file(dir.path().join(Kind::Pack.path(*largest))).unwrap();
     let error = read(&ours, written.tree).unwrap_err();
-    assert!(matches!(error, Error::Damaged { .. }), "{error}");
+    assert_matches!(error, Error::Damaged { .. });
     let again = write(&ours, &content);
     assert!(again.added > 5 * MIB as u64, "{again:?}");
     // The new upload also repairs the older backup.

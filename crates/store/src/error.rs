@@ -431,6 +431,8 @@ impl StoreError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn of(errno: Errno) -> StoreError {
@@ -446,8 +448,8 @@ mod tests {
         );
         let quota = of(Errno::EDQUOT).to_string();
         assert!(quota.contains("open files or locks"), "{quota}");
-        assert!(matches!(of(Errno::EIO), StoreError::Io { .. }));
-        assert!(matches!(of(Errno::ESTALE), StoreError::Io { .. }));
+        assert_matches!(of(Errno::EIO), StoreError::Io { .. });
+        assert_matches!(of(Errno::ESTALE), StoreError::Io { .. });
     }
 
     #[test]

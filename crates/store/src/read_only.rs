@@ -115,6 +115,7 @@ impl Store for ReadOnlyStore {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -145,10 +146,7 @@ mod tests {
             store.remove_leftover(&leftover, Duration::ZERO).map(drop),
         ] {
             let error = result.unwrap_err();
-            assert!(
-                matches!(error, StoreError::ForeignStoreWriteRefused { .. }),
-                "{error}"
-            );
+            assert_matches!(error, StoreError::ForeignStoreWriteRefused { .. });
         }
         store.prune(&Prefix::new("empty").unwrap());
         assert_eq!(store.read(&old).unwrap().unwrap(), b"bytes");

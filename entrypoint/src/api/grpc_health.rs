@@ -1,7 +1,6 @@
 //! Encodes the result of `/readyz` as a `grpc.health.v1` response, because load balancers check gRPC targets with a
 //! gRPC call.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -43,12 +42,12 @@ struct Frames(std::array::IntoIter<Frame<Bytes>, 2>);
 
 impl http_body::Body for Frames {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         Poll::Ready(self.0.next().map(Ok))
     }
 }

@@ -321,6 +321,8 @@ impl From<BackupRequestRecord> for Operation {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use planner::operations::MOST_KEPT;
     use serde_json::{Value, json};
 
@@ -392,7 +394,7 @@ mod tests {
                 submit(&client).await.unwrap();
             }
             let refused = submit(&client).await.unwrap_err();
-            assert!(matches!(refused, RequestError::QueueIsFull), "{refused}");
+            assert_matches!(refused, RequestError::QueueIsFull);
             withdraw(&client, |_| true, "a test").await.unwrap();
         }
         let kept = operation_records::read_all(&client).await.unwrap();

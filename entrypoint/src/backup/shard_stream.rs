@@ -150,6 +150,7 @@ fn is_not_streamable(error: &qdrant_api::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -188,22 +189,16 @@ mod tests {
     #[tokio::test]
     async fn an_upload_waits_until_its_replica_has_stopped_forwarding_writes() {
         let opened = open(0, FORWARDS, LONG).await;
-        assert!(matches!(opened, (Ok(()), 3)), "{opened:?}");
+        assert_matches!(opened, (Ok(()), 3));
     }
 
     #[tokio::test]
     async fn an_upload_does_not_wait_beyond_its_limit_for_another_error_or_for_a_dropped_replica() {
         for (refusal, wait) in [(FORWARDS, Duration::ZERO), ("Wrong input: no space", LONG)] {
             let opened = open(0, refusal, wait).await;
-            assert!(
-                matches!(opened, (Err(ReplicaError::Qdrant(_)), 1)),
-                "{opened:?}"
-            );
+            assert_matches!(opened, (Err(ReplicaError::Qdrant(_)), 1));
         }
         let dropped = open(9, FORWARDS, LONG).await;
-        assert!(
-            matches!(dropped, (Err(ReplicaError::NotHere), 1)),
-            "{dropped:?}"
-        );
+        assert_matches!(dropped, (Err(ReplicaError::NotHere), 1));
     }
 }

@@ -1,5 +1,6 @@
 //! Tests actions against a real disk and a real directory store, without Qdrant.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -204,10 +205,10 @@ async fn the_disk_is_freed_only_if_the_claim_was_lost() {
     let wrong = Action::DeleteLocalData(DiscardReason::ClaimAbandoned {
         generation: ours.clone(),
     });
-    assert!(matches!(
+    assert_matches!(
         fixture.act(wrong).await,
         Err(ActError::SafetyCheckFailed(_))
-    ));
+    );
     assert!(fixture.label().is_some());
     fixture
         .act(Action::DeleteLocalData(DiscardReason::LostClaimRace {
@@ -240,10 +241,7 @@ async fn a_decision_based_on_a_stale_observation_is_refused() {
         DiscardReason::NoCollections,
     ] {
         let refused = fixture.act(Action::DeleteLocalData(ground)).await;
-        assert!(
-            matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
         assert!(data.is_dir() && fixture.label().is_some());
     }
 }
@@ -266,10 +264,7 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
         })
     };
     let refused = fixture.act(action()).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     assert!(data.is_dir());
     let mut other = fixture.other();
     other.claim(2, &claim_of(&newer)).await.unwrap();
@@ -310,16 +305,16 @@ async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
         .ensure_identity("others", None, "theirs".into())
         .await
         .unwrap();
-    assert!(matches!(
+    assert_matches!(
         fixture
             .act(Action::RecreateStoreRecords(formed(3, "three")))
             .await,
         Err(ActError::StoreOwnedByOtherCluster(_))
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         fixture.act(claim()).await,
         Err(ActError::StoreOwnedByOtherCluster(_))
-    ));
+    );
     assert!(fixture.label().is_none());
     let store = fixture.other().observe(ReadScope::Full).await;
     let store = store.known().unwrap();
@@ -342,10 +337,8 @@ async fn an_abandoned_claim_cannot_be_formed() {
         generation: ours,
         ..formed(1, "")
     };
-    assert!(matches!(
-        fixture.store_records.record_formed(&other).await.unwrap(),
-        Some(ClaimOutcome::Abandoned { by, .. }) if by == TaskId::from("other")
-    ));
+    assert_matches!(fixture.store_records.record_formed(&other).await.unwrap(),
+        Some(ClaimOutcome::Abandoned { by, .. }) if by == TaskId::from("other"));
 }
 
 /// Returns a member of generation 1 with Raft state and a collection. Its generation is recorded in the store.
@@ -386,10 +379,7 @@ fn term(fixture: &Fixture) -> u64 {
 async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked_first() {
     let mut fixture = survivor().await;
     let refused = fixture.act(Action::ReinitAsSoleVoter).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     fixture.act(claim_recovery()).await.unwrap();
     let label = fixture.label().unwrap();
     assert_eq!(
@@ -402,7 +392,7 @@ async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked
     assert_eq!(claim.survivors, [(PeerId(7), TaskId::from("us"))].into());
     // Starting Qdrant fails in this test, but the disk is updated before that.
     let failed = fixture.act(Action::ReinitAsSoleVoter).await;
-    assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
+    assert_matches!(failed, Err(ActError::Qdrant(_)));
     assert!(
         fixture
             .label()
@@ -413,21 +403,12 @@ async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked
     );
     assert_eq!(term(&fixture), 2 << 32);
     let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     fixture.other().abandon_claim(2, "too slow").await.unwrap();
     let refused = fixture.act(Action::ReinitAsSoleVoter).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
 }
 
 #[tokio::test]
@@ -436,10 +417,7 @@ async fn a_member_resumes_after_its_recovery_claim_is_abandoned() {
     let before = fixture.label();
     fixture.act(claim_recovery()).await.unwrap();
     let refused = fixture.act(Action::ClearFailedRecoveryClaim).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     fixture.other().abandon_claim(2, "too slow").await.unwrap();
     fixture.act(Action::ClearFailedRecoveryClaim).await.unwrap();
     assert_eq!(fixture.label(), before);
@@ -471,10 +449,7 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
         Some(held.clone())
     );
     let refused = fixture.act(Action::StartMember).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     assert_eq!(
         fixture.label().unwrap().stopped_for_recovery_claim,
         Some(held)
@@ -482,7 +457,7 @@ async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned()
     other.abandon_claim(2, "too slow").await.unwrap();
     // Starting Qdrant fails in this test, but the on-disk marker that keeps it stopped is removed before that.
     let failed = fixture.act(Action::StartMember).await;
-    assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
+    assert_matches!(failed, Err(ActError::Qdrant(_)));
     assert_eq!(fixture.label().unwrap().stopped_for_recovery_claim, None);
 }
 
@@ -492,10 +467,7 @@ async fn data_is_not_quarantined_without_a_current_permission() {
     let leader = "127.0.0.2".parse().unwrap();
     let ground = QuarantineReason::PermittedByController { leader };
     let refused = fixture.act(Action::Quarantine(ground)).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     assert!(fixture.label().is_some() && fixture.collection().exists());
 }
 
@@ -526,12 +498,9 @@ async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
         ..second.clone()
     };
     let refused = fixture.act(go(&without_us)).await;
-    assert!(
-        matches!(refused, Err(ActError::SafetyCheckFailed(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ActError::SafetyCheckFailed(_)));
     let failed = fixture.act(go(&second)).await;
-    assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
+    assert_matches!(failed, Err(ActError::Qdrant(_)));
     let label = fixture.label().unwrap();
     assert_eq!(
         (label.membership_stage, label.generation.number),

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -21,7 +22,7 @@ async fn a_rejected_api_key_raises_an_alarm_until_it_is_no_longer_rejected() {
     let config = Config::from_env(&env).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let view = qdrant.query_state(false, None).await;
-    assert!(matches!(&view, QdrantProcess::Running(Observed::Unknown(why)) if why.contains("401")));
+    assert_matches!(&view, QdrantProcess::Running(Observed::Unknown(why)) if why.contains("401"));
     let alarm = qdrant.tls_or_api_key_alarm().unwrap();
     assert!(alarm.contains("rejects this node's API key"), "{alarm}");
     server.abort();

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use planner::cluster::liveness::Liveness;
 use std::collections::BTreeSet;
 
@@ -231,21 +233,21 @@ fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
     );
     let stranger = Probe::Inconclusive("it refuses our API key".to_owned());
     fixture.seen.probes.insert(address(3), stranger);
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&fixture.wait()),
         DeathUnconfirmedReason::UnusableResponse(_)
-    ));
+    );
     let failed = Probe::FailedLocally("no free port".to_owned());
     fixture.seen.probes.insert(address(3), failed);
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&fixture.wait()),
         DeathUnconfirmedReason::ProbeFailedLocally(_)
-    ));
+    );
     fixture.seen.probes.remove(&address(3));
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&fixture.wait()),
         DeathUnconfirmedReason::ProbeFailedLocally(_)
-    ));
+    );
 }
 
 #[test]
@@ -274,5 +276,5 @@ fn a_hung_qdrant_with_a_responding_entrypoint_is_not_dead() {
     let mut hung = report(3);
     hung.is_serving = false;
     fixture.seen.probes.insert(address(3), task(hung));
-    assert!(matches!(fixture.wait().liveness, Liveness::Hung { .. }));
+    assert_matches!(fixture.wait().liveness, Liveness::Hung { .. });
 }

@@ -252,6 +252,7 @@ impl ReplicaLoader {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::Router;
@@ -312,10 +313,7 @@ mod tests {
     async fn a_repeated_order_starts_a_load_only_after_a_failure() {
         let (loader, end, calls) = loader().await;
         end.send(StatusCode::BAD_REQUEST).await.unwrap();
-        assert!(matches!(
-            order(&loader, 5, true).await,
-            SnapshotLoadState::Failed(_)
-        ));
+        assert_matches!(order(&loader, 5, true).await, SnapshotLoadState::Failed(_));
         assert_eq!(order(&loader, 5, false).await, SnapshotLoadState::Running);
         assert_eq!(order(&loader, 6, false).await, SnapshotLoadState::Running);
         end.send(StatusCode::OK).await.unwrap();

@@ -1,7 +1,6 @@
 //! Reports the progress of a batch of collections: its phase, the bytes loaded, the rate and the time left.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -90,7 +89,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Keeps the loaded byte count up to date, by summing the backup bytes that each task has served to its Qdrant.
-    pub(super) async fn track_loaded_bytes(&self) -> Infallible {
+    pub(super) async fn track_loaded_bytes(&self) -> ! {
         let mut before = self.served();
         loop {
             tokio::time::sleep(PAUSE).await;

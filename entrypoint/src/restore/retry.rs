@@ -38,6 +38,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use planner::restore::wait_reason::WaitReason;
 
     use super::*;
@@ -60,10 +62,7 @@ mod tests {
         let over = retry_briefly::<(), _>(|| async {
             Err(StepError::StateChangedConcurrently("over".to_owned()))
         });
-        assert!(matches!(
-            over.await,
-            Err(StepError::StateChangedConcurrently(_))
-        ));
+        assert_matches!(over.await, Err(StepError::StateChangedConcurrently(_)));
         assert_eq!(again.elapsed(), Duration::ZERO);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests `StoreRecords` on a real directory store.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -127,7 +128,7 @@ async fn one_claim_and_one_outcome_win() {
     );
     assert!(b.abandon_claim(1, "too slow").await.unwrap().is_none());
     let existing = a.record_formed(&formed(1, "a")).await.unwrap().unwrap();
-    assert!(matches!(existing, ClaimOutcome::Abandoned { .. }));
+    assert_matches!(existing, ClaimOutcome::Abandoned { .. });
     let seen = look(&mut a).await;
     assert!(seen.current_cluster_identity().is_none() && seen.open_claim().is_none());
     assert_eq!(seen.next_generation_number(), 2);

@@ -3,7 +3,6 @@
 //! The temporary collection has a single shard, so every request reads the restored data, whatever its original shard
 //! number and key. Optimizers are disabled, so no index is built or rebuilt before the comparison.
 
-use std::convert::Infallible;
 use std::future::IntoFuture as _;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -130,7 +129,7 @@ fn download(path: &str, pieces: mpsc::Receiver<Bytes>) -> Router {
             return Err(axum::http::StatusCode::GONE);
         };
         let next = move |context: &mut std::task::Context<'_>| {
-            (pieces.poll_recv(context)).map(|piece| piece.map(Ok::<_, Infallible>))
+            (pieces.poll_recv(context)).map(|piece| piece.map(Ok::<_, !>))
         };
         Ok(Body::from_stream(futures::stream::poll_fn(next)))
     };

@@ -1,5 +1,6 @@
 //! Tests read verification: which defects each level detects, and which errors do not count as corruption.
 
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -197,10 +198,7 @@ async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     };
     let throttle = &mut ReadThrottle::unlimited();
     let mut feed = Feed::open(store, listed, u64::MAX, throttle).await.unwrap();
-    assert!(matches!(
-        feed.begin_next_part().await,
-        Err(FeedError::Corrupt)
-    ));
+    assert_matches!(feed.begin_next_part().await, Err(FeedError::Corrupt));
     let name = pack.file_name().unwrap().to_str().unwrap();
     assert!(store.suspect_packs().await.unwrap().contains(name));
     // A pack that was reported as corrupt is read again, although its chunks were verified earlier.
@@ -270,10 +268,7 @@ async fn a_file_that_does_not_fit_comes_as_several_whole_snapshots() {
     flipped[50_000] ^= 1;
     bench.lay(FILE, &flipped);
     for room in [size, size - 1] {
-        assert!(matches!(
-            parts(&bench, &bytes, room).await,
-            Err(FeedError::Corrupt)
-        ));
+        assert_matches!(parts(&bench, &bytes, room).await, Err(FeedError::Corrupt));
     }
 }
 

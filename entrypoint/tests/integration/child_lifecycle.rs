@@ -1,5 +1,7 @@
 //! Tests starting and stopping real child processes, and their exit statuses.
 
+use std::assert_matches;
+
 use crate::child_support;
 use crate::child_support::{TIMEOUT, capture_output, line, script, start, until_dead};
 use entrypoint::qdrant::process::{OomKilled, SpawnError, StopOutcome, spawn};
@@ -213,31 +215,19 @@ async fn spawn_errors_are_one_actionable_line() {
     };
 
     let missing = fails(dir.path().join("qdrant"), None).await;
-    assert!(
-        matches!(missing, SpawnError::ProgramNotFound { .. }),
-        "{missing:?}"
-    );
+    assert_matches!(missing, SpawnError::ProgramNotFound { .. });
     assert_eq!(missing.exit_code(), 127);
     let no_exec = fails(file("no_exec", "#!/bin/sh\n", 0o644), None).await;
-    assert!(
-        matches!(no_exec, SpawnError::NotExecutable { .. }),
-        "{no_exec:?}"
-    );
+    assert_matches!(no_exec, SpawnError::NotExecutable { .. });
     assert_eq!(no_exec.exit_code(), 126);
     let folder = fails(dir.path().to_path_buf(), None).await;
-    assert!(
-        matches!(folder, SpawnError::NotExecutable { .. }),
-        "{folder:?}"
-    );
+    assert_matches!(folder, SpawnError::NotExecutable { .. });
     let loader = fails(file("loader", "#!/nonexistent\n", 0o755), None).await;
-    assert!(matches!(loader, SpawnError::NoLoader { .. }), "{loader:?}");
+    assert_matches!(loader, SpawnError::NoLoader { .. });
     let noise = fails(file("noise", "\x7fELF but no more", 0o755), None).await;
-    assert!(matches!(noise, SpawnError::WrongFormat { .. }), "{noise:?}");
+    assert_matches!(noise, SpawnError::WrongFormat { .. });
     let cwd = fails("/bin/sh".into(), Some(&dir.path().join("nowhere"))).await;
-    assert!(
-        matches!(cwd, SpawnError::WorkingDirectory { .. }),
-        "{cwd:?}"
-    );
+    assert_matches!(cwd, SpawnError::WorkingDirectory { .. });
 
     for (error, path, advice) in [
         (&missing, "qdrant", "ENTRYPOINT_QDRANT_BIN"),

@@ -1,5 +1,6 @@
 //! Tests how environment variables are parsed, and the error messages for invalid ones.
 
+use std::assert_matches;
 use std::{
     collections::BTreeMap,
     ffi::OsString,
@@ -393,13 +394,13 @@ fn invalid_utf8_is_an_error() {
     );
     let name = OsString::from_vec(b"ENTRYPOINT_HEARTBEAT\xff".to_vec());
     let lines = Config::from_env(&BTreeMap::from([(name, bad.clone())])).unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         &lines[0],
         ConfigError::UnknownVariable {
             nearest: "ENTRYPOINT_HEARTBEAT",
             ..
         }
-    ));
+    );
     // Unrelated variables may contain anything.
     Config::from_env(&BTreeMap::from([(OsString::from("OTHER"), bad)])).unwrap();
 }

@@ -1,5 +1,6 @@
 //! Tests the entrypoint's resolver against the simulated Cloud Map over real sockets.
 
+use std::assert_matches;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ async fn own_and_foreign_addresses_are_given_and_impossible_ones_left_out() {
     lab.registry.deregister("t1");
     lab.registry.change(|b| b.foreign.truncate(1));
     let answer = lab.ask(RecordKind::A).await;
-    assert!(matches!(answer, DnsAnswer::Other(_)), "{answer:?}");
+    assert_matches!(answer, DnsAnswer::Other(_));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 mod removals;
 mod rules;
 
+use std::assert_matches;
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::Path;
@@ -277,10 +278,10 @@ fn pax_headers_name_and_size_the_next_entry() {
             .unrecognized_entries,
         1
     );
-    assert!(matches!(
+    assert_matches!(
         fault(&with_pax("13 path=/etc\n")),
         DefectKind::InvalidName { .. }
-    ));
+    );
     for bad in [
         "14 path=othe\n",
         "x path=a\n",

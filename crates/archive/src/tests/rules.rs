@@ -1,5 +1,7 @@
 //! Tests which entries a shard snapshot must contain, and in which order.
 
+use std::assert_matches;
+
 use ::tar::{Builder, Header};
 
 use super::{ID, OTHER, Parts, fault, json};
@@ -88,10 +90,7 @@ fn misplaced_entries_are_refused() {
                 .json("newest_clocks.json", "{}"),
         ),
     ] {
-        assert!(
-            matches!(refused, DefectKind::MisplacedEntry { .. }),
-            "{refused:?}"
-        );
+        assert_matches!(refused, DefectKind::MisplacedEntry { .. });
     }
 }
 
@@ -124,10 +123,7 @@ fn metadata_files_must_be_json_and_the_replica_local() {
         .segment(ID)
         .json("newest_clocks.json", "{\"a\":");
     let refused = fault(&parts.bytes());
-    assert!(
-        matches!(refused, DefectKind::InvalidMetadataJson { .. }),
-        "{refused:?}"
-    );
+    assert_matches!(refused, DefectKind::InvalidMetadataJson { .. });
 }
 
 #[test]
@@ -157,14 +153,11 @@ fn stored_snapshot_has_segments_as_nested_archives() {
         assert_eq!(fault(&outer(inner(end))), DefectKind::Truncated, "{end}");
     }
     let refused = fault(&outer(inner(2048)));
-    assert!(
-        matches!(
-            refused,
-            DefectKind::MissingSegmentFile {
-                what: "version.info",
-                ..
-            }
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        DefectKind::MissingSegmentFile {
+            what: "version.info",
+            ..
+        }
     );
 }

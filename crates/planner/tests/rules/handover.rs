@@ -1,5 +1,6 @@
 //! Tests how long a stopping task waits for the other nodes to take over its replicas.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -719,7 +720,7 @@ fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
         );
     }
     scene.report_from(3, is_shut);
-    assert!(matches!(scene.together(&mut together), Last::MakeBackup(_)));
+    assert_matches!(scene.together(&mut together), Last::MakeBackup(_));
 }
 
 #[test]
@@ -770,7 +771,7 @@ fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
         for _ in 0..8 {
             assert_eq!(scene.together(&mut together), waits);
         }
-        assert!(matches!(scene.together(&mut together), Last::MakeBackup(_)));
+        assert_matches!(scene.together(&mut together), Last::MakeBackup(_));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Shard snapshots: the requests, complete and interrupted streams, and timeouts.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use crate::fake::{TIMEOUT, call, client, fake, fake_result};
@@ -66,7 +67,7 @@ async fn an_interrupted_stream_is_an_error_and_missing_headers_time_out() {
     let short = Duration::from_millis(300);
     let late = client(address, short).stream_shard("c", 0).await;
     let error = late.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Late { limit } if *limit == short));
+    assert_matches!(error.kind(), ErrorKind::Late { limit } if *limit == short);
     assert!(began.elapsed() < TIMEOUT);
 }
 
@@ -96,8 +97,5 @@ async fn a_recovery_sends_the_location_and_succeeds_only_on_a_true_result() {
 
     let (client, _) = fake_result(json!(false)).await;
     let error = client.recover_shard("c", 1, &from, Duration::ZERO).await;
-    assert!(matches!(
-        error.unwrap_err().kind(),
-        ErrorKind::NotDone { .. }
-    ));
+    assert_matches!(error.unwrap_err().kind(), ErrorKind::NotDone { .. });
 }

@@ -1,5 +1,6 @@
 //! Tests the number and concurrency of requests, which matter for large repositories and slow stores.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -359,7 +360,7 @@ fn a_prune_does_not_report_a_replaced_index_file_as_corrupt() {
         }
     });
     let error = ours.prune(later(1), Patience::default()).unwrap_err();
-    assert!(matches!(error, Error::Files(_)), "{error}");
+    assert_matches!(error, Error::Files(_));
     prune(&ours, 1);
 }
 

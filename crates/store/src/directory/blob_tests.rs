@@ -1,5 +1,6 @@
 //! Tests blobs against unexpected directory contents and writers that die.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::SystemTime;
@@ -124,10 +125,10 @@ fn only_old_leftovers_that_match_our_naming_are_removed() {
         leave(name, 2 * HOUR);
     }
     symlink("a", dir.join(format!(".c.{}.partial", id(4)))).unwrap();
-    assert!(matches!(
+    assert_matches!(
         store.leftovers(&Prefix::root()),
         Err(StoreError::NotAFile { .. })
-    ));
+    );
     fs::remove_file(dir.join(format!(".c.{}.partial", id(4)))).unwrap();
 
     let mut left = store.leftovers(&Prefix::new("sets").unwrap()).unwrap();
@@ -168,11 +169,11 @@ fn links_are_never_followed() {
     fs::write(&secret, "outside").unwrap();
     symlink(&secret, store.path().join("sets/1/link")).unwrap();
     let error = store.blob(&key("sets/1/link")).map(drop).unwrap_err();
-    assert!(matches!(error, StoreError::NotAFile { .. }), "{error:?}");
-    assert!(matches!(
+    assert_matches!(error, StoreError::NotAFile { .. });
+    assert_matches!(
         write(&store, "sets/1/link", b"x"),
         Err(StoreError::AlreadyExists { .. })
-    ));
+    );
     let each = &mut |_| ControlFlow::Continue(());
     let error = store.blobs(&Prefix::root(), each).unwrap_err();
     assert!(error.to_string().contains("sets/1/link"), "{error}");
@@ -185,10 +186,7 @@ fn links_are_never_followed() {
             .map(drop)
             .unwrap_err(),
     ] {
-        assert!(
-            matches!(error, StoreError::NotADirectory { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::NotADirectory { .. });
     }
     assert_eq!(fs::read_to_string(secret).unwrap(), "outside");
     assert_eq!(names(outside.path()), ["secret", "snapshots"]);
@@ -214,7 +212,7 @@ fn folders_lists_only_real_directories_with_valid_names() {
     assert_eq!(store.folders(&prefix).unwrap().len(), many + 2);
     // A file in place of the directory is an error, not an empty listing.
     let error = store.folders(&Prefix::new("sets/file").unwrap());
-    assert!(matches!(error, Err(StoreError::NotADirectory { .. })));
+    assert_matches!(error, Err(StoreError::NotADirectory { .. }));
 }
 
 #[test]
@@ -239,10 +237,7 @@ fn a_symlink_created_before_finish_is_not_followed() {
     let elsewhere = outside.path().join("elsewhere");
     symlink(&elsewhere, store.path().join("sets/1/a")).unwrap();
     let error = writer.finish().unwrap_err();
-    assert!(
-        matches!(error, StoreError::AlreadyExists { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::AlreadyExists { .. });
     assert!(!elsewhere.exists());
 }
 
@@ -267,10 +262,7 @@ fn a_file_that_changes_size_is_reported_as_incomplete() {
     let dir = store.path().join("sets/1");
     fs::write(dir.join(&names(&dir)[0]), "longer than it was").unwrap();
     let error = writer.finish().unwrap_err();
-    assert!(
-        matches!(error, StoreError::BlobSizeMismatch { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::BlobSizeMismatch { .. });
     assert_eq!(names(&dir), [""; 0]);
 
     write(&store, "sets/1/b", &[7; 300_000]).unwrap();
@@ -282,10 +274,7 @@ fn a_file_that_changes_size_is_reported_as_incomplete() {
             .unwrap();
         file.set_len(length).unwrap();
         let error = read_and_checksum(reader.as_mut(), |_| Ok::<_, StoreError>(())).unwrap_err();
-        assert!(
-            matches!(error, StoreError::BlobSizeMismatch { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::BlobSizeMismatch { .. });
         file.set_len(300_000).unwrap();
     }
 }
@@ -306,10 +295,7 @@ fn the_inode_decides_the_outcome_not_the_return_code() {
     }
     for linked in [Ok(()), failed(Errno::EEXIST)] {
         let error = publish_outcome("/p", &ours, linked, Ok(Some(theirs))).unwrap_err();
-        assert!(
-            matches!(error, StoreError::AlreadyExists { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::AlreadyExists { .. });
     }
     // If the key is absent, an explicit refusal is a definite failure and any other result is indeterminate.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {

@@ -1,5 +1,6 @@
 //! Tests the directory store with the conformance suite and with unexpected directory contents.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
@@ -78,10 +79,7 @@ fn a_file_in_place_of_a_directory_is_reported() {
     let (dir, store) = temp_store();
     fs::write(dir.path().join("snapshots"), "").unwrap();
     let error = DirectoryStore::open(store.path()).unwrap_err();
-    assert!(
-        matches!(error, StoreError::NotADirectory { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::NotADirectory { .. });
     let (_dir, store) = temp_store();
     assert_eq!(
         store.create(&key("members"), b"1").unwrap(),
@@ -93,10 +91,7 @@ fn a_file_in_place_of_a_directory_is_reported() {
         store.put(&key("members/a"), b"1").unwrap_err(),
         store.remove(&key("members/a")).map(drop).unwrap_err(),
     ] {
-        assert!(
-            matches!(error, StoreError::NotADirectory { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::NotADirectory { .. });
         assert!(
             error.to_string().contains("/members is not a directory"),
             "{error}"
@@ -117,21 +112,15 @@ fn links_are_refused_everywhere_below_and_at_the_root() {
     symlink(&elsewhere, store.path().join("members")).unwrap();
     symlink(elsewhere.join("a.json"), store.path().join("link.json")).unwrap();
     let error = store.read(&key("members/a.json")).unwrap_err();
-    assert!(
-        matches!(error, StoreError::NotADirectory { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::NotADirectory { .. });
     let error = store.put(&key("members/b.json"), b"1").unwrap_err();
-    assert!(
-        matches!(error, StoreError::NotADirectory { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::NotADirectory { .. });
     for error in [
         store.read(&key("link.json")).map(drop).unwrap_err(),
         store.create(&key("link.json"), b"1").map(drop).unwrap_err(),
         store.list(&Prefix::root()).map(drop).unwrap_err(),
     ] {
-        assert!(matches!(error, StoreError::NotAFile { .. }), "{error:?}");
+        assert_matches!(error, StoreError::NotAFile { .. });
     }
     assert_eq!(names(&elsewhere), ["a.json"]);
 
@@ -139,20 +128,14 @@ fn links_are_refused_everywhere_below_and_at_the_root() {
     symlink(store.path(), &linked).unwrap();
     for root in [linked.clone(), linked.join("")] {
         let error = DirectoryStore::open(&root).unwrap_err();
-        assert!(
-            matches!(error, StoreError::NotADirectory { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::NotADirectory { .. });
     }
     let dangling = dir.path().join("dangling");
     symlink(dir.path().join("nowhere"), &dangling).unwrap();
     let error = DirectoryStore::new(&dangling)
         .put(&key("a"), b"1")
         .unwrap_err();
-    assert!(
-        matches!(error, StoreError::NotADirectory { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::NotADirectory { .. });
     assert!(!dir.path().join("nowhere").exists());
 }
 
@@ -177,9 +160,9 @@ fn special_files_are_rejected_without_hanging() {
         );
     }
     let error = store.put(&key("claim.json"), b"1").unwrap_err();
-    assert!(matches!(error, StoreError::NotAFile { .. }), "{error:?}");
+    assert_matches!(error, StoreError::NotAFile { .. });
     let error = store.remove(&key("claim.json")).unwrap_err();
-    assert!(matches!(error, StoreError::NotAFile { .. }), "{error:?}");
+    assert_matches!(error, StoreError::NotAFile { .. });
     assert_eq!(
         names(store.path()),
         ["claim.json", "fifo.json", "members", "socket.json"]
@@ -197,10 +180,10 @@ fn oversized_files_are_rejected_and_truncated_ones_returned_unchanged() {
         error.to_string().contains("/big has 65537 bytes"),
         "{error}"
     );
-    assert!(matches!(
+    assert_matches!(
         store.create(&key("big"), b"1"),
         Err(StoreError::TooLarge { .. })
-    ));
+    );
     assert_eq!(
         store.read(&key("cut")).unwrap().as_deref(),
         Some(&b"{\"tok"[..])
@@ -229,10 +212,7 @@ fn foreign_names_are_ignored_and_too_many_keys_are_an_error() {
         fs::write(store.path().join(format!("members/{n}")), "").unwrap();
     }
     let error = store.list(&Prefix::root()).unwrap_err();
-    assert!(
-        matches!(error, StoreError::ListingTooLong { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::ListingTooLong { .. });
     fs::remove_file(store.path().join("members/0")).unwrap();
     assert_eq!(store.list(&Prefix::root()).unwrap().len(), MAX_LISTED_KEYS);
 }
@@ -312,10 +292,7 @@ fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
     );
     for errno in [Errno::EPERM, Errno::EOPNOTSUPP, Errno::ENOSYS] {
         let error = judge(Err(failed(errno)), Ok(None)).unwrap_err();
-        assert!(
-            matches!(error, StoreError::UnsupportedFileSystem { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::UnsupportedFileSystem { .. });
         assert!(
             error.to_string().contains("does not support hard links"),
             "{error}"

@@ -120,6 +120,8 @@ fn chain(error: &Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn translated(text: &str) -> StoreError {
@@ -150,20 +152,11 @@ mod tests {
             "normally indicates an incorrectly configured region",
         ] {
             let error = translated(text);
-            assert!(
-                matches!(error, StoreError::BucketInOtherRegion { .. }),
-                "{error:?}"
-            );
+            assert_matches!(error, StoreError::BucketInOtherRegion { .. });
         }
         let error = translated("Error performing GET http://169.254.170.2/v2/x: timeout");
-        assert!(
-            matches!(error, StoreError::NoCredentials { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::NoCredentials { .. });
         let error = translated("timeout");
-        assert!(
-            matches!(error, StoreError::S3RequestFailed { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::S3RequestFailed { .. });
     }
 }

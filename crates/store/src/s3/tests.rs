@@ -1,5 +1,6 @@
 //! Tests the S3 store against a real server; see [`Moto`].
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -46,7 +47,7 @@ fn a_missing_bucket_is_an_error_and_not_an_empty_store() {
         store.put(&key("a"), b"1").unwrap_err(),
         store.blob(&key("a")).map(drop).unwrap_err(),
     ] {
-        assert!(matches!(error, StoreError::NoBucket { .. }), "{error:?}");
+        assert_matches!(error, StoreError::NoBucket { .. });
         assert!(!error.may_have_succeeded());
     }
 }
@@ -94,10 +95,7 @@ fn completing_an_upload_is_conditional() {
         store.s3.put(&path, "first".into()).await.unwrap();
         store.s3.complete_multipart(&path, &id, vec![part]).await
     });
-    assert!(
-        matches!(ended, Err(object_store::Error::Precondition { .. })),
-        "{ended:?}"
-    );
+    assert_matches!(ended, Err(object_store::Error::Precondition { .. }));
     assert_eq!(
         store.read(&key("x")).unwrap().as_deref(),
         Some(&b"first"[..])
@@ -122,10 +120,7 @@ fn a_server_that_ignores_conditions_gets_no_records() {
     let careless = store(&moto, &moto.another("careless").unwrap(), "a");
     for _ in 0..2 {
         let error = careless.create(&key("x"), b"1").map(drop).unwrap_err();
-        assert!(
-            matches!(error, StoreError::ConditionalWriteIgnored { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::ConditionalWriteIgnored { .. });
         assert!(!error.may_have_succeeded());
     }
     assert_eq!(careless.read(&key("x")).unwrap(), None);
@@ -164,10 +159,7 @@ fn writes_to_an_unreachable_server_are_indeterminate() {
     let error = writer.finish().unwrap_err();
     assert!(error.may_have_succeeded(), "{error:?}");
     let error = store.read(&key("a")).unwrap_err();
-    assert!(
-        matches!(error, StoreError::S3RequestFailed { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, StoreError::S3RequestFailed { .. });
 }
 
 #[test]

@@ -102,6 +102,8 @@ pub(super) async fn read_limited_body(request: Request) -> Result<Request<Bytes>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use axum::body::Body;
 
     use super::*;
@@ -126,9 +128,9 @@ mod tests {
         let page = || std::io::Result::Ok(vec![b' '; 4096]);
         let endless = Body::from_stream(futures::stream::repeat_with(page));
         let refusal = read_limited_body(Request::new(endless)).await.unwrap_err();
-        assert!(matches!(refusal, Refusal::BodyTooLarge), "{refusal}");
+        assert_matches!(refusal, Refusal::BodyTooLarge);
         let stalled = Body::from_stream(futures::stream::pending::<Piece>());
         let refusal = read_limited_body(Request::new(stalled)).await.unwrap_err();
-        assert!(matches!(refusal, Refusal::BodyTimedOut), "{refusal}");
+        assert_matches!(refusal, Refusal::BodyTimedOut);
     }
 }

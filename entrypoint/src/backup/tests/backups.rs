@@ -1,5 +1,6 @@
 //! Tests listing backups, reading their records and parts, and removing their files.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::symlink;
 
@@ -100,7 +101,7 @@ async fn folder_returns_all_records_of_a_backup() {
         Observed::Known(verifications.to_vec())
     );
     assert!(!records.pinned);
-    assert!(matches!(state(records), BackupState::Finished(_)));
+    assert_matches!(state(records), BackupState::Finished(_));
 
     assert_eq!(
         bench
@@ -148,10 +149,10 @@ async fn read_error_marks_a_backup_as_unreadable_or_pinned() {
     bench.lay("pin.json", b"whatever");
     assert!(folder(&bench).await.pinned);
     bench.lay("manifest.json", b"whatever");
-    assert!(matches!(
+    assert_matches!(
         state(folder(&bench).await),
         BackupState::ForeignOrInvalid(_)
-    ));
+    );
 }
 
 #[tokio::test]

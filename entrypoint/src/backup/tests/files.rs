@@ -1,5 +1,6 @@
 //! Tests that a shard file is either complete and read back, or absent, and that at most one thread can hang.
 
+use std::assert_matches;
 use std::fs;
 use std::future::Future;
 use std::time::Instant;
@@ -156,9 +157,9 @@ async fn invalid_archive_is_refused_before_its_end() {
         (0, &Broken::HeaderChecksumMismatch)
     );
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
-    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
+    assert_matches!(error, FileError::Aborted { .. });
     let error = file.finish().await.unwrap_err();
-    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
+    assert_matches!(error, FileError::Aborted { .. });
     assert_eq!(bench.files(), [""; 0]);
 }
 
@@ -200,10 +201,7 @@ async fn existing_file_is_not_overwritten() {
     let theirs = small(1);
     write(&bench.other(), 1, &theirs).await.unwrap();
     let error = late.finish().await.unwrap_err();
-    assert!(
-        matches!(error, FileError::AlreadyExists { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, FileError::AlreadyExists { .. });
     let stored_file = fs::read(bench.dir.path().join(name(1))).unwrap();
     assert!(stored_file == theirs, "other bytes");
     assert_eq!(bench.files(), [".reserve".to_owned(), name(0), name(1)]);
@@ -234,19 +232,13 @@ async fn store_errors_abort_the_file() {
     let bytes = small(0);
     bench.store.inject(Op::WriteBlob, Fault::Full);
     let error = begin(&bench.backup_store, 0).await.unwrap_err();
-    assert!(
-        matches!(&error, FileError::Store(e) if e.is_full()),
-        "{error:?}"
-    );
+    assert_matches!(&error, FileError::Store(e) if e.is_full());
     for _ in 0..2 {
         bench.store.inject(Op::WriteBlob, Fault::Pass);
     }
     bench.store.inject(Op::WriteBlob, Fault::Full);
     let error = write(&bench.backup_store, 0, &bytes).await.unwrap_err();
-    assert!(
-        matches!(&error, FileError::Store(e) if e.is_full()),
-        "{error:?}"
-    );
+    assert_matches!(&error, FileError::Store(e) if e.is_full());
     let mut file = begin(&bench.backup_store, 0).await.unwrap();
     bench.store.set_read_only(true);
     let pushed = push_all(&mut file, &bytes, 4096).await;
@@ -254,10 +246,7 @@ async fn store_errors_abort_the_file() {
         Ok(()) => file.finish().await.unwrap_err(),
         Err(error) => error,
     };
-    assert!(
-        matches!(&error, FileError::Store(e) if e.is_read_only()),
-        "{error:?}"
-    );
+    assert_matches!(&error, FileError::Store(e) if e.is_read_only());
     bench.store.set_read_only(false);
     assert_eq!(bench.files(), [""; 0]);
     write(&bench.backup_store, 0, &bytes).await.unwrap();
@@ -268,18 +257,12 @@ async fn ambiguous_publish_is_an_error_even_if_the_file_exists() {
     let bench = bench(LONG);
     bench.store.inject(Op::PublishBlob, Fault::ErrorAfter);
     let error = write(&bench.backup_store, 0, &small(0)).await.unwrap_err();
-    assert!(
-        matches!(&error, FileError::Store(e) if e.may_have_succeeded()),
-        "{error:?}"
-    );
+    assert_matches!(&error, FileError::Store(e) if e.may_have_succeeded());
     assert_eq!(bench.files(), [name(0)]);
     // Make the read-back after the write fail.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     let error = write(&bench.backup_store, 1, &small(0)).await.unwrap_err();
-    assert!(
-        matches!(error, FileError::Store(StoreError::Io { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, FileError::Store(StoreError::Io { .. }));
 }
 
 /// Writes a file, and runs `change` just before it is read back.
@@ -319,19 +302,13 @@ async fn read_back_detects_changed_bytes() {
     fs::remove_file(&path).unwrap();
     let cut = read_back_after(&bench, &bytes, || fs::write(&path, &bytes[..9000]).unwrap());
     let error = cut.await.unwrap_err();
-    assert!(
-        matches!(error, FileError::ReadBackMismatch { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, FileError::ReadBackMismatch { .. });
     fs::remove_file(&path).unwrap();
     let gone = read_back_after(&bench, &bytes, || fs::remove_file(&path).unwrap());
     let error = gone.await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            FileError::Store(StoreError::MissingAfterCreate { .. })
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        FileError::Store(StoreError::MissingAfterCreate { .. })
     );
 }
 
@@ -405,7 +382,7 @@ async fn cancelled_push_aborts_the_file() {
     let pushing = push_all(&mut file, &bytes, 4096);
     assert!(cancel_at_gate(pushing, &gate).await);
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
-    assert!(matches!(error, FileError::Aborted { .. }), "{error:?}");
+    assert_matches!(error, FileError::Aborted { .. });
     gate.open();
     drop(begin(&bench.backup_store, 1).await.unwrap());
     assert_eq!(bench.store.blob(&key(&name(0))).unwrap().map(|_| ()), None);

@@ -1,5 +1,6 @@
 //! Tests how long the backup catalog stays fresh.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::observed::Observed;
@@ -38,7 +39,7 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     // Without expiry, one failed read would block scheduled backups forever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.scheduling_input(), Observed::Unknown(_)));
+    assert_matches!(catalog.scheduling_input(), Observed::Unknown(_));
     let first = catalog.unreadable_since().unwrap();
     assert!(first >= begun);
     assert!(catalog.is_fresh(first));
@@ -50,7 +51,7 @@ async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     assert_eq!(catalog.unreadable_since(), Some(first));
 
     catalog.reload(reader).await.unwrap();
-    assert!(matches!(catalog.scheduling_input(), Observed::Known(_)));
+    assert_matches!(catalog.scheduling_input(), Observed::Known(_));
     assert_eq!(catalog.backups().len(), 1);
     assert_eq!(catalog.unreadable_since(), None);
     assert!(catalog.is_fresh(first + 100 * LATER));

@@ -1,5 +1,6 @@
 //! Tests single records: concurrent creation, validation, and a store that fails or hangs.
 
+use std::assert_matches;
 use std::fs;
 
 use planner::backup::folder::RecordRead;
@@ -127,7 +128,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
         .backup_store
         .read_record(backup(SET), BackupFolderEntry::Manifest)
         .await;
-    assert!(matches!(read, RecordRead::Invalid(_)), "{read:?}");
+    assert_matches!(read, RecordRead::Invalid(_));
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     let RecordRead::Unreadable(why) = plan_of(&bench.backup_store).await else {
         panic!("not unread");
@@ -141,7 +142,7 @@ async fn invalid_unreadable_and_absent_records_are_distinguished() {
         .backup_store
         .read_record(backup(SET), BackupFolderEntry::Pin)
         .await;
-    assert!(matches!(&read, RecordRead::Unreadable(_)), "{read:?}");
+    assert_matches!(&read, RecordRead::Unreadable(_));
 }
 
 #[tokio::test]
@@ -178,17 +179,11 @@ async fn invalid_record_is_not_written() {
         .create_record(&sample::part(0, 0))
         .await
         .unwrap_err();
-    assert!(
-        matches!(error, BackupStoreError::InvalidRecord(_)),
-        "{error:?}"
-    );
+    assert_matches!(error, BackupStoreError::InvalidRecord(_));
     let mut plan = sample::plan(2);
     plan.collections[1].directory_index = plan.collections[0].directory_index;
     let error = bench.backup_store.create_record(&plan).await.unwrap_err();
-    assert!(
-        matches!(error, BackupStoreError::InvalidRecord(_)),
-        "{error:?}"
-    );
+    assert_matches!(error, BackupStoreError::InvalidRecord(_));
     assert!(!error.may_have_succeeded());
     assert_eq!(bench.files(), [""; 0]);
 }
@@ -214,10 +209,7 @@ async fn full_or_read_only_store_writes_nothing() {
     }
     bench.store.set_read_only(true);
     let error = bench.backup_store.create_record(&pin).await.unwrap_err();
-    assert!(
-        matches!(&error, BackupStoreError::Store(e) if e.is_read_only()),
-        "{error:?}"
-    );
+    assert_matches!(&error, BackupStoreError::Store(e) if e.is_read_only());
     bench.store.set_read_only(false);
     assert_eq!(
         bench.backup_store.create_record(&pin).await.unwrap(),
@@ -352,7 +344,7 @@ async fn panic_in_the_store_is_an_error_and_the_thread_survives() {
     let place = BackupFolderEntry::from_path("parts/c000-s0-1.json").unwrap();
     let read: RecordRead<UploadResultRecord> =
         bench.backup_store.read_record(backup(SET), place).await;
-    assert!(matches!(read, RecordRead::Unreadable(_)), "{read:?}");
+    assert_matches!(read, RecordRead::Unreadable(_));
 }
 
 /// Clones of a backup store share one I/O thread, so their calls never overlap.

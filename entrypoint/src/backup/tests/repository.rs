@@ -1,5 +1,6 @@
 //! Tests how backups store shards in the restic repository.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
@@ -153,10 +154,7 @@ async fn reading_does_not_create_a_repository() {
 async fn invalid_archive_or_failed_write_is_an_error_and_can_be_retried() {
     let bench = bench(SHORT);
     let refused = take(&bench.backup_store, b"no archive").await.unwrap_err();
-    assert!(
-        matches!(refused, FileError::InvalidSnapshot { .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, FileError::InvalidSnapshot { .. });
     bench.store.inject(Op::PublishBlob, Fault::ErrorAfter);
     assert!(take(&bench.backup_store, &small(10)).await.is_err());
     assert!(take(&bench.other(), &small(10)).await.is_ok());

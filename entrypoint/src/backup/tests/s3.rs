@@ -1,5 +1,6 @@
 //! Tests the backup store against an S3 server (moto). Skipped with a message if none is available.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use planner::backup::folder::RecordRead;
@@ -66,17 +67,11 @@ async fn backup_round_trips_through_s3() {
         (bytes.len() as u64, sha256(&bytes))
     );
     let error = begin(&backup_store, 0).await.unwrap_err();
-    assert!(
-        matches!(error, FileError::AlreadyExists { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, FileError::AlreadyExists { .. });
     let error = write(&backup_store, 1, &bytes[..bytes.len() - 512])
         .await
         .unwrap_err();
-    assert!(
-        matches!(error, FileError::InvalidSnapshot { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, FileError::InvalidSnapshot { .. });
     let inside = backup_store.list_backup_files(backup(SET)).await.unwrap();
     assert_eq!(
         (inside.own_files.len(), inside.unrecognized_paths.len()),

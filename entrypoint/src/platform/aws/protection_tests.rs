@@ -1,5 +1,6 @@
 //! Tests the client against every kind of response from a real server on loopback.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -66,10 +67,10 @@ async fn requests_contain_only_the_documented_keys() {
     let (agent, bodies) = agent(StatusCode::OK, HELD).await;
     agent.protect(10).await.unwrap();
     // The server still reports protection as enabled, which contradicts the release.
-    assert!(matches!(
+    assert_matches!(
         agent.release().await,
         Err(ProtectionError::UnexpectedResponse { .. })
-    ));
+    );
     assert_eq!(
         *bodies.lock().unwrap(),
         [
@@ -166,10 +167,7 @@ async fn a_gateway_timeout_is_not_a_refusal() {
         r#"{"requestID":"r","error":{"Arn":"a","Code":"RequestCanceled","Message":"Timed out calling ECS Task Protection API"}}"#,
     );
     let answer = answer.await;
-    assert!(
-        matches!(answer, Err(ProtectionError::Unreachable(_))),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(ProtectionError::Unreachable(_)));
 }
 
 #[tokio::test]
@@ -181,10 +179,7 @@ async fn a_truncated_or_missing_response_is_unreachable() {
         endpoint("http://127.0.0.1:1"),
     ] {
         let answer = agent.protect(10).await;
-        assert!(
-            matches!(answer, Err(ProtectionError::Unreachable(_))),
-            "{answer:?}"
-        );
+        assert_matches!(answer, Err(ProtectionError::Unreachable(_)));
     }
 }
 
@@ -193,10 +188,7 @@ async fn a_hung_endpoint_times_out() {
     let began = std::time::Instant::now();
     let answer = raw(b"HTTP/1.1 200 OK\r\ncontent-length: 200\r\n\r\n{", true).await;
     let answer = answer.protect(10).await;
-    assert!(
-        matches!(answer, Err(ProtectionError::Unreachable(_))),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(ProtectionError::Unreachable(_)));
     assert!(began.elapsed() < TIMEOUT * 2);
 }
 

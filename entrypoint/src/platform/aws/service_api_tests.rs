@@ -1,5 +1,6 @@
 //! Tests the ECS API client against a loopback server that records its requests.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -175,7 +176,7 @@ async fn no_request_is_sent_without_credentials() {
     ] {
         let (api, seen) = api(200, SERVICE, keys).await;
         let error = api.fetch_desired_state().await.unwrap_err();
-        assert!(matches!(error, ApiError::Credentials(_)), "{error}");
+        assert_matches!(error, ApiError::Credentials(_));
         assert!(seen.lock().unwrap().is_empty());
     }
 }
@@ -188,10 +189,10 @@ async fn a_closed_port_is_unreachable() {
         ("AWS_SECRET_ACCESS_KEY", "b"),
     ];
     let api = EcsApi::new(&config(&entries), &identity()).unwrap();
-    assert!(matches!(
+    assert_matches!(
         api.fetch_desired_state().await,
         Err(ApiError::Unreachable(_))
-    ));
+    );
 }
 
 #[test]
@@ -241,10 +242,10 @@ fn anything_but_our_one_active_service_is_unexpected() {
     for at in 0..SERVICE.len() {
         assert_unexpected(&SERVICE[..at]);
     }
-    assert!(matches!(
+    assert_matches!(
         read(503, "busy", "vectors", None),
         Err(ApiError::UnexpectedResponse(_))
-    ));
+    );
     let none = read(
         200,
         &SERVICE.replace("Count\":6", "Count\":0"),
@@ -268,10 +269,7 @@ fn a_failed_or_non_rolling_deployment_has_no_desired_revision() {
     };
     for text in [&failed, &by("BLUE_GREEN"), &by("CANARY")] {
         let answer = read(200, text, "vectors", None);
-        assert!(
-            matches!(answer, Err(ApiError::AmbiguousRevision { tasks: 6, .. })),
-            "{answer:?}"
-        );
+        assert_matches!(answer, Err(ApiError::AmbiguousRevision { tasks: 6, .. }));
         // A desired count of zero is still reported.
         let none = text.replace("Count\":6", "Count\":0");
         assert_eq!(read(200, &none, "vectors", None).unwrap().task_count, 0);
@@ -322,9 +320,7 @@ fn the_client_is_disabled_if_a_setting_is_missing() {
         "/v2/credentials/x",
     )];
     let relative = EcsApi::new(&config(&relative), &identity()).unwrap();
-    assert!(
-        matches!(&relative.source, Source::Url(url, None) if url == "http://169.254.170.2/v2/credentials/x")
-    );
+    assert_matches!(&relative.source, Source::Url(url, None) if url == "http://169.254.170.2/v2/credentials/x");
 }
 
 /// Signing is deterministic, and changing the body or the time changes the signature.
@@ -345,10 +341,10 @@ async fn the_signature_covers_the_body_and_the_time() {
         "{signature}"
     );
     let token = Some(Secret::new("two\nlines".to_owned()));
-    assert!(matches!(
+    assert_matches!(
         sign(&AwsKeys { token, ..keys }),
         Err(ApiError::SigningFailed(_))
-    ));
+    );
 }
 
 #[test]

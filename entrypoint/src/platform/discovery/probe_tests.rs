@@ -1,5 +1,6 @@
 //! Tests every probe outcome against real sockets on loopback.
 
+use std::assert_matches;
 use std::net::Ipv4Addr;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -165,7 +166,7 @@ async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
     }
     malformed(record_only(b"SSH-2.0-OpenSSH_9.6\r\n".to_vec(), dead).await);
     let probe = record_only(http("200 OK", HELLO), dead).await;
-    assert!(matches!(probe, Probe::Report(_)), "{probe:?}");
+    assert_matches!(probe, Probe::Report(_));
     let (_listener, open) = unresponsive().await;
     let probe = record_only(http("404 Not Found", ""), open).await;
     assert_eq!(probe, Probe::OnlyQdrantPortOpen { port: open });
@@ -247,7 +248,7 @@ async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
     let probe = quick_prober(full.port(), stopped, dead)
         .probe(HOST, AddressTrust::Confirmed)
         .await;
-    assert!(matches!(probe, Probe::Frozen(_)), "{probe:?}");
+    assert_matches!(probe, Probe::Frozen(_));
 }
 
 /// Linux rejects TCP to the broadcast address locally with ENETUNREACH, so no packet is sent.
@@ -271,7 +272,7 @@ fn a_local_failure_is_neither_alive_nor_absent() {
         ]
     };
     let probe = prober.without_report("refused", port_answers());
-    assert!(matches!(probe, Probe::FailedLocally(_)), "{probe:?}");
+    assert_matches!(probe, Probe::FailedLocally(_));
     assert!(!probe.is_alive() && !probe.is_unreachable());
     let mut port_answers = port_answers();
     port_answers[2] = PortAnswer::Open(3);

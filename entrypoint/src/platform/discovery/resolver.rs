@@ -252,6 +252,8 @@ fn absolute(text: &str) -> Result<Name, DiscoveryError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn resolver(name: &str, server: SocketAddr) -> Result<Resolver, DiscoveryError> {
@@ -336,26 +338,20 @@ mod tests {
     async fn a_send_failure_is_unreachable() {
         let resolver = resolver("qdrant", "255.255.255.255:53".parse().unwrap()).unwrap();
         let answer = resolver.lookup().await;
-        assert!(matches!(answer, DnsAnswer::Unreachable(_)), "{answer:?}");
+        assert_matches!(answer, DnsAnswer::Unreachable(_));
     }
 
     #[tokio::test]
     async fn a_truncated_answer_without_tcp_is_unusable() {
         let resolver = resolver("qdrant", echo(0x02, 0).await).unwrap();
         let answer = resolver.lookup().await;
-        assert!(
-            matches!(&answer, DnsAnswer::Other(what) if what.contains("truncated")),
-            "{answer:?}"
-        );
+        assert_matches!(&answer, DnsAnswer::Other(what) if what.contains("truncated"));
     }
 
     #[tokio::test]
     async fn other_response_codes_are_named() {
         let resolver = resolver("qdrant", echo(0, 4).await).unwrap();
         let answer = resolver.lookup().await;
-        assert!(
-            matches!(&answer, DnsAnswer::Other(what) if what.to_lowercase().contains("not impl")),
-            "{answer:?}"
-        );
+        assert_matches!(&answer, DnsAnswer::Other(what) if what.to_lowercase().contains("not impl"));
     }
 }

@@ -156,6 +156,8 @@ fn unreadable(path: &Path, error: &serde_json::Error) -> DiskError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const STATE: &str = r#"{"state":{"hard_state":{"term":4,"vote":7,"commit":9},"conf_state":{"voters":[7,8]}},"cluster_metadata":{"k":{"n":18446744073709551615}},"this_peer_id":7}"#;
@@ -183,7 +185,7 @@ mod tests {
         // Enabling TLS is rejected, because this peer could not communicate with the peers that do not use it.
         std::fs::write(&path, state("[7,8]", other)).unwrap();
         let why = update_sole_peer_address(dir.path(), "https://10.0.0.1:6335").unwrap_err();
-        assert!(matches!(why, DiskError::TlsMismatch { .. }), "{why}");
+        assert_matches!(why, DiskError::TlsMismatch { .. });
         std::fs::write(&path, state("[7]", old)).unwrap();
         update_sole_peer_address(dir.path(), new).unwrap();
         let now: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();

@@ -1,5 +1,7 @@
 //! Tests reading, labeling and clearing the task's disk, including the cases where clearing is refused.
 
+use std::assert_matches;
+
 use super::*;
 use planner::ids::{GenerationId, PeerId, StoreId};
 use planner::records::Stage;
@@ -257,10 +259,7 @@ async fn two_tasks_never_run_on_one_disk() {
     let disk = Disk::open(dir.path().to_owned()).unwrap();
     let first = disk.lock("one", Duration::ZERO).await.unwrap();
     let why = disk.lock("two", Duration::ZERO).await.unwrap_err();
-    assert!(
-        matches!(&why, DiskError::LockedByOtherTask { by, .. } if by == "one"),
-        "{why}"
-    );
+    assert_matches!(&why, DiskError::LockedByOtherTask { by, .. } if by == "one");
     drop(first);
     // Use a long timeout: a child process that another test has just forked shares the lock until it calls exec.
     disk.lock("two", Duration::from_secs(30)).await.unwrap();

@@ -129,6 +129,8 @@ fn task_name(hostname: &str) -> Option<SafeName> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn interface(name: &str, address: &str, netmask: &str) -> Interface {
@@ -170,10 +172,10 @@ mod tests {
             sole_routable_address(&[lo(), local, eth0.clone()]).unwrap(),
             eth0.address
         );
-        assert!(matches!(
+        assert_matches!(
             sole_routable_address(&[lo()]),
             Err(InterfaceError::NoUsableAddress)
-        ));
+        );
         let error =
             sole_routable_address(&[eth0, lo(), interface("eth1", "10.0.2.5", "255.255.255.0")]);
         assert_eq!(

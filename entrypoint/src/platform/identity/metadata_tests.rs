@@ -1,5 +1,7 @@
 //! Tests parsing task metadata, from the documented format to random input.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -137,10 +139,7 @@ fn early_responses_are_incomplete() {
         .unwrap()
         .task_id()
         .unwrap_err();
-    assert!(matches!(
-        error,
-        MetadataError::Incomplete { what: "TaskARN" }
-    ));
+    assert_matches!(error, MetadataError::Incomplete { what: "TaskARN" });
 }
 
 #[test]

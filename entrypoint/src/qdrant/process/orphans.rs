@@ -11,7 +11,6 @@ use nix::{
 };
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     io,
     sync::{Mutex, MutexGuard, PoisonError, TryLockError},
 };
@@ -100,7 +99,7 @@ impl Reaper {
     }
 
     /// Reaps orphans until the future is dropped.
-    pub async fn run(mut self) -> Infallible {
+    pub async fn run(mut self) -> ! {
         loop {
             let n = reap_orphans();
             if n > 0 {

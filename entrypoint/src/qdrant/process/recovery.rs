@@ -130,6 +130,8 @@ fn message(oom: OomKilled) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
 
@@ -158,10 +160,10 @@ mod tests {
             text.contains("out of memory") && !text.contains('\n'),
             "{text}"
         );
-        assert!(matches!(
+        assert_matches!(
             r.decide(&exit(137 << 8), InitFile::Missing, false, false),
             Decision::RestartInRecoveryMode(_)
-        ));
+        );
 
         let left = |r: &RecoveryModeSettings, raw, file, stopping, rerun| {
             matches!(
@@ -182,10 +184,10 @@ mod tests {
         assert!(left(&not_allowed, 9, InitFile::Missing, false, false));
         let mut ours = exit(9);
         ours.killed_by_us = true;
-        assert!(matches!(
+        assert_matches!(
             r.decide(&ours, InitFile::Missing, false, false),
             Decision::NoRecoveryMode("the entrypoint is stopping Qdrant")
-        ));
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tests the handle against a store that hangs, is slow, panics and recovers.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -239,7 +240,7 @@ async fn a_pending_write_reports_its_error_and_can_be_dropped() {
     );
     gate.open();
     let error = big.wait(LONG).await.unwrap_err();
-    assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
+    assert_matches!(error, StoreError::TooLarge { .. });
 }
 
 #[tokio::test]
@@ -257,10 +258,7 @@ async fn a_write_that_times_out_in_the_queue_is_never_started() {
         handle.put(&lease, b"1".to_vec()),
     );
     let claimed = pending(claimed);
-    assert!(
-        matches!(leased, Err(StoreError::EarlierWritePending { .. })),
-        "{leased:?}"
-    );
+    assert_matches!(leased, Err(StoreError::EarlierWritePending { .. }));
     gate.open();
     assert_eq!(written(claimed.wait(LONG).await), CreateOutcome::OursStored);
     assert_eq!(read_with_retry(&handle, &lease).await, None);
@@ -322,10 +320,7 @@ async fn process_exit_does_not_wait_for_hung_threads() {
         store.inject(Op::Read, Fault::Hang(Gate::default()));
         store.inject(Op::Put, Fault::Hang(Gate::default()));
         let error = handle.read(&key("a")).await.unwrap_err();
-        assert!(
-            matches!(error, StoreError::Timeout { op: Op::Read, .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, StoreError::Timeout { op: Op::Read, .. });
         let pending = handle.put(&key("a"), vec![]).await.unwrap();
         assert_eq!(handle.stuck().len(), 2, "{pending:?}");
         return;

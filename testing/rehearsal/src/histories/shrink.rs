@@ -98,8 +98,6 @@ fn halves<T: Clone>(all: &[T]) -> impl Iterator<Item = Vec<T>> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use super::*;
     use crate::histories::generate::{Generator, Scope};
     use crate::histories::model::tests::{create, point, write};
@@ -127,7 +125,7 @@ mod tests {
                 (model.points.get(&"c".into()))
                     .is_some_and(|points: &Points| points.contains_key(&7))
             });
-            Ok::<_, Infallible>(at.map(|at| at + 1))
+            Ok::<_, !>(at.map(|at| at + 1))
         };
         let shrunk = shrink(steps, Duration::from_secs(600), has_point_7).await;
         let mut bare = point(7);

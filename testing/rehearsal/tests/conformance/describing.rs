@@ -1,5 +1,7 @@
 //! A collection's description (configuration, payload indexes, aliases) is enough to recreate it.
 
+use std::assert_matches;
+
 use anyhow::{Context, bail, ensure};
 use qdrant_api::{Alias, AliasChange, Client, Description, ShardKey, UpdateStatus};
 use serde_json::{Value, json};
@@ -347,7 +349,7 @@ async fn aliases_switch_atomically(lab: Lab) {
         loop {
             for node in &nodes {
                 let found = node.count_in("now").await;
-                assert!(matches!(found, Ok(10 | 20)), "{found:?}");
+                assert_matches!(found, Ok(10 | 20));
             }
         }
     };

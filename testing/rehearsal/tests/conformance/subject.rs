@@ -1,5 +1,6 @@
 //! Runs the program under test: each process has its own loopback address and is killed on drop.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
@@ -379,7 +380,7 @@ impl Node {
         self.signal(Signal::SIGSTOP);
         let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
         let status = waitid(Id::Pid(self.pid()), flags).unwrap();
-        assert!(matches!(status, WaitStatus::Stopped(..)), "{status:?}");
+        assert_matches!(status, WaitStatus::Stopped(..));
     }
 
     /// Send SIGCONT.

@@ -69,7 +69,7 @@ pub(super) async fn stream(
     let body = stream::unfold(pieces.into_iter(), move |mut pieces| async move {
         let piece = pieces.next()?;
         tokio::time::sleep(pause).await;
-        Some((Ok::<_, std::convert::Infallible>(piece), pieces))
+        Some((Ok::<_, !>(piece), pieces))
     });
     let name = format!("attachment; filename=\"{name}-shard-{shard_id}.snapshot\"");
     let headers = [
@@ -115,7 +115,7 @@ pub(super) async fn recover(
         api.node.read(|inner| {
             let collection = inner.model.collection(&name)?;
             let exists = collection.shards.contains_key(&shard_id);
-            exists.then_some(()).ok_or_else(|| no_shard(shard_id))
+            exists.ok_or_else(|| no_shard(shard_id))
         })?;
         let takes_download = request.priority == Some(Priority::NoSync);
         let downloaded = takes_download.then(|| {

@@ -267,8 +267,7 @@ fn unchanged(
     }
     let sharding_of = |d: &CollectionDescription| (d.sharding, d.shard_count, d.shard_keys.clone());
     let same = sharding_of(before) == sharding_of(after) && before.vectors() == after.vectors();
-    same.then_some(())
-        .ok_or(MissingReason::ConfigChangedDuringBackup)
+    same.ok_or(MissingReason::ConfigChangedDuringBackup)
 }
 
 fn file(

@@ -115,9 +115,7 @@ fn check_shard_files(entry: &ManifestCollection) -> Result<(), CollectionFault> 
     }
     let Some(description) = &entry.description else {
         let nothing = !entry.has_all_shards && present.is_empty();
-        return nothing
-            .then_some(())
-            .ok_or(CollectionFault::MissingDescription);
+        return nothing.ok_or(CollectionFault::MissingDescription);
     };
     let all = validated_shard_ids(description).ok_or(CollectionFault::ShardKeysMismatch)?;
     let named = present.union(&missing);

@@ -1,5 +1,6 @@
 //! A running backup postpones optional moves, but no repair.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use planner::cluster::view::{ClusterView, NonMemberTask};
@@ -35,7 +36,7 @@ fn zone_spreading_and_rebalancing_wait_for_a_backup_or_a_disaster_recovery() {
     crowded.peers.get_mut(&TWO).unwrap().zone = Some("a".into());
     for (mut view, spreads) in [(crowded, true), (unbalanced(), false)] {
         let planned = plan(&view).actions.remove(0);
-        assert!(matches!(planned.action, RepairAction::MoveReplica { .. }));
+        assert_matches!(planned.action, RepairAction::MoveReplica { .. });
         assert_eq!(
             matches!(planned.reason, RepairReason::SpreadOverZones { .. }),
             spreads
@@ -58,7 +59,7 @@ fn repairs_and_drains_do_not_wait_for_a_backup_or_a_disaster_recovery() {
     let mut short = view.clone();
     unhold(&mut short, 0, TWO);
     let planned = plan(&short).actions.remove(0);
-    assert!(matches!(planned.action, RepairAction::Replicate { .. }));
+    assert_matches!(planned.action, RepairAction::Replicate { .. });
     view.peers.get_mut(&ONE).unwrap().draining = true;
     let drain = RepairAction::MoveReplica {
         shard: shard(0),
@@ -104,10 +105,7 @@ fn a_task_may_join_a_disaster_recovery_that_has_no_data_yet() {
     let kind = AdmissionKind::Join;
     let join = RepairAction::Admit(Admission { kind, task });
     let refusal = may(&view, join.clone());
-    assert!(
-        matches!(refusal, Err(Refusal::JoinWouldRiskQuorum { .. })),
-        "{refusal:?}"
-    );
+    assert_matches!(refusal, Err(Refusal::JoinWouldRiskQuorum { .. }));
     view.service.is_restoring = true;
     assert_eq!(may(&view, join), Ok(()));
 }

@@ -1,5 +1,7 @@
 //! The preconditions for draining a task, and the allowed targets for its replicas.
 
+use std::assert_matches;
+
 use planner::cluster::view::{ClusterView, Replica, Shard};
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
@@ -674,10 +676,7 @@ fn an_update_to_smaller_tasks_needs_room_for_all_replicas_on_the_new_tasks() {
     }
     let refusal = drain_peer_two(&view);
     let short = |it: &CapacityShortage| it.resource == Resource::Memory;
-    assert!(
-        matches!(&refusal, Err(Refusal::RemainingPeersLackCapacity(_, it)) if short(it)),
-        "{refusal:?}"
-    );
+    assert_matches!(&refusal, Err(Refusal::RemainingPeersLackCapacity(_, it)) if short(it));
 }
 
 /// An old task was stopped to make room for its successor, which then turned out to be too small.
@@ -718,10 +717,7 @@ fn an_update_of_unprotected_tasks_halts_if_a_replica_does_not_fit_a_task_of_the_
     assert_eq!(may(&view, serve.clone()), Ok(()));
     resize(&mut view, Some(19 * GIB));
     let refusal = may(&view, serve);
-    assert!(
-        matches!(refusal, Err(Refusal::RemainingPeersLackCapacity(..))),
-        "{refusal:?}"
-    );
+    assert_matches!(refusal, Err(Refusal::RemainingPeersLackCapacity(..)));
 }
 
 #[test]
@@ -730,10 +726,10 @@ fn a_replica_beyond_the_replication_factor_must_fit_too() {
     collection(&mut view).replication_factor = 1;
     assert_eq!(drain_peer_two(&view), Ok(()));
     full_disks(&mut view);
-    assert!(matches!(
+    assert_matches!(
         drain_peer_two(&view),
         Err(Refusal::RemainingPeersLackCapacity(..))
-    ));
+    );
 }
 
 pub fn resize(view: &mut ClusterView, bytes: Option<u64>) {
@@ -878,10 +874,10 @@ fn stopping_an_old_task_resumes_an_update_in_which_no_task_can_be_drained() {
     view.service.reached_initial_size = true;
     for peer in [ONE, TWO, THREE] {
         let drain = RepairAction::Drain(leaving(peer, DrainReason::OutdatedDeployment));
-        assert!(matches!(
+        assert_matches!(
             may(&view, drain),
             Err(Refusal::RemainingPeersLackCapacity(..))
-        ));
+        );
     }
     let mut replacement = view.peers[&FIVE].clone();
     replacement.task = Some(task(FOUR));
@@ -891,7 +887,7 @@ fn stopping_an_old_task_resumes_an_update_in_which_no_task_can_be_drained() {
     let [repair] = &planned(&view)[..] else {
         panic!("one repair is expected");
     };
-    assert!(matches!(repair, RepairAction::Replicate { to: FOUR, .. }));
+    assert_matches!(repair, RepairAction::Replicate { to: FOUR, .. });
     complete(&mut view, repair);
     resize(&mut view, Some(5 * GIB));
     assert_eq!(

@@ -1,5 +1,6 @@
 //! Tests the failure detector: when a peer is dead, and when it only appears to be.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::cluster::liveness::{DeathEvidence, DeathUnconfirmedReason, Liveness};
@@ -61,7 +62,7 @@ fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
     let lasted = Duration::ZERO;
     assert_eq!(liveness, Liveness::Dead { witnesses, lasted });
     let (_, liveness) = after(10, &dead());
-    assert!(matches!(liveness, Liveness::Dead { lasted, .. } if lasted == ROUND * 6));
+    assert_matches!(liveness, Liveness::Dead { lasted, .. } if lasted == ROUND * 6);
 }
 
 #[test]
@@ -100,10 +101,7 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
         ),
     ] {
         let (_, liveness) = after(10, &seen);
-        assert!(
-            matches!(&liveness, Liveness::Dead { witnesses, .. } if *witnesses == [witness].into()),
-            "{liveness:?}"
-        );
+        assert_matches!(&liveness, Liveness::Dead { witnesses, .. } if *witnesses == [witness].into());
     }
 }
 
@@ -136,7 +134,7 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         ..dead()
     };
     let (mut tracker, liveness) = after(10, &absent);
-    assert!(matches!(liveness, Liveness::Dead { .. }));
+    assert_matches!(liveness, Liveness::Dead { .. });
     let silent = PeerObservation {
         dns: unknown(),
         ..absent.clone()
@@ -154,7 +152,7 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         &DeathUnconfirmedReason::NoConfirmingSignal
     );
     // The timer since the peer was confirmed dead is reset, because it determines when a last replica is declared lost.
-    assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
+    assert_matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero());
 }
 
 #[test]
@@ -171,7 +169,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
         entrypoint_probe: ProbeResult::Responds,
         ..dead()
     };
-    assert!(matches!(after(100, &hung).1, Liveness::Hung { .. }));
+    assert_matches!(after(100, &hung).1, Liveness::Hung { .. });
     let unclear = PeerObservation {
         entrypoint_probe: ProbeResult::FailedLocally("401".to_owned()),
         ..dead()
@@ -200,7 +198,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
 #[test]
 fn timers_restart_after_this_task_was_suspended() {
     let (mut tracker, liveness) = after(100, &dead());
-    assert!(matches!(liveness, Liveness::Dead { .. }));
+    assert_matches!(liveness, Liveness::Dead { .. });
     tracker.observe(
         &ControllerSettings::default(),
         None,
@@ -295,10 +293,10 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let rounds = |time: Duration| u32::try_from(time.as_secs() / ROUND.as_secs()).unwrap();
     let long = rounds(ControllerSettings::default().lost_replica_timeout);
     let seen = taken_over();
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&after(long - 1, &seen).1),
         DeathUnconfirmedReason::UnusableResponse(_)
-    ));
+    );
     let (_, liveness) = after(long, &seen);
     let witnesses = [DeathEvidence::HeartbeatStopped, DeathEvidence::NotInDns].into();
     let lasted = Duration::ZERO;
@@ -360,18 +358,18 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
         ..dead()
     };
     see(alive, ROUND);
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&see(taken_over(), ROUND)),
         DeathUnconfirmedReason::UnusableResponse(_)
-    ));
+    );
     // A probe that fails because of a local error also restarts the wait before the peer is declared dead.
     let failed = PeerObservation {
         entrypoint_probe: ProbeResult::FailedLocally("no free port".to_owned()),
         ..dead()
     };
     see(failed, long);
-    assert!(matches!(
+    assert_matches!(
         unsure_reason(&see(taken_over(), ROUND)),
         DeathUnconfirmedReason::UnusableResponse(_)
-    ));
+    );
 }

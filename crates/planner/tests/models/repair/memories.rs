@@ -1,5 +1,6 @@
 //! How the controller tracks its own requests and their failures.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::ids::PeerId;
@@ -64,24 +65,24 @@ fn a_request_without_effect_times_out_and_is_retried_from_another_source() {
     memory.record_requested(&ControllerSettings::default(), replicate());
     let waiting = observe(&sim, &mut memory, 4);
     assert_eq!(asked(&waiting), []);
-    assert!(matches!(
+    assert_matches!(
         waiting.wait_reasons[..],
         [WaitReason::ActionNotVisibleYet { .. }]
-    ));
+    );
 
     // The request counts as failed, its backoff starts, and the other source is tried.
     let next = observe(&sim, &mut memory, 1);
-    assert!(matches!(
+    assert_matches!(
         next.wait_reasons[..],
         [WaitReason::BackingOff { failures: 1, .. }]
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         asked(&next)[..],
         [RepairAction::Replicate {
             from: PeerId(2),
             ..
         }]
-    ));
+    );
 }
 
 #[test]
@@ -150,10 +151,7 @@ fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
     );
     // The controller eventually stops waiting for the transfer that it cannot see, and starts another.
     let later = observe(&sim, &mut memory, 600);
-    assert!(matches!(
-        asked(&later)[..],
-        [RepairAction::Replicate { .. }]
-    ));
+    assert_matches!(asked(&later)[..], [RepairAction::Replicate { .. }]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Replicas with missing writes are detected by their clocks, and are not used as a source.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -330,5 +331,5 @@ fn a_dead_peers_complete_replica_is_kept_while_the_only_other_one_is_stopping() 
     live(&mut view, ONE, dead(Duration::ZERO));
     assert_eq!(may(&view, drop.clone()), Ok(()));
     view.peers.get_mut(&FOUR).unwrap().details.is_stopping = true;
-    assert!(matches!(may(&view, drop), Err(Refusal::TooSoon { .. })));
+    assert_matches!(may(&view, drop), Err(Refusal::TooSoon { .. }));
 }

@@ -1,5 +1,6 @@
 //! The limits on concurrent shard transfers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
@@ -77,10 +78,10 @@ fn small_shards_transfer_concurrently_but_not_alongside_a_large_one() {
 
     let mut full = busy(16, TWO, FOUR);
     small(&mut full, &Vec::from_iter(0..26));
-    assert!(matches!(
+    assert_matches!(
         may(&full, replicate(0, ONE, FOUR)),
         Err(Refusal::TransferInProgress { .. })
-    ));
+    );
 }
 
 #[test]

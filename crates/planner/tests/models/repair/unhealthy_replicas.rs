@@ -1,5 +1,6 @@
 //! Tests replicas that Raft lists as Active, but that the controller must not rely on or modify.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::cluster::view::ClusterView;
@@ -121,8 +122,5 @@ fn no_replica_is_dropped_from_a_peer_that_transfers_another_shard_of_the_collect
     collection(&mut view).transfers = vec![transfer(1, TWO, FOUR, Duration::ZERO)];
     assert_eq!(ask(&view, &drop), Ok(()));
     collection(&mut view).transfers = vec![transfer(1, ONE, FOUR, Duration::ZERO)];
-    assert!(matches!(
-        ask(&view, &drop),
-        Err(Refusal::TransferInProgress { .. })
-    ));
+    assert_matches!(ask(&view, &drop), Err(Refusal::TransferInProgress { .. }));
 }

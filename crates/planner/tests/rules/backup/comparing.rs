@@ -1,5 +1,6 @@
 //! Tests point sampling under concurrent writes, and the comparison and directory cleanup after a test restore.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use planner::records::backup::ids::Sha256;
@@ -126,10 +127,7 @@ fn every_deviation_is_found() {
         change(&mut restored);
         let deviations = compare_with_samples(&recorded, &restored);
         let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &restored)), true);
-        assert!(
-            matches!(judged, TestRestoreVerdict::Differs(_)),
-            "{judged:?}"
-        );
+        assert_matches!(judged, TestRestoreVerdict::Differs(_));
         deviations
     };
     assert_eq!(
@@ -171,16 +169,10 @@ fn another_version_may_serialise_differently_but_not_lose_a_point() {
     let mut printed = sampled_points();
     printed.points.get_mut(&id(1)).unwrap().payload_hash = Sha256([9; 32]);
     let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(
-        matches!(judged, TestRestoreVerdict::Inconclusive(_)),
-        "{judged:?}"
-    );
+    assert_matches!(judged, TestRestoreVerdict::Inconclusive(_));
     printed.points.remove(&id(2));
     let judged = evaluate_test_restore(&file(3, 3), 3, Some((&recorded, &printed)), false);
-    assert!(
-        matches!(judged, TestRestoreVerdict::Differs(_)),
-        "{judged:?}"
-    );
+    assert_matches!(judged, TestRestoreVerdict::Differs(_));
 }
 
 #[test]
@@ -194,8 +186,8 @@ fn count_alone_never_fails_a_file() {
     );
     let alone = |points| evaluate_test_restore(&file(10, 12), points, None, true);
     assert_eq!(alone(11), TestRestoreVerdict::Matches);
-    assert!(matches!(alone(9), TestRestoreVerdict::Inconclusive(_)));
-    assert!(matches!(alone(0), TestRestoreVerdict::Inconclusive(_)));
+    assert_matches!(alone(9), TestRestoreVerdict::Inconclusive(_));
+    assert_matches!(alone(0), TestRestoreVerdict::Inconclusive(_));
     assert_eq!(
         evaluate_test_restore(&file(0, 0), 0, None, true),
         TestRestoreVerdict::Matches

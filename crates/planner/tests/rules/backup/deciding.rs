@@ -1,5 +1,6 @@
 //! Tests operator decisions during disaster recovery.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
@@ -67,7 +68,7 @@ fn a_corrupt_backup_is_not_retried_for_the_same_decision() {
     let (twice, given_up) = with_backup_corrupt(&once, backup_id(SLOT));
     assert!(given_up);
     let refused = effect_of_decision(&twice, &wish(RestoreChoice::UseBackup(backup_id(SLOT))));
-    assert!(matches!(refused, DecisionEffect::CannotApply(_)));
+    assert_matches!(refused, DecisionEffect::CannotApply(_));
 }
 
 #[test]
@@ -149,10 +150,10 @@ fn a_backup_is_restored_without_its_corrupt_collection_only_if_the_loss_was_repo
     let (record, given_up) = with_collection_corrupt(&once, backup, &notes);
     assert!(given_up && record.abandoned_backups.is_empty());
     let mut wish = wish(RestoreChoice::UseBackup(backup));
-    assert!(matches!(
+    assert_matches!(
         effect_of_decision(&record, &wish),
         DecisionEffect::CannotApply(_)
-    ));
+    );
     wish.collections_accepted_as_lost.insert(notes.clone());
     assert_eq!(
         effect_of_decision(&record, &wish),

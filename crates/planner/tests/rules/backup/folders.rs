@@ -1,5 +1,6 @@
 //! Tests how the state of a backup is derived from the records in its directory.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::backup::catalog::{BackupState, CatalogedBackup};
@@ -91,10 +92,7 @@ fn empty_folder_is_bare() {
     };
     assert_eq!(without(Observed::Known(true)), BackupState::EmptyDirectory);
     let foreign = without(Observed::Known(false));
-    assert!(
-        matches!(foreign, BackupState::ForeignOrInvalid(_)),
-        "{foreign:?}"
-    );
+    assert_matches!(foreign, BackupState::ForeignOrInvalid(_));
     let unknown = without(Observed::Unknown("no answer".to_owned()));
     assert_eq!(unknown, BackupState::Unreadable("no answer".to_owned()));
     // A directory with a record never counts as empty (`Bare`), whatever the listing shows.

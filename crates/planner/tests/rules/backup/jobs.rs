@@ -1,5 +1,6 @@
 //! Tests the steps of a manual restore, and which collections it must not touch.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use planner::ids::Token;
@@ -284,8 +285,8 @@ fn the_second_corruption_rolls_the_job_back() {
 fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
     let begun = with_collection_state(&job(), &name("articles-2"), JobCollectionState::Restoring);
     let off = with_job_cancelled(&begun, "ops", false).unwrap();
-    assert!(matches!(next_job_step(&off), JobStep::RollBack(names, why)
-        if names == [name("articles-2")] && why.contains("ops")));
+    assert_matches!(next_job_step(&off), JobStep::RollBack(names, why)
+        if names == [name("articles-2")] && why.contains("ops"));
     let naming = with_job_state(&all_made(), RestoreJobState::AssigningAliases);
     assert_eq!(
         with_job_cancelled(&naming, "ops", false),

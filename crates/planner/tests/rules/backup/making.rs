@@ -1,5 +1,7 @@
 //! Tests how a manifest is created from a plan and its parts.
 
+use std::assert_matches;
+
 use planner::backup::create::manifest::{
     ClusterAtBackupEnd, NoManifestReason, create_manifest, shards_without_upload_result,
 };
@@ -240,10 +242,7 @@ fn a_collection_that_changed_is_not_complete() {
     assert_eq!(scene.lack(), of_all(MissingReason::Resharding));
     let mut scene = Scene::new();
     scene.described.remove(&name("articles"));
-    assert!(matches!(
-        scene.lack()[0].why,
-        MissingReason::CollectionUnreadable(_)
-    ));
+    assert_matches!(scene.lack()[0].why, MissingReason::CollectionUnreadable(_));
 }
 
 #[test]
@@ -277,7 +276,7 @@ fn backup_without_a_complete_collection_gets_no_manifest() {
     let mut scene = Scene::new();
     scene.parts.clear();
     let refused = scene.assemble().expect_err("nothing");
-    assert!(matches!(&refused, NoManifestReason::NoCompleteCollection(all) if all.len() == 2));
+    assert_matches!(&refused, NoManifestReason::NoCompleteCollection(all) if all.len() == 2);
     let text = refused.to_string();
     assert!(
         text.contains("articles: shard 0: peer 2 did not deliver the snapshot"),

@@ -1,6 +1,7 @@
 //! Tests restores from another cluster's store: which requests are rejected, and that this cluster's backups are not
 //! affected.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use planner::backup::folder::RecordRead;
@@ -91,7 +92,7 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
 #[test]
 fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
     assert_eq!(request(Some("books")).validate(), Ok(()));
-    assert!(matches!(request(None).validate(), Err(Refusal::Invalid(_))));
+    assert_matches!(request(None).validate(), Err(Refusal::Invalid(_)));
     assert_eq!(ensure_supported_by_all_tasks(None), Ok(()));
     let outdated = ensure_supported_by_all_tasks(Some(&"7977f9".into())).unwrap_err();
     assert!(outdated.message().contains("node 7977f9"), "{outdated:?}");
@@ -101,9 +102,9 @@ fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
         Ok(source())
     );
     let own = validate_source_store(URL, cluster(), URL);
-    assert!(matches!(own, Err(Refusal::Invalid(_))));
+    assert_matches!(own, Err(Refusal::Invalid(_)));
     let none = validate_source_store(URL, None, "file:///efs");
-    assert!(matches!(none, Err(Refusal::NotFound(_))));
+    assert_matches!(none, Err(Refusal::NotFound(_)));
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
     });
     assert_eq!(decide(good(), Absent), Ok(manifest.clone()));
     for deleted in [decide(Absent, Absent), decide(good(), tombstone)] {
-        assert!(matches!(deleted, Err(Refusal::NotFound(_))), "{deleted:?}");
+        assert_matches!(deleted, Err(Refusal::NotFound(_)));
     }
     let timeout = || "timeout".to_owned();
     for unread in [
@@ -134,7 +135,7 @@ fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
     let mut foreign = manifest.clone();
     foreign.provenance.store_id = "a third cluster".into();
     let foreign = decide(Valid(foreign), Absent);
-    assert!(matches!(foreign, Err(Refusal::Conflict(_))), "{foreign:?}");
+    assert_matches!(foreign, Err(Refusal::Conflict(_)));
 }
 
 #[test]
@@ -196,8 +197,5 @@ fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
         (&piece.name_in_backup, piece.existing_name()),
         (&name("v2"), &name("v1"))
     );
-    assert!(matches!(
-        piece.name_takeover,
-        NameTakeover::ReplaceExisting { .. }
-    ));
+    assert_matches!(piece.name_takeover, NameTakeover::ReplaceExisting { .. });
 }

@@ -1,5 +1,6 @@
 //! Tests how the source replica of each shard is chosen.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::create::plan::{
@@ -274,10 +275,10 @@ fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
         )),
         MissingReason::CollectionUnreadable("late".to_owned())
     );
-    assert!(matches!(
+    assert_matches!(
         lack(&|_, described| drop(described.remove(&name("articles")))),
         MissingReason::CollectionUnreadable(_)
-    ));
+    );
     assert_eq!(
         lack(&|view, _| {
             let Observed::Known(all) = &mut view.collections else {
@@ -333,7 +334,7 @@ fn no_plan_is_made_if_nothing_can_be_backed_up() {
             .values_mut()
             .for_each(|peer| peer.details.is_stopping = true)
     });
-    assert!(matches!(all_stopping, NoPlanReason::NoCompleteCollection(all) if all.len() == 2));
+    assert_matches!(all_stopping, NoPlanReason::NoCompleteCollection(all) if all.len() == 2);
 }
 
 #[test]

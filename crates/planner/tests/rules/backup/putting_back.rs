@@ -1,5 +1,7 @@
 //! Tests the restore that puts missing points back: when it may write, and when it deletes its temporary collection.
 
+use std::assert_matches;
+
 use planner::ids::Token;
 use planner::records::{JobCollectionState, PutBack, RestoreJob, RestoreJobState};
 use planner::restore::job::{
@@ -89,10 +91,10 @@ fn the_temporary_collection_is_deleted_only_after_the_last_pass() {
 
 #[test]
 fn nothing_is_written_if_nothing_is_missing() {
-    assert!(matches!(
+    assert_matches!(
         next_job_step(&after_passes(1, 1)),
         JobStep::PutPointsBack(_)
-    ));
+    );
     assert_eq!(next_job_step(&after_passes(1, 0)), JobStep::EndPutBack);
 }
 

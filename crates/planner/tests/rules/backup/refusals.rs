@@ -1,5 +1,7 @@
 //! Tests that every invalid record is rejected with a reason, and never causes a panic.
 
+use std::assert_matches;
+
 use planner::names::ShardId;
 use planner::records::backup::ids::CollectionDirectoryIndex;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
@@ -110,27 +112,27 @@ fn newer_format_is_reported_whatever_the_other_fields_are() {
             RecordFault::MissingFormatField
         );
     }
-    assert!(matches!(
+    assert_matches!(
         rewritten(|all| all["format"] = json!(0)),
         RecordFault::InvalidField(_)
-    ));
+    );
     for foreign in ["null", "[]", "{}", "7", "\"a\""] {
         let refused = read_manifest(foreign.as_bytes()).expect_err("foreign");
         assert_eq!(refused.fault, RecordFault::MissingFormatField, "{foreign}");
     }
-    assert!(matches!(
+    assert_matches!(
         read_manifest(b"\xff\xfe").expect_err("binary").fault,
         RecordFault::NotJson(_)
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         read_manifest(b"{} {}").expect_err("two").fault,
         RecordFault::NotJson(_)
-    ));
+    );
     let deep = "[".repeat(100_000);
-    assert!(matches!(
+    assert_matches!(
         read_manifest(deep.as_bytes()).expect_err("deep").fault,
         RecordFault::NotJson(_)
-    ));
+    );
 }
 
 #[test]
@@ -170,10 +172,10 @@ fn malformed_fields_are_refused() {
     // A manifest with a duplicate JSON key is ambiguous, so it is rejected.
     let text = serde_json::to_string(&manifest()).unwrap();
     let twice = text.replacen("\"origin\":", "\"origin\":\"hand\",\"origin\":", 1);
-    assert!(matches!(
+    assert_matches!(
         read_manifest(twice.as_bytes()).expect_err("twice").fault,
         RecordFault::InvalidField(_)
-    ));
+    );
 }
 
 #[test]
@@ -201,7 +203,7 @@ fn record_must_be_stored_at_its_own_path() {
     let bytes = serde_json::to_vec(&part).unwrap();
     let refused =
         read::<UploadResultRecord>(SLOT, "parts/c000-s9-9.json", &bytes).expect_err("part");
-    assert!(matches!(refused.fault, RecordFault::WrongLocation(_)));
+    assert_matches!(refused.fault, RecordFault::WrongLocation(_));
 }
 
 #[test]
@@ -228,9 +230,9 @@ fn file_paths_must_match_the_layout() {
         let files = &mut all.collections[0].files;
         files.push(files[0].clone());
     });
-    assert!(matches!(twice, RecordFault::DuplicateFile(_)));
+    assert_matches!(twice, RecordFault::DuplicateFile(_));
     let empty = changed(|all| all.collections[0].files[0].bytes = 0);
-    assert!(matches!(empty, RecordFault::EmptyShardFile(_)));
+    assert_matches!(empty, RecordFault::EmptyShardFile(_));
     let shown = RejectedRecord {
         folder: SLOT.to_owned(),
         path: "manifest.json".to_owned(),
@@ -254,15 +256,15 @@ fn every_shard_is_accounted_for() {
         other.path = format!("c000/s{}-9.shard", other.shard);
         files.push(other);
     });
-    assert!(matches!(
+    assert_matches!(
         second,
         RecordFault::InvalidCollection(_, CollectionFault::MultipleFilesForShard(_))
-    ));
+    );
     let short = changed(|all| drop(all.collections[0].files.remove(1)));
-    assert!(matches!(
+    assert_matches!(
         short,
         RecordFault::InvalidCollection(_, CollectionFault::MarkedCompleteButShardMissing(_))
-    ));
+    );
     let more = changed(|all| {
         let description = all.collections[0].description.as_mut().unwrap();
         description.shard_count = 3;
@@ -298,10 +300,10 @@ fn every_shard_is_accounted_for() {
         all.collections[0].has_all_shards = false;
         all.collections[0].missing_data.push(lack(Some(shard)));
     });
-    assert!(matches!(
+    assert_matches!(
         both,
         RecordFault::InvalidCollection(_, CollectionFault::ShardBothPresentAndMissing(_))
-    ));
+    );
     let neither = changed(|all| {
         let entry = &mut all.collections[0];
         entry.has_all_shards = false;
@@ -410,7 +412,7 @@ fn plans_and_parts_are_checked_as_well() {
     let path = part.place();
     let bytes = serde_json::to_vec(&part).unwrap();
     let refused = read::<UploadResultRecord>(SLOT, &path, &bytes).expect_err("refused");
-    assert!(matches!(refused.fault, RecordFault::EmptyShardFile(_)));
+    assert_matches!(refused.fault, RecordFault::EmptyShardFile(_));
 }
 
 proptest! {

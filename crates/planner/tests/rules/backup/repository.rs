@@ -1,5 +1,6 @@
 //! Tests backups whose shards are stored in the restic repository.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -97,10 +98,7 @@ fn part_in_another_format_is_rejected() {
     mixed[0] = parts(&plan).remove(0);
     let manifest = made(&plan, &mixed);
     let lacks = &manifest.collections[0].missing_data[0].why;
-    assert!(
-        matches!(lacks, MissingReason::ResultContradictsPlan { .. }),
-        "{lacks:?}"
-    );
+    assert_matches!(lacks, MissingReason::ResultContradictsPlan { .. });
 }
 
 /// The next repository maintenance step, given restic snapshots of the backups in `kept`. Any missing backup directory
@@ -160,7 +158,7 @@ fn nothing_is_pruned_while_a_backup_is_unreadable_or_unfinished() {
     });
     for backups in [unread, unfinished] {
         let next = after(&backups, &[EARLIER, SLOT]);
-        assert!(matches!(next, RepositoryPruneStep::Wait(_)), "{next:?}");
+        assert_matches!(next, RepositoryPruneStep::Wait(_));
     }
     let foreign = state(BackupState::ForeignOrInvalid(
         "of another cluster".to_owned(),

@@ -1,5 +1,6 @@
 //! Tests how requests for a manual backup are handled.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::backup::create::plan::plan_backup;
@@ -167,10 +168,10 @@ fn request_waits_for_a_hold_or_an_unreadable_store() {
 #[test]
 fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     let hour = "2026-02-28T10:20:07Z";
-    assert!(matches!(
+    assert_matches!(
         decide_request(&request(), &quiet(hour)),
         RequestDecision::StartBackup(_)
-    ));
+    );
     let decision = decide_request(&request(), &quiet("2026-02-28T10:20:08Z"));
     let age = Duration::from_secs(3601);
     assert_eq!(

@@ -1,5 +1,7 @@
 //! Tests how a manual restore request is planned, and when it is rejected.
 
+use std::assert_matches;
+
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
@@ -170,7 +172,7 @@ fn conflicts_are_rejected_with_a_reason() {
         assert!(why.contains(says), "{ask:?}: {why}");
     }
     let unknown = plan_job_collections(&of(Some("news"), None), &manifest(), &full);
-    assert!(matches!(unknown, Err(Refusal::NotFound(why)) if why.contains("no collection news")));
+    assert_matches!(unknown, Err(Refusal::NotFound(why)) if why.contains("no collection news"));
     let mut alias = there(&["other"]);
     alias.aliases.insert("books".into(), "other".into());
     let why = in_the_way(&of(Some("books"), None), &alias);
@@ -187,7 +189,7 @@ fn an_incomplete_collection_is_not_restored() {
     half.collections[1].has_all_shards = false;
     let empty = there(&[]);
     let why = plan_job_collections(&of(None, None), &half, &empty).unwrap_err();
-    assert!(matches!(why, Refusal::Conflict(why) if why.contains("films is incomplete")));
+    assert_matches!(why, Refusal::Conflict(why) if why.contains("films is incomplete"));
     assert!(plan_job_collections(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
@@ -234,10 +236,7 @@ fn contradictory_options_are_rejected() {
         ),
     ] {
         let why = ask.validate().unwrap_err();
-        assert!(
-            matches!(&why, Refusal::Invalid(why) if why.contains(says)),
-            "{why:?}"
-        );
+        assert_matches!(&why, Refusal::Invalid(why) if why.contains(says));
     }
 }
 

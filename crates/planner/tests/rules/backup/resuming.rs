@@ -1,5 +1,6 @@
 //! Tests whether an unfinished backup is finished or aborted.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::backup::create::resume::{
@@ -181,10 +182,10 @@ fn uploaded_shard_needs_its_replica_but_not_its_task() {
     }
     assert_eq!(scene.resume(), ResumeDecision::Finish);
     scene.parts.clear();
-    assert!(matches!(
+    assert_matches!(
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
-    ));
+    );
 }
 
 #[test]
@@ -223,17 +224,17 @@ fn unknown_cluster_state_does_not_abort_a_backup() {
         panic!("known");
     };
     all.remove(&name("articles"));
-    assert!(matches!(
+    assert_matches!(
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
-    ));
+    );
     let mut scene = Scene::new();
     collection(&mut scene.view, "notes").shards.clear();
     scene.gone(3);
-    assert!(matches!(
+    assert_matches!(
         scene.resume(),
         ResumeDecision::Abandon(AbandonReason::NoCompletableCollection(_))
-    ));
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests how a restore that keeps names is undone, and what may go on beside it.
 
+use std::assert_matches;
+
 use planner::cluster::liveness::{DeathUnconfirmedReason, Liveness};
 use planner::operations::{Condition, Work};
 use planner::records::backup::ids::BackupId;
@@ -29,7 +31,7 @@ fn deleting() -> RestoreJob {
 
 fn undoing() -> RestoreJob {
     let cancelled = with_job_cancelled(&deleting(), "ops", false).unwrap();
-    assert!(matches!(next_job_step(&cancelled), JobStep::RollBack(..)));
+    assert_matches!(next_job_step(&cancelled), JobStep::RollBack(..));
     with_undo_backup_to_restore(
         &cancelled,
         undo(),
@@ -57,7 +59,7 @@ fn the_undo_backup_is_restored_while_the_names_stay_closed() {
 #[test]
 fn a_corrupt_undo_backup_ends_the_rollback_and_is_named() {
     let once = with_backup_corrupt(&undoing(), "a file is short");
-    assert!(matches!(once.phase(), RestorePhase::RestoringUndoBackup(_)));
+    assert_matches!(once.phase(), RestorePhase::RestoringUndoBackup(_));
     let twice = with_backup_corrupt(&once, "a file is short");
     let why = format!(
         "cancelled; its undo backup {} was not restored: a file is short",
@@ -82,7 +84,7 @@ fn without_a_way_back_only_a_stuck_restore_can_be_cancelled() {
     ] {
         assert_eq!(with_job_cancelled(job, "ops", false), Err(why));
         let forced = with_job_cancelled(job, "ops", true).unwrap();
-        assert!(matches!(next_job_step(&forced), JobStep::RollBack(..)));
+        assert_matches!(next_job_step(&forced), JobStep::RollBack(..));
     }
     let early = with_collection_state(
         &without_backup,

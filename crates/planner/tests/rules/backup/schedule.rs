@@ -1,5 +1,6 @@
 //! Tests when a scheduled backup is due, and how missed backups are counted.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::backup::schedule::{
@@ -246,20 +247,17 @@ fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
         Some(backup_id("20270228T090000Z")),
         "it may have been off for a year"
     );
-    assert!(matches!(
+    assert_matches!(
         ahead.clock_error,
         Some(ClockError::FarAheadOfNewestBackup { .. })
-    ));
+    );
     assert_eq!(ahead.missed_backups, 96, "a day of them at most");
     let behind = clock.tick(&input("2026-02-28T09:15:00Z", Some("20270228T090000Z")));
-    assert!(matches!(
-        why(&behind),
-        NotDueReason::NewestIsInFuture { .. }
-    ));
-    assert!(matches!(
+    assert_matches!(why(&behind), NotDueReason::NewestIsInFuture { .. });
+    assert_matches!(
         behind.clock_error,
         Some(ClockError::BehindNewestBackup { .. })
-    ));
+    );
     assert!(
         behind
             .clock_error

@@ -1,5 +1,6 @@
 //! Tests the steps of the backup and verification schedulers, in every combination of their inputs.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::backup::schedule::{ClockError, HoldReason, Interval, NotDueReason, ScheduleVerdict};
@@ -121,5 +122,5 @@ fn every_assignment_ends() {
     assert_eq!(state(working, 31, 0), AssignmentState::Failed("timed out"));
     assert_eq!(state(working, 31, 1 << 30), AssignmentState::Running);
     let forgotten = assignment_state(None, true, MINUTE, 0);
-    assert!(matches!(forgotten, AssignmentState::Failed(_)));
+    assert_matches!(forgotten, AssignmentState::Failed(_));
 }

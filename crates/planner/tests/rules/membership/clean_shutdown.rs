@@ -1,6 +1,7 @@
 //! Tests clean shutdowns: when a final backup is made, when the shutdown may be recorded, when a new task may rely on
 //! the record, and what happens to the old disk.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -233,7 +234,7 @@ fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     assert_ne!(scene.round().action, Action::RecordGenerationFormed);
     // A member of a later generation overrides the claim.
     scene.at(9, confirmed(9, formed(3, "three")));
-    assert!(matches!(scene.round().action, Action::AbandonClaim { .. }));
+    assert_matches!(scene.round().action, Action::AbandonClaim { .. });
 }
 
 #[test]
@@ -326,18 +327,15 @@ fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     let nothing = entry("theirs", Some(abandoned()));
     third.store().generations.insert(2, nothing);
     let decision = third.rounds(SETTLED);
-    assert!(matches!(
+    assert_matches!(
         decision.action,
         Action::ClaimQuorumRecovery { number: 3, .. }
-    ));
+    );
     // The claim of a dead claimant is abandoned first.
     let mut dead = back();
     dead.store().generations.insert(2, entry("theirs", None));
     let decision = dead.wait(crate::membership::scene::CLAIM_TIMEOUT);
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 2, .. });
 }
 
 fn manifest() -> BackupManifest {
@@ -710,10 +708,10 @@ fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
         let mut ending = together(copies(&[1, 2]));
         ending.futile = futile;
         let elsewhere = ending.wanted();
-        assert!(matches!(
+        assert_matches!(
             elsewhere,
             Err(NoFinalBackup::ReplicasElsewhere(_, PeerId(2)))
-        ));
+        );
     }
     let refusals: [(fn(&mut Ending), NoFinalBackup); 4] = [
         (|e| e.backups = false, NoFinalBackup::BackupsDisabled),
@@ -787,10 +785,7 @@ fn a_shard_being_transferred_does_not_count_as_only_local() {
         }
     }
     let refused = ensure_all_replicas_local(&there, PeerId(1));
-    assert!(matches!(
-        refused,
-        Err(NoFinalBackup::ReplicasElsewhere(_, PeerId(2)))
-    ));
+    assert_matches!(refused, Err(NoFinalBackup::ReplicasElsewhere(_, PeerId(2))));
 }
 
 #[test]

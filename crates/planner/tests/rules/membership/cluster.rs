@@ -1,5 +1,6 @@
 //! Tests rules R1, R2 and R9 for a member: readiness, publishing the cluster identity, repairing the store, fencing.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::decision::{
@@ -241,14 +242,8 @@ fn a_member_abandons_a_competing_claim_only_while_it_has_a_quorum() {
     let mut scene = Scene::member();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.round();
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
-    assert!(matches!(
-        decision.reason,
-        Reason::OwnGenerationRunning(_, 2)
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 2, .. });
+    assert_matches!(decision.reason, Reason::OwnGenerationRunning(_, 2));
     let mut leaderless = scene.clone();
     leaderless.qdrant().has_leader = false;
     acts(&leaderless.round(), &Action::Wait);
@@ -412,7 +407,7 @@ fn a_generation_of_another_store_does_not_end_ours() {
 #[track_caller]
 fn removed(scene: &mut Scene, decision: &Decision) {
     acts(decision, &Action::KillQdrant);
-    assert!(matches!(decision.reason, Reason::RemovedFromCluster(_)));
+    assert_matches!(decision.reason, Reason::RemovedFromCluster(_));
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.round();
     acts(&decision, &Action::Wait);

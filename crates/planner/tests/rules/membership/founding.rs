@@ -1,5 +1,6 @@
 //! Tests rules R3 and R4: which task may bootstrap a cluster, and the lifecycle of a claim.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase, Reason};
@@ -366,11 +367,8 @@ fn a_claimant_abandons_its_claim_when_a_live_member_appears() {
     let mut scene = about_to_form();
     scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 1, .. }
-    ));
-    assert!(matches!(decision.reason, Reason::ClaimNoLongerAllowed(_)));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 1, .. });
+    assert_matches!(decision.reason, Reason::ClaimNoLongerAllowed(_));
 }
 
 #[test]
@@ -384,7 +382,7 @@ fn a_claim_missing_from_the_store_is_repeated_even_if_no_longer_allowed() {
     scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
     acts(&decision, &Action::RetryClaimWrite);
-    assert!(matches!(decision.reason, Reason::ClaimNoLongerAllowed(_)));
+    assert_matches!(decision.reason, Reason::ClaimNoLongerAllowed(_));
 }
 
 #[test]
@@ -482,10 +480,7 @@ fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
         );
     }
     waits(&scene.rounds(almost), "is bringing up generation 1");
-    assert!(matches!(
-        scene.round().reason,
-        Reason::ClaimLeaseExpired(_, 1)
-    ));
+    assert_matches!(scene.round().reason, Reason::ClaimLeaseExpired(_, 1));
 }
 
 #[test]

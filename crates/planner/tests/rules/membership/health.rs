@@ -1,5 +1,6 @@
 //! Tests rule R10: a Qdrant that responds but does not serve, a damaged Raft state, and a changed address.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision, NotReady};
@@ -152,10 +153,7 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
         for _ in 0..5 {
             node.round();
         }
-        assert!(matches!(
-            node.health.fault(),
-            Some(Fault::RaftApplyStalled(_))
-        ));
+        assert_matches!(node.health.fault(), Some(Fault::RaftApplyStalled(_)));
         assert_eq!(node.remedies(), [(15, Action::KillQdrant)]);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests rule R7: when a generation counts as lost, and what resets the loss timer.
 
+use std::assert_matches;
+
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::ids::PeerId;
 use planner::observation::{Probe, QdrantProcess};
@@ -174,10 +176,8 @@ fn manual_restore_mode_raises_an_alarm_instead_of_claiming() {
     let decision = scene.rounds(COMPLETE * 3);
     acts(&decision, &Action::Wait);
     assert_eq!(decision.phase, Phase::NeedsOperator);
-    assert!(matches!(
-        &decision.alarms[..],
-        [Alarm::RestoreNeedsOperator { lost: Some(lost), .. }] if *lost == id(1, "one")
-    ));
+    assert_matches!(&decision.alarms[..],
+        [Alarm::RestoreNeedsOperator { lost: Some(lost), .. }] if *lost == id(1, "one"));
     // `adopt_fresh` applies only to another stack's cluster, so leaving it enabled never replaces this stack's cluster.
     scene.settings.take_over_foreign_store = true;
     acts(&scene.round(), &Action::Wait);
@@ -389,15 +389,12 @@ fn a_write_log_without_a_backup_is_restored_and_needs_no_choice() {
             scene.store().has_only_write_log,
         ) = (auto_restore, true);
         let action = scene.wait(LOSS_TIMEOUT * 2).action;
-        assert!(
-            matches!(
-                action,
-                Action::ClaimBootstrap {
-                    mode: ClaimMode::Restore,
-                    ..
-                }
-            ),
-            "{action:?}"
+        assert_matches!(
+            action,
+            Action::ClaimBootstrap {
+                mode: ClaimMode::Restore,
+                ..
+            }
         );
     }
 }

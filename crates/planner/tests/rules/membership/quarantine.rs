@@ -1,6 +1,8 @@
 //! Tests that when Qdrant cannot run with its data, the data is kept, and is quarantined only with the controller's
 //! permission.
 
+use std::assert_matches;
+
 use planner::decision::{Action, Alarm, QuarantineReason, Reason};
 use planner::destruction::{leader_permitting_quarantine, may_quarantine};
 use planner::ids::{PeerId, TaskId};
@@ -40,9 +42,7 @@ fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
     let mut scene = looping();
     let decision = scene.round();
     acts(&decision, &Action::Wait);
-    assert!(
-        matches!(&decision.reason, Reason::QuarantineNotPermitted(why, None) if why.contains("exit 101"))
-    );
+    assert_matches!(&decision.reason, Reason::QuarantineNotPermitted(why, None) if why.contains("exit 101"));
     assert_eq!(decision.reported_state, NodeState::HoldsData);
     assert!(decision.recovery_status.qdrant_cannot_run_reason.is_some());
     assert!(alarmed(&decision, |a| matches!(
@@ -143,10 +143,7 @@ fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     }
     let decision = scene.round();
     acts(&decision, &Action::Wait);
-    assert!(matches!(
-        decision.reason,
-        Reason::QuarantineNotPermitted(..)
-    ));
+    assert_matches!(decision.reason, Reason::QuarantineNotPermitted(..));
     permit(&mut scene, 2, 1);
     let leader = address(2);
     acts(

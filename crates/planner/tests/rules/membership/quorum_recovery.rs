@@ -1,5 +1,7 @@
 //! Tests rule R8: the conditions that allow or block a quorum recovery.
 
+use std::assert_matches;
+
 use planner::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
 use planner::observation::{Probe, QdrantProcess};
@@ -451,10 +453,7 @@ fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
         .map(|_| scene.round())
         .find(claims_recovery)
         .unwrap();
-    assert!(matches!(
-        again.action,
-        Action::ClaimQuorumRecovery { number: 3, .. }
-    ));
+    assert_matches!(again.action, Action::ClaimQuorumRecovery { number: 3, .. });
     // Four of six peers are reachable, but one of them can no longer vote.
     survivor(&mut scene, 4, |_| {});
     assert!((0..COMPLETE + 4).any(|_| claims_recovery(&scene.round())));
@@ -481,10 +480,7 @@ fn a_claim_that_cannot_proceed_is_abandoned() {
         .generations
         .insert(3, entry("three", None));
     let decision = overtaken.round();
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 2, .. });
 }
 
 #[test]
@@ -534,11 +530,8 @@ fn a_survivor_whose_writes_commit_abandons_the_claim() {
     stops_for_claim(&mut scene, 2);
     scene.qdrant().can_commit = Some(true);
     let decision = scene.round();
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
-    assert!(matches!(decision.reason, Reason::OwnGenerationRunning(..)));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 2, .. });
+    assert_matches!(decision.reason, Reason::OwnGenerationRunning(..));
     // A leader that has not yet confirmed that it can commit may be isolated, so it does not abandon the claim.
     scene.qdrant().can_commit = None;
     scene.qdrant().is_leader = true;
@@ -552,10 +545,7 @@ fn a_claimant_that_dies_is_not_waited_for() {
     scene.at(3, Probe::Unreachable);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let decision = scene.wait(CLAIM_TIMEOUT);
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 2, .. });
 }
 
 /// Peer 3 has formed generation 2 by quorum recovery. This peer rejoins first, and then peer 2.
@@ -606,7 +596,7 @@ fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
     );
     scene.seen.disk.peer_id = Some(PeerId(1));
     scene.seen.disk.has_collections = false;
-    assert!(matches!(scene.round().action, Action::DeleteLocalData(_)));
+    assert_matches!(scene.round().action, Action::DeleteLocalData(_));
 }
 
 /// A rejoining task whose on-disk Raft state lists these voters. `joined` is whether that state shows a join.
@@ -633,7 +623,7 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
     ] {
         let mut scene = rejoiner([], joined);
         scene.seen.disk.voters = voters;
-        assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
+        assert_matches!(scene.round().action, Action::StartRejoin { .. });
         scene.seen.qdrant_process = QdrantProcess::Backoff("exit 101".to_owned());
         acts(&scene.round(), &Action::Wait);
     }
@@ -647,7 +637,7 @@ fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
         .unwrap()
         .departed_voters
         .clear();
-    assert!(matches!(inside.round().action, Action::StartRejoin { .. }));
+    assert_matches!(inside.round().action, Action::StartRejoin { .. });
 }
 
 #[test]
@@ -680,10 +670,7 @@ fn a_rejoin_finishes_although_the_last_collection_is_deleted() {
     let mut inside = crate::membership::scene::qdrant(Some(second()));
     inside.peers = peers([1, 3]);
     scene.seen.qdrant_process = crate::membership::scene::running(inside);
-    assert!(matches!(
-        scene.rounds(3).action,
-        Action::FinishRejoin { .. }
-    ));
+    assert_matches!(scene.rounds(3).action, Action::FinishRejoin { .. });
 }
 
 #[test]
@@ -703,9 +690,9 @@ fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
     }
     let mut settled = scene.clone();
     settled.at(2, inside);
-    assert!(matches!(settled.round().action, Action::StartRejoin { .. }));
+    assert_matches!(settled.round().action, Action::StartRejoin { .. });
     let patience = scene.wait(LOSS_TIMEOUT);
-    assert!(matches!(patience.action, Action::StartRejoin { .. }));
+    assert_matches!(patience.action, Action::StartRejoin { .. });
 }
 
 #[test]

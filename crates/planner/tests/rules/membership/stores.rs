@@ -1,5 +1,7 @@
 //! Tests stores that were wiped or replaced, or that received a late write from before a wipe.
 
+use std::assert_matches;
+
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::destruction::{may_delete_local_data, may_form_generation};
 use planner::observation::QdrantProcess;
@@ -131,10 +133,7 @@ fn a_claim_below_a_higher_one_is_abandoned() {
     let mut scene = Scene::claimant();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.rounds(4);
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 1, .. }
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 1, .. });
 }
 
 #[test]
@@ -145,10 +144,7 @@ fn a_claimant_that_never_leads_lets_others_try() {
     acts(&decision, &Action::Wait);
     assert!(decision.renew_claim_lease);
     let decision = scene.rounds(5);
-    assert!(matches!(
-        decision.action,
-        Action::AbandonClaim { number: 1, .. }
-    ));
+    assert_matches!(decision.action, Action::AbandonClaim { number: 1, .. });
     assert!(!decision.renew_claim_lease);
     assert!(alarmed(&decision, |a| matches!(
         a,

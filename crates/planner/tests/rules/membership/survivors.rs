@@ -1,6 +1,8 @@
 //! Tests rule R8 (quorum recovery): which surviving peer starts it, what blocks it, and how failures during it are
 //! handled.
 
+use std::assert_matches;
+
 use planner::decision::{Action, Alarm, Phase};
 use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_failed_claim};
 use planner::ids::PeerId;
@@ -145,9 +147,7 @@ fn replicas_are_dropped_only_in_favour_of_members_stable_for_two_heartbeats() {
         acts(&scene.rounds(2), &Action::Wait);
     }
     let decision = scene.round();
-    assert!(
-        matches!(decision.action, Action::FinishRejoin { settled, .. } if settled == peers([3]))
-    );
+    assert_matches!(decision.action, Action::FinishRejoin { settled, .. } if settled == peers([3]));
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_survivor_with_stale_data_rejoins_last() {
         report.peer_id = Some(PeerId(1));
         begun(report);
     });
-    assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
+    assert_matches!(scene.round().action, Action::StartRejoin { .. });
 }
 
 /// The peer that formed generation 2 has died before peers 1 and 2 could rejoin.
@@ -299,9 +299,7 @@ fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout(
     assert!(alarmed(&scene.round(), |a| matches!(a,
         Alarm::QuorumLost { next, .. } if next.contains("task-2") && next.contains("its store hangs"))));
     let claim = (0..8).map(|_| scene.round()).find(claims_recovery).unwrap();
-    assert!(
-        matches!(claim.action, Action::ClaimQuorumRecovery { survivors: all, .. } if all == survivors())
-    );
+    assert_matches!(claim.action, Action::ClaimQuorumRecovery { survivors: all, .. } if all == survivors());
 }
 
 #[test]
@@ -358,10 +356,7 @@ fn after_a_failed_claim_the_task_lets_other_survivors_try() {
     acts(&scene.round(), &Action::KillQdrant);
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     let last = scene.rounds(COMPLETE * 3);
-    assert!(matches!(
-        last.action,
-        Action::AbandonClaim { number: 2, .. }
-    ));
+    assert_matches!(last.action, Action::AbandonClaim { number: 2, .. });
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     scene.seen.qdrant_process = QdrantProcess::Stopped;
     scene.at(4, Probe::Unreachable);
@@ -416,9 +411,7 @@ fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
         .map(|_| scene.round())
         .find(claims_recovery)
         .unwrap();
-    assert!(
-        matches!(claim.action, Action::ClaimQuorumRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)))
-    );
+    assert_matches!(claim.action, Action::ClaimQuorumRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)));
     // The learner itself reports the quorum loss, stops its Qdrant for the recovery, and rejoins.
     let mut learner = held();
     learner.seen.disk.label.as_mut().unwrap().membership_stage = Stage::Joining;
@@ -620,7 +613,7 @@ fn raft_is_not_reset_if_its_term_shows_that_the_peer_was_admitted() {
         .departed_voters
         .clear();
     let mark = label.pending_rejoin.clone().unwrap();
-    assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
+    assert_matches!(scene.round().action, Action::StartRejoin { .. });
     scene.seen.disk.term = id(2, "two").first_raft_term();
     assert!(has_rejoined(&scene.seen.disk, &id(2, "two"), &mark));
     acts(&scene.round(), &Action::StartMember);

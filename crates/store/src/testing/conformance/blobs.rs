@@ -1,5 +1,6 @@
 //! The blob cases of the conformance suite.
 
+use std::assert_matches;
 use std::ops::ControlFlow;
 use std::sync::Barrier;
 use std::thread;
@@ -313,5 +314,5 @@ fn shared_namespace(open: &Opener) {
     );
     write(store.as_ref(), "c", &bytes(MAX_RECORD_BYTES + 1)).unwrap();
     let error = store.read(&key("c")).unwrap_err();
-    assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
+    assert_matches!(error, StoreError::TooLarge { .. });
 }

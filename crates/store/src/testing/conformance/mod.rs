@@ -3,6 +3,7 @@
 
 mod blobs;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier};
@@ -252,7 +253,7 @@ fn values_are_bounded(open: &Opener) {
     let store = open();
     let (fits, big) = (vec![7; MAX_RECORD_BYTES], vec![7; MAX_RECORD_BYTES + 1]);
     let refused = |error: StoreError| {
-        assert!(matches!(error, StoreError::TooLarge { .. }), "{error:?}");
+        assert_matches!(error, StoreError::TooLarge { .. });
         assert!(!error.may_have_succeeded());
     };
     refused(store.create(&key("big"), &big).unwrap_err());

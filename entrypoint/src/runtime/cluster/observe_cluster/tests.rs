@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use planner::records::AdmissionAndDrain;
 
 use super::*;
@@ -81,7 +83,7 @@ fn an_unknown_replica_state_is_not_active() {
             .clone()
     };
     assert_eq!(state(1), ReplicaState::Active);
-    assert!(matches!(state(0), ReplicaState::Other(name) if name.contains("FutureState")));
+    assert_matches!(state(0), ReplicaState::Other(name) if name.contains("FutureState"));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The main loop: clients run during each fault and its repair, then pause while the cluster is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Instant;
@@ -303,7 +302,7 @@ impl Run<'_> {
         (count, Duration::from_secs_f64(gaps.fold(0.0, f64::max)))
     }
 
-    async fn watch_replicas(&self) -> Result<Infallible, Failure> {
+    async fn watch_replicas(&self) -> Result<!, Failure> {
         let mut looks = self.world.watcher()?.looks();
         let mut deactivations = Deactivations::default();
         loop {
