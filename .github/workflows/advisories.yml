@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: cargo install --locked cargo-audit@0.22.1
+      - run: cargo install --locked cargo-audit@0.23.0
       - name: Fetch the pinned Qdrant as the image's build does
         run: docker build --target qdrant-src --output "$RUNNER_TEMP/qdrant" .
       - run: ci/advisories.sh "$RUNNER_TEMP/qdrant/Cargo.lock"

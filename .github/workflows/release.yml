@@ -42,6 +42,7 @@ jobs:
           [ "v$ours" = "$GITHUB_REF_NAME" ] || refuse "the tag $GITHUB_REF_NAME does not match version $ours in Cargo.toml"
           grep --quiet --extended-regexp "^## ${ours//./\\.}([ ,]|$)" CHANGELOG.md ||
             refuse "CHANGELOG.md has no section '## $ours': add it, then tag that commit"
+          rustup update stable
           cargo ci pin check --release || refuse "the Dockerfile's images are not pinned: run cargo ci pin resolve"
           qdrant="$(sed -n 's/^tag = "v\(.*\)"$/\1/p' qdrant-src/pin.toml | head -n 1)"
           echo "version=$qdrant-$ours" >>"$GITHUB_OUTPUT"

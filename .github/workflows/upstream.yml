@@ -171,6 +171,7 @@ jobs:
             git switch --quiet --detach "$base"
           }
 
+          rustup update stable
           mkdir -p reports
           [ -e reports/dev.status ] || echo missing >reports/dev.status
           for file in reports/*.status; do
