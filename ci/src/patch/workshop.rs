@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context as _;
@@ -110,7 +110,8 @@ impl<'a> Workshop<'a> {
         let built =
             built.with_context(|| format!("build Qdrant: {}", run::one_line(&done.stderr)))?;
         let binary = self.folder.path().join(name);
-        fs::copy(Path::new(&built), &binary).context("copy Qdrant's binary")?;
+        // Copy in another process. A child of another thread would inherit our open file, and nobody could run it then.
+        run::output(Command::new("cp").arg(&built).arg(&binary)).context("copy Qdrant's binary")?;
         Ok(Ok(binary))
     }
 
