@@ -110,7 +110,8 @@ impl<'a> Workshop<'a> {
         let built =
             built.with_context(|| format!("build Qdrant: {}", run::one_line(&done.stderr)))?;
         let binary = self.folder.path().join(name);
-        // Copy in another process. A child of another thread would inherit our open file, and nobody could run it then.
+        // Copy with `cp`. If this process wrote the file, a concurrently spawned child could inherit the descriptor,
+        // and executing the binary would fail with ETXTBSY.
         run::output(Command::new("cp").arg(&built).arg(&binary)).context("copy Qdrant's binary")?;
         Ok(Ok(binary))
     }
