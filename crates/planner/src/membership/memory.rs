@@ -238,22 +238,24 @@ impl MembershipState {
     }
 }
 
-/// Whether the cluster identity, read locally or from a member, shows that this generation is still below its initial
-/// size.
+/// Whether the leader's cluster identity shows that this generation is still below its initial size. Only the leader's
+/// counts: a node that joins later replays Raft's log, and shows that state too for a moment.
 fn came_early(observation: &Observation) -> bool {
     let Some(label) = &observation.disk.label else {
         return false;
     };
     let own = match &observation.qdrant_process {
-        QdrantProcess::Running(Observed::Known(qdrant)) => {
+        QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_leader => {
             qdrant.cluster_identity.known().and_then(Option::as_ref)
         }
         _ => None,
     };
     let theirs = observation.probes.values().filter_map(|probe| match probe {
         Probe::Reported {
-            cluster_identity, ..
-        } => cluster_identity.as_ref(),
+            report,
+            cluster_identity,
+            ..
+        } if report.is_leader => cluster_identity.as_ref(),
         _ => None,
     });
     own.into_iter().chain(theirs).any(|cluster_identity| {

@@ -9,6 +9,7 @@ use super::rolling::{
 };
 use crate::direct::{Direct, Weight};
 use crate::ecs::Change;
+use crate::observe::logs::Tails;
 
 /// Checks that a rolling update with task protection loses no data under load, and that no shard is ever missing more
 /// than one replica.
@@ -50,7 +51,25 @@ pub(super) const ROLLOUT_WITHOUT_PROTECTION: Scenario = Scenario {
 async fn rollout(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     roll_out(world, &points).await?;
+    all_were_admitted(world)?;
     end(world, points).await
+}
+
+/// Checks that a leader has allowed each running task to serve. A task that skips this makes ECS stop a second old
+/// task, which the other checks notice only if both hold the same shard.
+fn all_were_admitted(world: &World) -> Result<(), Failure> {
+    let tasks = world.ecs.tasks();
+    let lines = (tasks.iter()).flat_map(|task| Tails::default().read(task.number, &task.log));
+    // Giving and clearing a permission both name it, and a leader that stops may not log one of them.
+    let grants: Vec<_> = lines.filter(|it| it.event.starts_with("grant.")).collect();
+    for task in world.ecs.running() {
+        let permission = format!("{} to serve", task.id);
+        if !grants.iter().any(|line| line.text.contains(&permission)) {
+            let detail = format!("{} is ready without permission", task.name());
+            return Err(Failure::new("the leader admits each new task", detail));
+        }
+    }
+    Ok(())
 }
 
 /// With more than twenty collections, the controller reads them in one request and drops and transfers replicas in

@@ -43,8 +43,16 @@ fn unlist_us(scene: &mut Scene) {
     }
 }
 
+/// A member whose leader has shown the cluster below its initial size, so that it needs no permission to serve.
+fn initial_member() -> Scene {
+    let mut scene = Scene::member();
+    scene.at(2, confirmed(2, formed(1, "one")));
+    scene.round();
+    with_two_members(scene)
+}
+
 fn ready_member() -> Scene {
-    let mut scene = with_two_members(Scene::member());
+    let mut scene = initial_member();
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
     scene
 }
@@ -59,7 +67,7 @@ fn granted(grant: &Admission) -> Observed<AdmissionAndDrain> {
 
 #[test]
 fn no_task_is_ready_before_the_cluster_reaches_its_initial_size() {
-    let mut scene = with_two_members(Scene::member());
+    let mut scene = initial_member();
     let forming = NotReady::BelowInitialSize {
         members: 3,
         desired: 3,

@@ -323,6 +323,33 @@ proptest! {
         }
     }
 
+    /// Each new task that is ready makes ECS stop an old one. None of these observations holds a permission.
+    #[test]
+    fn only_a_task_of_the_initial_formation_is_ready_without_permission(
+        run in prop::collection::vec(
+            (any::<[bool; 2]>(), prop::option::of(any::<[bool; 2]>())),
+            1..4,
+        ),
+    ) {
+        let identity = |reached_initial_size| ClusterIdentity { reached_initial_size, ..formed(1, "one") };
+        let (mut scene, mut was_forming) = (Scene::member(), false);
+        for ([we_lead, ours], peer) in run {
+            scene.qdrant().is_leader = we_lead;
+            scene.qdrant().cluster_identity = Observed::Known(Some(identity(ours)));
+            scene.seen.probes.clear();
+            if let Some([it_leads, theirs]) = peer {
+                let mut report = report(2, NodeState::Member, Some(id(1, "one")));
+                report.is_leader = it_leads;
+                scene.at(2, probe(report, Some(identity(theirs))));
+            }
+            // Any node but the leader may still be replaying Raft's log.
+            was_forming |= (we_lead && !ours) || peer == Some([true, false]);
+            let ready = scene.round().ready;
+            prop_assert!(was_forming || ready.is_err());
+            prop_assert!(!(was_forming && ours) || ready.is_ok(), "{:?}", ready);
+        }
+    }
+
     /// Repeats one observation until all timeouts have expired.
     #[test]
     fn no_expired_timeout_violates_an_invariant(seen in an_observation()) {
