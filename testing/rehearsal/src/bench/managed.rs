@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::broken;
-use super::placement::{Collections, LIMIT, SHARDS};
+use super::placement::{Collections, FACTOR, LIMIT, SHARDS};
 use crate::ecs::Change;
 use crate::ecs::deployment::Health;
 use crate::ecs::task::Task;
@@ -35,6 +35,10 @@ impl<'a> Managed<'a> {
         collections: &'a Collections,
         env: &[(&'static str, &str)],
     ) -> Result<Self> {
+        ensure!(
+            tasks >= FACTOR,
+            "this benchmark starts with {tasks} tasks, too few for {FACTOR} replicas of a shard: raise --tasks"
+        );
         let mut setup = Setup::new(tasks);
         let dead_timeout = format!("{DEAD_TIMEOUT:?}");
         let own = [

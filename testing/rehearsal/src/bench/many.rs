@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::Pair;
 use super::managed::Managed;
 use super::manual::Manual;
-use super::placement::{Collections, FACTOR};
+use super::placement::Collections;
 use crate::ecs::process;
 use crate::world::Plan;
 
@@ -69,8 +69,8 @@ pub(crate) async fn main(plan: &Plan, case: &str, tasks: usize, runs: usize) -> 
     let grows = clusters.iter().flatten().any(|it| *it == Measure::Grow);
     let initial = if grows { tasks / 2 } else { tasks };
     ensure!(
-        initial >= FACTOR && (!grows || tasks.is_multiple_of(2)),
-        "a cluster needs {FACTOR} tasks, and a scale-out doubles them to `--tasks`"
+        !grows || tasks.is_multiple_of(2),
+        "a scale-out doubles the tasks, so `--tasks` must be even"
     );
     let collections = Collections::tiny(plan.times.unwrap_or(300))?;
     let (mut ours, mut raw) = (Vec::new(), Vec::new());
