@@ -15,7 +15,7 @@ use super::backup::Amount;
 use super::{Pair, broken, percentile};
 use crate::direct::{Direct, Weight};
 use crate::ecs::process::{cpu_seconds, resident_kib};
-use crate::observe::logs::Tails;
+use crate::observe::logs::all_lines;
 use crate::scenario::Setup;
 use crate::world::{Plan, World, backups};
 
@@ -118,8 +118,7 @@ async fn write(
 
 /// When any task last logged this event. The launch of a task is no measure, because a failed join costs ten seconds.
 fn last_logged(world: &World, event: &str) -> Result<Timestamp> {
-    let tasks = world.ecs.tasks();
-    let lines = (tasks.iter()).flat_map(|task| Tails::default().read(task.number, &task.log));
+    let lines = all_lines(world.ecs.tasks());
     let times = lines.filter(|it| it.event == event);
     let last = times.filter_map(|it| it.timestamp.parse().ok()).max();
     last.with_context(|| format!("no task has logged {event}"))

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::Value;
+
+use crate::ecs::task::Task;
 
 /// The event name given to a panic message, which is plain text.
 pub(crate) const PANIC: &str = "panic";
@@ -24,6 +27,11 @@ pub(crate) struct Line {
     pub timestamp: String,
     /// The raw text of the log line.
     pub text: String,
+}
+
+/// Every line that these tasks have logged so far.
+pub(crate) fn all_lines(tasks: Vec<Arc<Task>>) -> impl Iterator<Item = Line> {
+    (tasks.into_iter()).flat_map(|task| Tails::default().read(task.number, &task.log))
 }
 
 /// The read position in each task's log file.

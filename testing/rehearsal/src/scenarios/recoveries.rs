@@ -21,7 +21,7 @@ use super::lose_everything::{RESTORED, newest, quiet_setup, replace_all};
 use super::prelude::*;
 use super::restore_beside::finished;
 use crate::direct::{Direct, Weight};
-use crate::observe::logs::Tails;
+use crate::observe::logs::all_lines;
 use crate::world::backups::Backup;
 use crate::world::backups::made;
 use crate::world::restores;
@@ -156,10 +156,7 @@ async fn torn(world: &World) -> Result<(), Failure> {
     for name in names {
         holds(world, &direct, name, 10).await?;
     }
-    let tasks = world.ecs.running();
-    let lines = tasks
-        .iter()
-        .flat_map(|task| Tails::default().read(task.number, &task.log));
+    let lines = all_lines(world.ecs.running());
     let again = lines.filter(|line| line.event == "restore.cleared").count();
     if again > 0 {
         return Err(Failure::new(

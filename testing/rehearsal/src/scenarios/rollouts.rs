@@ -9,7 +9,7 @@ use super::rolling::{
 };
 use crate::direct::{Direct, Weight};
 use crate::ecs::Change;
-use crate::observe::logs::Tails;
+use crate::observe::logs::all_lines;
 
 /// Checks that a rolling update with task protection loses no data under load, and that no shard is ever missing more
 /// than one replica.
@@ -58,8 +58,7 @@ async fn rollout(world: &World) -> Result<(), Failure> {
 /// Checks that a leader has allowed each running task to serve. A task that skips this makes ECS stop a second old
 /// task, which the other checks notice only if both hold the same shard.
 fn all_were_admitted(world: &World) -> Result<(), Failure> {
-    let tasks = world.ecs.tasks();
-    let lines = (tasks.iter()).flat_map(|task| Tails::default().read(task.number, &task.log));
+    let lines = all_lines(world.ecs.tasks());
     // Giving and clearing a permission both name it, and a leader that stops may not log one of them.
     let grants: Vec<_> = lines.filter(|it| it.event.starts_with("grant.")).collect();
     for task in world.ecs.running() {
