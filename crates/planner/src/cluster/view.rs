@@ -382,13 +382,9 @@ impl ClusterView {
             .filter(|_| self.service.is_desired_count_from_ecs || revisions.len() > 1)
     }
 
-    /// The number of tasks that report ready for traffic, whether or not they are Raft members.
+    /// The number of tasks that ECS may count as healthy, whether or not they are Raft members.
     pub(crate) fn ready_task_count(&self) -> usize {
-        let peers = self
-            .peers
-            .values()
-            .filter(|p| p.liveness == Liveness::Alive);
-        let peers = peers.filter(|p| p.details.is_admitted_to_serve).count();
+        let peers = self.peers.values().filter(|p| p.may_be_ready()).count();
         let outside = self.service.non_member_tasks.values();
         peers
             + outside
@@ -428,6 +424,12 @@ impl Peer {
     /// Whether the peer is alive and either holds data or is ready. This excludes a peer that has only just joined.
     pub fn is_alive_with_data_or_ready(&self, holds: bool) -> bool {
         self.liveness == Liveness::Alive && (self.details.is_admitted_to_serve || holds)
+    }
+
+    /// Whether ECS may count this peer's task as healthy. A ready task passes its health checks while its Qdrant hangs
+    /// or our probes fail, so it counts until it is dead. So does one that has never responded to this node.
+    pub(crate) fn may_be_ready(&self) -> bool {
+        !self.liveness.is_dead() && (self.details.is_admitted_to_serve || self.task.is_none())
     }
 
     /// Whether ECS has confirmed task protection for the peer's task.

@@ -195,10 +195,14 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
 
 /// Whether ECS might stop this new task as soon as it is healthy. When all tasks belong to the primary deployment, ECS
 /// stops any unprotected one. If the desired number of tasks is already protected, it picks the new task, and so starts
-/// and stops tasks in an endless loop.
+/// and stops tasks in an endless loop. Beside an unreachable task, the new one may be its replacement, which ECS is
+/// waiting for.
 fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
-    if service.desired_revision.is_none() {
+    let may_be_replaced = |peer: &Peer| {
+        peer.may_be_ready() && matches!(peer.liveness, Liveness::SuspectedDead { .. })
+    };
+    if service.desired_revision.is_none() || view.peers.values().any(may_be_replaced) {
         return false;
     }
     let mut peers = view.peers.values();

@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 
+use planner::cluster::liveness::Liveness;
 use planner::cluster::view::{ClusterView, Replica, Shard};
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardId;
@@ -20,8 +21,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::repair::guards::{
-    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, copy, dark, disk, hold, live, may,
-    resharding, shard, transfer, under_way, unhold, unread, unsure,
+    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, copy, dark, dead, disk, hold, live,
+    may, resharding, shard, transfer, under_way, unhold, unread, unsure,
 };
 use crate::repair::properties::complete;
 use crate::repair::sim::{GIB, MIB};
@@ -499,9 +500,13 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
             ),
         ],
     );
-    // The new task need not wait in two cases: during a deployment, where ECS stops an old task, and without task
-    // protection, where only readiness controls the pace of the update.
+    // The new task need not wait in three cases: beside an unreachable task, which it may replace; during a
+    // deployment, where ECS stops an old task; and without task protection, where only readiness controls the pace of
+    // the update.
     view.service.admission_and_drain.drain = None;
+    live(&mut view, FOUR, unsure());
+    assert_eq!(serve(&view), Ok(()));
+    live(&mut view, FOUR, Liveness::Alive);
     details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
     details(&mut view, TWO).revision = Some("app:2".to_owned());
@@ -509,6 +514,32 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
         details(&mut view, peer).scale_in_protection = Some(ScaleInProtectionState::RequestFailed);
     }
     assert_eq!(serve(&view), Ok(()));
+}
+
+/// ECS stops an old task for each healthy one above the desired count, whatever the leader's probes say.
+#[test]
+fn a_ready_task_counts_until_it_is_dead() {
+    let serve = |three: Liveness, has_responded: bool| {
+        let mut view = good();
+        view.desired_tasks = Some(3);
+        details(&mut view, FIVE).is_admitted_to_serve = false;
+        live(&mut view, THREE, three);
+        if !has_responded {
+            let three = view.peers.get_mut(&THREE).unwrap();
+            (three.task, three.details) = (None, Default::default());
+        }
+        let (kind, task) = (AdmissionKind::Serve, task(FIVE));
+        may(&view, RepairAction::Admit(Admission { kind, task }))
+    };
+    let too_many = Err(Refusal::TooManyReadyTasks {
+        ready: 4,
+        desired: 3,
+    });
+    assert_eq!(serve(Liveness::Hung { lasted: LONG }, true), too_many);
+    assert_eq!(serve(unsure(), true), too_many);
+    assert_eq!(serve(unsure(), false), too_many);
+    assert_eq!(serve(dead(LONG), true), Ok(()));
+    assert_eq!(serve(dead(LONG), false), Ok(()));
 }
 
 /// A shard's last healthy replica may only move to a protected task, except in a single-task service, where there is no

@@ -134,6 +134,22 @@ pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     }
 }
 
+/// Checked when a task may become ready: ECS must then count at most one healthy task above the desired count, because
+/// it stops a task for each. A task stays healthy for ECS while its Qdrant hangs or the leader's probes fail.
+pub fn paced(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
+    let (RepairAction::Admit(grant), Some(wanted)) = (action, sim.wanted_tasks) else {
+        return Ok(());
+    };
+    let healthy = sim.peers.values().filter(|peer| {
+        peer.ready && !peer.ending && matches!(peer.task, Task::Up | Task::Hung | Task::Slow)
+    });
+    let healthy = healthy.count();
+    match grant.kind == AdmissionKind::Serve && healthy > wanted {
+        true => Err(format!("{action}, but {healthy} tasks of {wanted} are healthy").into()),
+        false => Ok(()),
+    }
+}
+
 /// Checked when a loss is recorded: no running task has a replica that is Active, or that it will activate by itself.
 pub fn truly_lost(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let RepairAction::RecordLostShards { shards, .. } = action else {

@@ -477,8 +477,10 @@ impl Sim {
         {
             self.broken.get_or_insert(why.into());
         }
-        if let Err(why) = promises::carried(self, action).and(promises::truly_lost(self, action)) {
-            self.broken.get_or_insert(why.into());
+        for promise in [promises::carried, promises::paced, promises::truly_lost] {
+            if let Err(why) = promise(self, action) {
+                self.broken.get_or_insert(why.into());
+            }
         }
         let before = promises::copies(self);
         if let Err(why) = self.request(action) {
