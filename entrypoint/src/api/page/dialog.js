@@ -92,7 +92,7 @@ function showPlan(plan) {
       );
     const losses = plan.loses.length
       ? effect(plan.typed ? 'bad' : 'warn', 'What is lost', plan.loses)
-      : soft('This loses no data.');
+      : soft('This action loses no data.');
     fill('plan', effect('none', 'What happens', plan.does), losses);
     setText('typed-name', plan.typed ?? '');
     setText('confirm', plan.verb);

@@ -58,7 +58,7 @@ async function aDeletionIsFoundAndUndone() {
   routes['POST v1/restores'] = (body) => ({ job: started, until: BEFORE, does: [`To ${body.until}`], costs: [GAP] });
   await click('Put the points back: 2026-12-22 21:50:00 UTC');
   await see('To 2026-12-22 21:49:59 UTC');
-  assertEqual([shows(GAP), shows('This loses no data')], [true, false]);
+  assertEqual([shows(GAP), shows('This action loses no data')], [true, false]);
   type('#owner', 'operator');
   await click('Put back');
   await see('Restoring the missing points of notes from 2026-12-22 21:49:59 UTC');
@@ -93,7 +93,7 @@ async function aPlanWithoutItsCostsCannotBeConfirmed() {
   routes['POST v1/restores'] = () => ({ job: job('c', 'nothing', 'running') });
   await click('Restore to a time');
   await see('does not say what would be lost');
-  assertEqual([shows('This loses no data'), findButton('Confirm')?.disabled], [false, true]);
+  assertEqual([shows('This action loses no data'), findButton('Confirm')?.disabled], [false, true]);
   await click('Close');
 }
 

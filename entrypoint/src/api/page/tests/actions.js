@@ -51,7 +51,7 @@ async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
   routes['POST v1/restores'] = (body) =>
     body.dry_run || refusals-- <= 0 ? { ...HARMLESS, job: job('a', 'name', 'running') } : null;
   await click('Restore notes');
-  await see('This loses no data.');
+  await see('This action loses no data.');
   assertEqual(shows('newer Qdrant'), false);
   type('#owner', 'operator');
   await click('Restore');
