@@ -83,19 +83,8 @@ async fn run(world: &World) -> Result<(), Failure> {
         for quarter in 0..BACKUPS_A_DAY {
             let before = backups::all(world)?.pop().map(|it| it.id);
             quarter_of_an_hour(&direct, &lasting[0], (day, quarter)).await?;
-            let begun = || {
-                backups::all(world)
-                    .ok()?
-                    .pop()
-                    .filter(|it| Some(it.id) > before)
-            };
-            world
-                .aim(
-                    "the next backup",
-                    super::scheduled_backups::BACKUP_TIMEOUT,
-                    begun,
-                )
-                .await?;
+            let timeout = super::scheduled_backups::BACKUP_TIMEOUT;
+            backups::wait_for(world, "the next backup", timeout, |it| Some(it.id) > before).await?;
         }
         let victim = world.any(&followers(world, &lasting.each_ref())?)?;
         let since = world.timeline.now();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout;
 use planner::records::backup::read::{Record, read};
@@ -21,6 +21,7 @@ use store::restic::StoreFiles;
 use super::World;
 use crate::ecs::task::Task;
 use crate::observe::logs::Tails;
+use crate::observe::sample::Sample;
 use crate::timing;
 use crate::verdict::Failure;
 
@@ -93,14 +94,29 @@ pub(crate) async fn made(world: &World) -> Result<Backup, Failure> {
 async fn request_backup(world: &World) -> Result<Backup, Failure> {
     let leader = world.leader()?;
     let token = ask(&leader, None).await?;
-    let finished = || {
-        all(world).ok()?.into_iter().find(|backup| {
-            backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
-        })
-    };
+    let has_ended =
+        |backup: &Backup| backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone);
     // Scenarios with many collections take the collection count from `--times`, so scale the timeout with it.
     let timeout = TIMEOUT + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
-    world.aim("an on-demand backup", timeout, finished).await
+    wait_for(world, "an on-demand backup", timeout, has_ended).await
+}
+
+/// Waits for a backup that meets a condition. It reads the store only once for each of the observer's samples. Backups
+/// run at a low priority, so reading all manifests as rapidly as [`World::aim`] polls would delay the awaited one.
+pub(crate) async fn wait_for(
+    world: &World,
+    what: &str,
+    bound: Duration,
+    is_awaited: impl Fn(&Backup) -> bool,
+) -> Result<Backup, Failure> {
+    let mut found = None;
+    let exists = |sample: &Sample| {
+        found = all(world)?.into_iter().find(&is_awaited);
+        ensure!(found.is_some(), "{}", sample.describe());
+        Ok(())
+    };
+    world.until(what, bound, exists).await?;
+    Ok(found.with_context(|| format!("{what} was found"))?)
 }
 
 /// Requests a backup of one collection, or of all, and returns the request's token.
