@@ -289,16 +289,14 @@ async fn entry(world: &World) -> Result<(), Failure> {
     let status = request.json(&config).send().await.map(|it| it.status());
     world.fault(&[], format!("a harmful entry is proposed: {status:?}"));
     let disk = listed(world, &task, "keeps failing while applying", 2).await?;
-    listed(
-        world,
-        &task,
-        r#"(create_collection) of collection \"harmful\""#,
-        2,
-    )
-    .await?;
-    let index = disk
-        .pointer("/cause/entry/index")
-        .context("no entry is named")?;
+    let index = disk.pointer("/cause/entry/index").and_then(Value::as_u64);
+    let index = index.context("no entry is named")?;
+    // The remedy reaches only the tasks that are listed, and each task that knows the entry's commit is about to be.
+    let sample = world.observer.latest();
+    let rafts = sample.running().flat_map(|view| &view.raft);
+    let failing = rafts.filter(|raft| raft.commit >= index).count();
+    let cause = r#"(create_collection) of collection \"harmful\""#;
+    listed(world, &task, cause, failing.max(2)).await?;
     let since = world.timeline.now();
     world.step(command(&task, &["rescue", "skip-entry", &index.to_string()]).await?);
     world
