@@ -347,17 +347,25 @@ fn sources_of(backup: &Backup, name: &str) -> Result<BTreeMap<ShardId, PeerId>> 
         .collect())
 }
 
-/// Checks that each shard is backed up from the same replica every time, even after a collection is added and in the
-/// final backup.
+/// Whether the leader has begun to drop this peer's replicas, as it does if their task stops a moment before the
+/// others. A leader that is stopping itself may log only the first of them.
+fn is_handed_over(world: &World, peer: PeerId) -> bool {
+    let drop = format!("on peer {peer} (the node is shutting down)");
+    all_lines(world.ecs.tasks()).any(|line| line.text.contains(&drop))
+}
+
+/// Checks that each shard is backed up from the same replica for as long as that exists, even after a collection is
+/// added and in the final backup.
 async fn sources(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "b", 3).await?;
     let first = sources_of(&made(world).await?, "b")?;
-    let same = |backup: &Backup| {
+    let same = |backup: &Backup, expected: &BTreeMap<ShardId, PeerId>| {
         let now = sources_of(backup, "b")?;
+        let is_kept = |(shard, peer)| now.get(shard) == Some(peer);
         ensure!(
-            now == first,
-            "backup {} reads {now:?}, not {first:?}",
+            now.keys().eq(first.keys()) && expected.iter().all(is_kept),
+            "backup {} reads {now:?}, not {expected:?}",
             backup.id
         );
         Ok(())
@@ -365,13 +373,21 @@ async fn sources(world: &World) -> Result<(), Failure> {
     direct
         .create(&host(world)?, "a", WEIGHT, 1, world.size())
         .await?;
-    same(&made(world).await?)?;
+    same(&made(world).await?, &first)?;
     world.ecs.scale(0);
     let last = || {
         let backup = newest(world).ok()?;
         (backup.manifest.as_ref()?.trigger == BackupTrigger::Final).then_some(backup)
     };
-    same(&world.aim("the final backup", RESTORED, last).await?)?;
+    let last = world.aim("the final backup", RESTORED, last).await?;
+    let mut remaining = first.clone();
+    remaining.retain(|_, peer| !is_handed_over(world, *peer));
+    if remaining.is_empty() {
+        return Err(Failure::missed(
+            "a source that stays until the final backup",
+        ));
+    }
+    same(&last, &remaining)?;
     world
         .aim("the end of all tasks", RESTORED, || {
             world.ecs.running().is_empty().then_some(())
