@@ -36,7 +36,7 @@ pub(super) const DNS_STALE: Scenario = Scenario {
     name: "dns-stale",
     about: "DNS lists dead tasks and omits live ones",
     cases: &[
-        case!("frozen", three_tasks, frozen),
+        case!("frozen", two_kills, frozen),
         case!("leftover", |_| (), leftover),
     ],
 };

@@ -10,7 +10,7 @@ use crate::observe::copies::Look;
 pub(super) const REPLACE_TWO: Scenario = Scenario {
     name: "replace-two",
     about: "two tasks die, one after the other; both are replaced",
-    cases: &[case!("", three_tasks, replace_two)],
+    cases: &[case!("", two_kills, replace_two)],
 };
 
 async fn replace_two(world: &World) -> Result<(), Failure> {

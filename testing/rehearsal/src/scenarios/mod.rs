@@ -106,6 +106,12 @@ mod prelude {
         setup.at_least = 3;
     }
 
+    /// The second replacement becomes ready only once the leader has found one of the two killed tasks dead.
+    pub(super) fn two_kills(setup: &mut Setup) {
+        three_tasks(setup);
+        setup.allowed.events.push("peer.gone");
+    }
+
     /// Starts all tasks and waits until they form one stable cluster.
     pub(super) async fn form(world: &World) -> Result<(), Failure> {
         world.ecs.scale(world.size());
