@@ -1,5 +1,6 @@
 //! A replica's recovery point shows whether it is missing writes, and such a replica can be replaced while Active.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -35,9 +36,12 @@ async fn until_equal(nodes: &[Node]) -> RecoveryPoint {
 async fn equal_replicas_have_equal_recovery_points(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 2, 10).await;
-    // Write through each node to get three writers; the last one may hold no replica.
+    // A weak write ticks the clock of the node that receives it, even if that holds no replica. With the default
+    // ordering, the shard's first replica would be the only writer.
     for (nth, node) in (0..).zip(&nodes) {
-        node.write(nth * 10..nth * 10 + 10).await;
+        let path = "/collections/c/points?wait=true&ordering=weak";
+        let answer = node.put(path, points(nth * 10..nth * 10 + 10)).await;
+        assert_eq!(answer.result()["status"], "completed");
     }
     let holders = nodes[0].replicas().await.unwrap();
     let mut ids = Vec::new();
@@ -58,10 +62,8 @@ async fn equal_replicas_have_equal_recovery_points(lab: Lab) {
             node.until_replica(0, ids[free], "Active", 30).await;
         }
         let point = until_equal(&nodes).await;
-        assert_eq!(
-            point.keys().map(|clock| clock.0).max(),
-            ids.iter().copied().max()
-        );
+        let writers: BTreeSet<_> = point.keys().map(|clock| clock.0).collect();
+        assert_eq!(writers, ids.iter().copied().collect());
         let drop = json!({"drop_replica": {"shard_id": 0, "peer_id": ids[free]}});
         let answer = nodes[0].post("/collections/c/cluster", drop).await;
         assert_eq!(answer.result(), json!(true));
