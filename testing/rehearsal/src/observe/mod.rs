@@ -3,7 +3,7 @@
 pub(crate) mod ask;
 pub(crate) mod copies;
 pub(crate) mod logs;
-mod pace;
+pub(crate) mod pace;
 pub(crate) mod sample;
 pub(crate) mod story;
 pub(crate) mod watcher;

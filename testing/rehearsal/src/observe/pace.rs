@@ -1,4 +1,4 @@
-//! Spaces the samples of the observer and the watcher.
+//! Spaces the samples of the observer, the watcher and a scenario that polls.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ const LONGEST: u32 = 5;
 
 /// The pause after a sample. A sample is slow if the machine is busy, and taking the next one at once would starve the
 /// cluster under test, so sampling then gets a third of the time.
-pub(super) fn pause_after(took: Duration, interval: Duration) -> Duration {
+pub(crate) fn pause_after(took: Duration, interval: Duration) -> Duration {
     let relief = (took * 2).min(interval * LONGEST);
     interval.saturating_sub(took).max(relief)
 }

@@ -12,6 +12,7 @@ use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupTrigger, layout};
+use planner::repair::action::RepairReason;
 use planner::restore::request::RestoreRequest;
 use planner::time::Utc;
 use serde_json::json;
@@ -350,7 +351,7 @@ fn sources_of(backup: &Backup, name: &str) -> Result<BTreeMap<ShardId, PeerId>> 
 /// Whether the leader has begun to drop this peer's replicas, as it does if their task stops a moment before the
 /// others. A leader that is stopping itself may log only the first of them.
 fn is_handed_over(world: &World, peer: PeerId) -> bool {
-    let drop = format!("on peer {peer} (the node is shutting down)");
+    let drop = format!("on peer {peer} ({})", RepairReason::Stopping);
     all_lines(world.ecs.tasks()).any(|line| line.text.contains(&drop))
 }
 

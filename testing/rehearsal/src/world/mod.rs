@@ -33,7 +33,7 @@ use crate::ecs::task::Task;
 use crate::ecs::{Definition, Ecs, Names};
 use crate::efs::Efs;
 use crate::observe::sample::Sample;
-use crate::observe::{Observer, ask, story};
+use crate::observe::{Observer, ask, pace, story};
 use crate::scenario::Setup;
 use crate::template::stack::Stack;
 use crate::template::{TIMEOUT_FACTOR, Template};
@@ -462,30 +462,20 @@ impl World {
     ) -> Result<T, Failure> {
         let (started, bound) = (Instant::now(), self.patience(bound));
         loop {
+            let attempt = Instant::now();
             if let Some(found) = find() {
                 return Ok(found);
             }
-            self.before_retry(what, started, bound).await?;
+            if started.elapsed() > bound {
+                let state = self.observer.latest().describe();
+                let detail = format!(
+                    "timed out after {:.0} s waiting for `{what}` [{state}]",
+                    bound.as_secs_f64()
+                );
+                return Err(Failure::late("the cluster stabilizes in time", detail));
+            }
+            tokio::time::sleep(pace::pause_after(attempt.elapsed(), timing::AIM)).await;
         }
-    }
-
-    /// Pauses between two attempts of [`Self::aim`], or fails once `bound` has elapsed.
-    async fn before_retry(
-        &self,
-        what: &str,
-        started: Instant,
-        bound: Duration,
-    ) -> Result<(), Failure> {
-        if started.elapsed() > bound {
-            let state = self.observer.latest().describe();
-            let detail = format!(
-                "timed out after {:.0} s waiting for `{what}` [{state}]",
-                bound.as_secs_f64()
-            );
-            return Err(Failure::late("the cluster stabilizes in time", detail));
-        }
-        tokio::time::sleep(timing::AIM).await;
-        Ok(())
     }
 
     /// Fails with the first violated invariant, unless the scenario collects violations itself.
