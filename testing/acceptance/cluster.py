@@ -173,6 +173,7 @@ class Cluster:
         for task in self.tasks:
             # pytest shows this output if the test fails.
             subprocess.run(["docker", "logs", "--tail=30", task], check=False)
+            subprocess.run(["docker", "exec", task, "entrypoint", "status", "--all"], check=False)
         if self.tasks:
             docker("rm", "--force", "--volumes", *self.tasks)
         self.tasks = []
