@@ -41,10 +41,10 @@ def target_group(path: str) -> str:
     return next(group for expression, group in _routes() if re.match(expression, path))
 
 
-def _backends(name: str, addresses: list[str]) -> list[str]:
+def _backends(name: str, addresses: list[str], healthy: set[str]) -> list[str]:
     """Returns a target group's backend, and the unchecked one that it fails open to when no target is healthy."""
     group = RESOURCES[name]["Properties"]
-    servers = [f"server t{number} {address}:{group['Port']}" for number, address in enumerate(addresses)]
+    servers = {address: f"server t{number} {address}:{group['Port']}" for number, address in enumerate(addresses)}
     check = (
         f"check port {group['HealthCheckPort']} inter {group['HealthCheckIntervalSeconds']}s"
         f" rise {group['HealthyThresholdCount']} fall {group['UnhealthyThresholdCount']}"
@@ -53,9 +53,9 @@ def _backends(name: str, addresses: list[str]) -> list[str]:
         f"backend {name}",
         f"option httpchk GET {group['HealthCheckPath']}",
         f"timeout check {group['HealthCheckTimeoutSeconds']}s",
-        *(f"{server} {check}" for server in servers),
+        *(f"{server} {check} weight {int(address in healthy)}" for address, server in servers.items()),
         f"backend {name}-fail-open",
-        *servers,
+        *servers.values(),
     ]
 
 
@@ -74,13 +74,21 @@ class Balancer:
         leaf = ["-addext", "basicConstraints=critical,CA:FALSE"]
         subprocess.run(["openssl", *request.split(), *leaf, *files], check=True, capture_output=True)
 
-    def register(self, addresses: list[str]) -> None:
-        """Replaces the targets of every target group."""
+    def register(self, kept: list[str], new: list[str]) -> None:
+        """Sets the targets of every target group. A new one is unhealthy at first, even at a former one's address."""
+        before = self._targets() if self._process else []
+        healthy = {target["addr"].partition(":")[0] for target in before if target["status"].startswith("UP")}
         self._stop()
         config = self._folder / "haproxy.cfg"
-        config.write_text("\n".join([*self._config(addresses), ""]))
+        config.write_text("\n".join([*self._config(kept + new, healthy - set(new)), ""]))
         self._process = subprocess.Popen(["haproxy", "-db", "-f", config], pass_fds=[self._listener.fileno()])
         until("the load balancer runs", self._targets)
+        # HAProxy begins with every server up. The weight 0 keeps requests from a new one until it is marked as down.
+        for target in self._targets():
+            if target["weight"] == "0":
+                server = f"{target['pxname']}/{target['svname']}"
+                answer = self._ask(f"set server {server} health down; set server {server} weight 1")
+                assert not answer.strip(), answer
 
     def has_no_healthy_target(self) -> bool:
         """Whether every target has failed its health check."""
@@ -101,16 +109,20 @@ class Balancer:
             self._process.wait()
 
     def _targets(self) -> list[dict[str, str]]:
+        lines = self._ask("show stat").removeprefix("# ").splitlines()
+        return [row for row in csv.DictReader(lines) if row["check_status"]]
+
+    def _ask(self, command: str) -> str:
         with socket.socket(socket.AF_UNIX) as line:
             line.connect(str(self._folder / "admin"))
-            line.sendall(b"show stat\n")
-            return [row for row in csv.DictReader(line.makefile()) if row["check_status"]]
+            line.sendall(f"{command}\n".encode())
+            return line.makefile().read()
 
-    def _config(self, addresses: list[str]) -> list[str]:
+    def _config(self, addresses: list[str], healthy: set[str]) -> list[str]:
         attributes = {one["Key"]: one["Value"] for one in RESOURCES["Balancer"]["Properties"]["LoadBalancerAttributes"]}
         idle, routes = attributes["idle_timeout.timeout_seconds"], _routes()
         lines = f"""global
-            stats socket {self._folder / "admin"}
+            stats socket {self._folder / "admin"} level admin
             maxconn 256
         defaults
             mode http
@@ -128,5 +140,5 @@ class Balancer:
             lines.append(f"use_backend {group}-fail-open if {{ path_reg '{expression}' }} {{ nbsrv({group}) eq 0 }}")
             lines.append(f"use_backend {group} if {{ path_reg '{expression}' }}")
         for group in sorted({group for _, group in routes}):
-            lines += _backends(group, addresses)
+            lines += _backends(group, addresses, healthy)
         return lines

@@ -159,6 +159,7 @@ class Cluster:
     def _start_tasks(self, zones: str = "abc") -> None:
         container = json.loads(os.environ["CONTAINER"])
         container["Secrets"] += [{"Name": name, "Value": value} for name, value in self._variables.items()]
+        kept = len(self.tasks)
         for zone in zones:
             task = f"{NAME}-{next(self._numbers)}"
             self._zones[task] = zone
@@ -167,7 +168,8 @@ class Cluster:
             self.tasks.append(task)
         docker("start", *self.tasks)
         self._addresses = {task: address_of(task) for task in self.tasks}
-        self.balancer.register(list(self._addresses.values()))
+        addresses = list(self._addresses.values())
+        self.balancer.register(addresses[:kept], addresses[kept:])
 
     def _destroy_tasks(self) -> None:
         for task in self.tasks:
