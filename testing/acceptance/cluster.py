@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import subprocess
+from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -97,12 +98,25 @@ class Cluster:
 
     def is_every_task_ready(self) -> bool:
         """Asks the tasks themselves, because the load balancer needs several checks to notice."""
-        with requests.Session() as direct:
-            direct.trust_env = False
-            try:
-                return all(direct.get(f"http://{self._addresses[it]}:6336/readyz", timeout=2).ok for it in self.tasks)
-            except requests.RequestException:
-                return False
+        try:
+            self._ask_each_task(6336, "/readyz")
+        except requests.RequestException:
+            return False
+        return True
+
+    def has_all_replicas(self, collection: str) -> bool:
+        """Counts what the tasks hold themselves, because they go on listing a lost node's replicas for a while."""
+        try:
+            descriptions = self._ask_each_task(6333, f"/collections/{collection}")
+            placements = self._ask_each_task(6333, f"/collections/{collection}/cluster")
+        except requests.RequestException:
+            return False
+        if not descriptions:
+            return False
+        settings = descriptions[0].json()["result"]["config"]["params"]
+        held = [replica for it in placements for replica in it.json()["result"]["local_shards"]]
+        active = Counter(it["shard_id"] for it in held if it["state"] == "Active")
+        return all(active[shard] >= settings["replication_factor"] for shard in range(settings["shard_number"]))
 
     def write(self, collection: str, count: int) -> None:
         """Gives a collection the first `count` points, and creates it if necessary."""
@@ -155,6 +169,18 @@ class Cluster:
         self._start_tasks()
         until("the recovery waits for a decision", lambda: self.call("GET", "/v1/restores")["needs_decision"])
         until("no task is ready", self.balancer.has_no_healthy_target)
+
+    def _ask_each_task(self, port: int, path: str) -> list[requests.Response]:
+        """Bypasses the load balancer, and raises an error unless every task succeeds."""
+        responses = []
+        with requests.Session() as direct:
+            direct.trust_env = False
+            for task in self.tasks:
+                url = f"http://{self._addresses[task]}:{port}{path}"
+                response = direct.get(url, headers={"api-key": KEY}, timeout=2)
+                response.raise_for_status()
+                responses.append(response)
+        return responses
 
     def _start_tasks(self, zones: str = "abc") -> None:
         container = json.loads(os.environ["CONTAINER"])

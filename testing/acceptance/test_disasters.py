@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from browser import OPERATOR, button, sign_in
-from cluster import Cluster, points
+from cluster import TASKS, Cluster, points
 from containers import KEY, docker
 from watcher import Claim, Watcher
 
@@ -18,9 +18,9 @@ LOST_DATA = "Disaster recovery may have lost data"
 
 # Every sentence that the page may show, with what must be so for it to be true.
 CLAIMS: dict[str, Claim] = {
-    # A cluster that is well.
+    # A cluster that is well. A new node becomes ready only after it has compared its replica states with the leader's.
     "The cluster is healthy|All replicas of . shards are active": lambda it: (
-        it.reads_all and not it.is_hurt and (it.is_acknowledged or not it.lost_data)
+        it.reads_all and it.running == TASKS and it.has_all_replicas and (it.is_acknowledged or not it.lost_data)
     ),
     "leader|ready": lambda it: it.running > 0,
     TIME: lambda it: it.running > 0,
@@ -117,6 +117,7 @@ def _watching(cluster: Cluster, page: Page, name: str) -> Iterator[Watcher]:
     yield watcher
     faults = watcher.faults()
     assert not faults, "\n".join(f"{line!r}: {why}" for line, why in faults.items())
+    cluster.wait_until_ready()
 
 
 def _commands_agree(cluster: Cluster, page: Page) -> None:

@@ -38,6 +38,7 @@ class Truth:
     running: int = TASKS
     is_acknowledged: bool = False
     reads_all: bool = True
+    has_all_replicas: bool = True
     all_are_ready: bool = True
 
     @property
@@ -105,6 +106,7 @@ class Watcher:
         self.note(
             running=len(self._cluster.tasks),
             reads_all=self._reads_all(),
+            has_all_replicas=self._cluster.has_all_replicas("notes"),
             all_are_ready=self._cluster.is_every_task_ready(),
         )
 
