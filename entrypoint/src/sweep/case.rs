@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use axum::http::Method;
 use futures::FutureExt as _;
 use serde_json::{Value, json};
@@ -105,6 +105,11 @@ pub(super) struct Case<'a> {
     pub script: Arc<Script>,
     pub told: Mutex<Told>,
 }
+
+/// The operation succeeded without making the call that was to meet the fault, so the case has tested nothing.
+#[derive(Debug, thiserror::Error)]
+#[error("the call was not made again")]
+pub(super) struct FaultMissed;
 
 /// Whether the tasks outlive a case's first generation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -207,7 +212,9 @@ impl Case<'_> {
             biased;
             _ = stage.wait_for(|stage| *stage == Stage::Reached) => {}
             ended = &mut operation => {
-                ensure!(*self.script.stage.borrow() == Stage::Reached, "the call was not made again: {:?}", ended.err());
+                if *self.script.stage.borrow() != Stage::Reached {
+                    return ended.and(Err(FaultMissed.into()));
+                }
                 operation = self.after_end(cluster).boxed_local();
             }
         }

@@ -44,7 +44,7 @@ use std::sync::Arc;
 
 use planner::records::RESTORE_JOB_METADATA_KEY;
 
-use self::case::{Case, Fault, Operation};
+use self::case::{Case, Fault, FaultMissed, Operation};
 use self::data::Sources;
 use self::script::Call;
 use crate::qdrant::standins::directory;
@@ -53,6 +53,9 @@ use crate::qdrant::standins::directory;
 const SHOWN: usize = 3;
 /// Unless `SWEEP` selects the cases, one in this many is run, besides those at a decisive call.
 const STRIDE: usize = 41;
+/// How often a case may miss its fault. The store's threads are real, so on a busy machine a result can come one poll
+/// later than in the run without a fault. A case that fails in any other way is never repeated.
+const ATTEMPTS: usize = 3;
 
 /// Returns the operation's calls, or the failure and the trace.
 fn run(
@@ -60,18 +63,24 @@ fn run(
     operation: Operation,
     fault: Option<(Fault, &Call)>,
 ) -> Result<Vec<Call>, (String, String)> {
-    let root = directory();
-    data::copy(prepared, root.path());
-    let case = Case {
-        operation,
-        fault,
-        root: root.path(),
-        sources,
-        script: Arc::default(),
-        told: Default::default(),
-    };
-    case.run()
-        .map_err(|why| (format!("{why:#}"), case.script.trace()))
+    let mut attempts_left = ATTEMPTS;
+    loop {
+        let root = directory();
+        data::copy(prepared, root.path());
+        let case = Case {
+            operation,
+            fault,
+            root: root.path(),
+            sources,
+            script: Arc::default(),
+            told: Default::default(),
+        };
+        attempts_left -= 1;
+        match case.run() {
+            Err(why) if why.is::<FaultMissed>() && attempts_left > 0 => {}
+            ended => return ended.map_err(|why| (format!("{why:#}"), case.script.trace())),
+        }
+    }
 }
 
 fn events(operation: Operation) -> Vec<Fault> {

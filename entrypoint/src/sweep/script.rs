@@ -25,9 +25,13 @@ impl Call {
         (self.changes_before, self.is_change)
     }
 
-    /// Packs are read ahead on other threads, on either side of a change. A later read stands for one that came early.
-    fn stands_for(&self, target: &Self) -> bool {
-        let may_be_later = self.text.ends_with("Read restic/data");
+    /// A read and a change on different threads can come in either order: packs are read ahead, and the store makes
+    /// its changes, on other threads. A later read then stands for one that has missed its place.
+    fn stands_for(&self, target: &Self, changes: &[Thread]) -> bool {
+        let changes_around = changes.iter().skip(target.changes_before.saturating_sub(1));
+        let is_beside_the_store = changes_around.take(2).any(|it| *it == Thread::Store);
+        let may_be_later =
+            self.text.ends_with("Read restic/data") || (!target.is_change && is_beside_the_store);
         self == target
             || (may_be_later && self.text == target.text && self.place() > target.place())
     }
@@ -36,6 +40,18 @@ impl Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} after {} changes", self.text, self.changes_before)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Thread {
+    Simulated,
+    Store,
+}
+
+impl Thread {
+    fn current() -> Self {
+        clock::simulated::now().map_or(Self::Store, |_| Self::Simulated)
     }
 }
 
@@ -74,7 +90,8 @@ struct State {
     target: Option<(Call, Effect)>,
     /// The texts of the calls that are still to fail.
     repeats: Vec<String>,
-    changes: usize,
+    /// The thread of each change so far.
+    changes: Vec<Thread>,
     calls: Vec<Call>,
     /// The changes and events. The store's threads have no simulated time.
     trace: Vec<(Option<Timestamp>, String)>,
@@ -106,14 +123,17 @@ impl Script {
             return None;
         }
         let call = Call {
-            changes_before: state.changes,
+            changes_before: state.changes.len(),
             text,
             is_change,
         };
-        state.changes += usize::from(is_change);
-        let target = state.target.take_if(|(target, effect)| match effect {
+        state.changes.extend(is_change.then(Thread::current));
+        let State {
+            target, changes, ..
+        } = &mut *state;
+        let target = target.take_if(|(target, effect)| match effect {
             Effect::HoldAtItsPlace => call.place() >= target.place(),
-            _ => call.stands_for(target),
+            _ => call.stands_for(target, changes),
         });
         let is_repeat = state.repeats.pop_if(|text| *text == call.text).is_some();
         if let Some((call, Effect::FailRepeatedly)) = &target {
@@ -150,5 +170,29 @@ impl Script {
             format!("  {:12} {text}\n", time.unwrap_or_default())
         };
         self.state().trace.iter().map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(changes_before: usize) -> Call {
+        Call {
+            changes_before,
+            text: "1 to 1:6333 GET /cluster".to_owned(),
+            is_change: false,
+        }
+    }
+
+    #[test]
+    fn a_later_read_stands_only_for_one_that_the_store_may_have_overtaken() {
+        use Thread::{Simulated, Store};
+        let stands_for = |changes: &[Thread]| read(changes.len()).stands_for(&read(2), changes);
+        assert!(stands_for(&[Simulated, Simulated]));
+        assert!(stands_for(&[Simulated, Store, Simulated]));
+        assert!(stands_for(&[Simulated, Simulated, Store]));
+        assert!(!stands_for(&[Store, Simulated, Simulated, Store]));
+        assert!(!stands_for(&[Store]));
     }
 }
