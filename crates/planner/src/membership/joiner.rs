@@ -29,8 +29,10 @@ pub(crate) fn decide(
         memory.was_in_raft = false;
         memory.missing_from_raft_for = Duration::ZERO;
         memory.without_commit_for = Duration::ZERO;
-        return fencing::fence_if_superseded(settings, memory, observation, label)
+        let mut decision = fencing::fence_if_superseded(settings, memory, observation, label)
             .unwrap_or_else(|| rejoin::decide(settings, memory, observation, label, mark));
+        rejoin::report_pending_rejoin(settings, memory, observation, label, &mut decision);
+        return decision;
     }
     commits::count_time_without_commit(settings, memory, observation, label);
     let mut decision = rules(settings, memory, observation, label);

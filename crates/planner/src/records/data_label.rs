@@ -217,11 +217,19 @@ impl DataLabel {
         })
     }
 
-    /// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
-    /// leader then publishes the identity again.
+    /// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation, or an
+    /// earlier one if the claimant had not rejoined that. The new leader then publishes the identity again.
     pub fn has_recovered_from(&self, published: &ClusterIdentity) -> bool {
+        let is_carried_over = |previous: &GenerationId| {
+            *previous == published.generation
+                || (published.store_id == self.store_id
+                    && published.generation.number < previous.number)
+        };
         !self.quorum_loss_survivors.is_empty()
-            && self.previous_generation.as_ref() == Some(&published.generation)
+            && self
+                .previous_generation
+                .as_ref()
+                .is_some_and(is_carried_over)
     }
 
     /// The cluster identity of this label's generation, which a member publishes in the cluster metadata or recreates

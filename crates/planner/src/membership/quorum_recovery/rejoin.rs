@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::destruction::has_rejoined;
-use crate::ids::{PeerId, TaskId};
+use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::membership::evidence::{is_listed_as_survivor, node_reports};
 use crate::membership::fence::fence;
 use crate::membership::memory::{MembershipState, advance_capped};
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
-use crate::membership::quorum_recovery::may_claim;
+use crate::membership::quorum_recovery::survivors::generation_to_rejoin;
+use crate::membership::quorum_recovery::{claim, may_claim};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{
@@ -72,14 +73,11 @@ pub(crate) fn decide(
     {
         return decision;
     }
-    let claimed = may_claim::open_claim_listing_us(settings, observation, label).is_some();
-    let mut decision = match &observation.qdrant_process {
-        // Qdrant is trying to join a generation that the survivors are already replacing.
-        QdrantProcess::Running(Observed::Unknown(_)) if claimed => Decision::act(
-            Phase::RecoveringQuorum,
-            Action::KillQdrant,
-            Reason::QdrantStarting,
-        ),
+    let stop = claim::stop_for_claim(settings, memory, observation, label)
+        .or_else(|| claim::stay_stopped_for_claim(observation, label));
+    let decision = match &observation.qdrant_process {
+        // The generation has lost its quorum too, and its survivors are replacing it.
+        _ if let Some(stop) = stop => stop,
         // The cluster metadata arrives with the Raft snapshot, so the new identity proves that the peer has joined.
         QdrantProcess::Running(Observed::Known(qdrant))
             if qdrant.is_voter
@@ -106,20 +104,39 @@ pub(crate) fn decide(
         QdrantProcess::Backoff(why) => wait(Reason::QdrantRestartBackoff(why.clone())),
         QdrantProcess::Stopped => rejoin_through_member(settings, memory, observation, &formed),
     };
+    decision.with_state(NodeState::HoldsData)
+}
+
+/// Reports that a survivor whose rejoin is pending cannot lead a recovery, and raises an alarm if it has nobody to join.
+/// The generation that it began to rejoin may have been superseded.
+pub(crate) fn report_pending_rejoin(
+    settings: &Settings,
+    memory: &MembershipState,
+    observation: &Observation,
+    label: &DataLabel,
+    decision: &mut Decision,
+) {
     let why = "the Raft state on this disk was reset in order to rejoin".to_owned();
-    if memory.not_a_member_for >= settings.generation_loss_timeout
-        && matches!(
-            decision.reason,
-            Reason::NextGenerationUnreachable(_) | Reason::NoLeader
-        )
-    {
-        let (generation, why) = (label.generation.clone(), why.clone());
+    let generation = generation_to_rejoin(settings, observation, label)
+        .map_or(&label.generation, |formed| &formed.generation);
+    let awaits_leader = match decision.reason {
+        Reason::NextGenerationUnreachable(_) | Reason::NoLeader => true,
+        // A Qdrant that has been admitted as a learner waits for a leader forever.
+        Reason::QdrantStarting | Reason::Learner => {
+            !node_reports(observation).any(|report| is_member(settings, report, generation))
+        }
+        _ => false,
+    };
+    if awaits_leader && memory.not_a_member_for >= settings.generation_loss_timeout {
+        let (generation, why) = (generation.clone(), why.clone());
         decision
             .alarms
             .push(Alarm::RejoinAwaitsLeader { generation, why });
     }
     decision.recovery_status.cannot_claim_reason = Some(why);
-    decision.with_state(NodeState::HoldsData)
+    let disk = &observation.disk;
+    decision.recovery_status.rejoins_without_vote =
+        disk.peer_id.is_some_and(|us| !disk.voters.contains(&us));
 }
 
 /// The members whose replicas may replace the local ones; `None` until the set has been stable for two heartbeats.
@@ -134,7 +151,9 @@ fn settled(
 ) -> Option<BTreeSet<PeerId>> {
     let us = observation.disk.peer_id?;
     let now: BTreeSet<PeerId> = node_reports(observation)
-        .filter(|report| is_member(settings, report, formed) && !report.details.is_stopping)
+        .filter(|report| {
+            is_member(settings, report, &formed.generation) && !report.details.is_stopping
+        })
         .filter_map(|report| report.peer_id)
         .filter(|peer| newer(formed, *peer, us))
         .collect();
@@ -149,10 +168,10 @@ fn settled(
     (lasted >= stable_for).then_some(now)
 }
 
-fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity) -> bool {
+fn is_member(settings: &Settings, report: &NodeReport, generation: &GenerationId) -> bool {
     report.service == settings.service
         && report.state == NodeState::Member
-        && report.generation.as_ref() == Some(&formed.generation)
+        && report.generation.as_ref() == Some(generation)
 }
 
 /// Whether `peer` stopped later than `us`, and so has every write that `us` has. If both have stale data, neither is

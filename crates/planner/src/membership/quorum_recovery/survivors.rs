@@ -32,6 +32,8 @@ pub(crate) struct SurvivorView<'a> {
     pub(crate) has_joined: bool,
     /// The peers that carried their data into the generation, or were expected to.
     inherited: BTreeSet<PeerId>,
+    /// The peers that an earlier recovery found outdated, for a task that has not joined the generation.
+    found_outdated: BTreeSet<PeerId>,
 }
 
 /// A survivor's priority for making the claim; the highest rank goes first. The criteria, in order: it has joined the
@@ -75,6 +77,7 @@ impl<'a> SurvivorView<'a> {
                     raft_was_reset: false,
                     has_joined: true,
                     inherited: label.quorum_loss_survivors.clone(),
+                    found_outdated: BTreeSet::new(),
                 })
             }
             _ if observation.disk.has_address_changed(settings.address) => {
@@ -107,6 +110,7 @@ impl<'a> SurvivorView<'a> {
             raft_was_reset: false,
             has_joined: true,
             inherited: label.quorum_loss_survivors.clone(),
+            found_outdated: BTreeSet::new(),
         })
     }
 
@@ -140,6 +144,7 @@ impl<'a> SurvivorView<'a> {
             raft_was_reset: mark.raft_was_reset,
             has_joined,
             inherited: survivors().collect(),
+            found_outdated: mark.outdated_survivors.clone(),
         }
     }
 
@@ -169,6 +174,7 @@ impl<'a> SurvivorView<'a> {
             raft_was_reset: mark.is_some_and(|mark| mark.raft_was_reset),
             has_joined: false,
             inherited: formed.quorum_loss_survivors.clone(),
+            found_outdated: formed.outdated_survivors.clone(),
         })
     }
 
@@ -222,9 +228,11 @@ impl<'a> SurvivorView<'a> {
         usize::from(self.can_vote) + survivors.iter().filter(votes).count()
     }
 
-    /// Whether the survivor has joined the generation, as opposed to only being listed as one of its survivors.
+    /// Whether the survivor has joined the generation, as opposed to only being listed as one of its survivors, or
+    /// being a learner in it.
     pub(crate) fn has_joined_generation(&self, peer: PeerId, report: &NodeReport) -> bool {
         report.generation.as_ref() == Some(self.generation)
+            && !report.details.recovery.rejoins_without_vote
             && (report.state == NodeState::Member
                 || (self.has_joined && self.all_peers.contains(&peer)))
     }
@@ -257,7 +265,7 @@ impl<'a> SurvivorView<'a> {
     }
 
     /// The survivors whose data may be stale, because an earlier claim reset their Raft state or because they had not
-    /// yet joined the generation.
+    /// yet joined this generation or an earlier one.
     pub(crate) fn outdated_survivors(
         &self,
         survivors: &BTreeMap<PeerId, &NodeReport>,
@@ -265,20 +273,24 @@ impl<'a> SurvivorView<'a> {
         let is_inside =
             |(peer, report): (&PeerId, &&NodeReport)| self.has_joined_generation(*peer, report);
         let any_inside = self.has_joined || survivors.iter().any(is_inside);
-        let is_stale = |begun: bool, inside: bool| begun || (any_inside && !inside);
+        let is_stale = |peer: PeerId, begun: bool, inside: bool| {
+            begun || (!inside && (any_inside || self.found_outdated.contains(&peer)))
+        };
         let others = survivors.iter().filter_map(|(peer, report)| {
             is_stale(
+                *peer,
                 report.details.recovery.raft_was_reset,
                 self.has_joined_generation(*peer, report),
             )
             .then_some(*peer)
         });
-        let ours = is_stale(self.raft_was_reset, self.has_joined).then_some(self.local_peer);
+        let ours = is_stale(self.local_peer, self.raft_was_reset, self.has_joined)
+            .then_some(self.local_peer);
         others.chain(ours).collect()
     }
 }
 
-/// The newer formed generation that lists this peer as a survivor, if the peer has not tried to rejoin it yet.
+/// The newer formed generation that lists this peer as a survivor, if the peer has not tried to rejoin that one yet.
 pub(crate) fn generation_to_rejoin<'a>(
     settings: &Settings,
     observation: &'a Observation,
@@ -290,9 +302,5 @@ pub(crate) fn generation_to_rejoin<'a>(
             || mark.previous_generation == formed.generation
     });
     let later = formed.generation.number > label.generation.number;
-    (later
-        && !claimed
-        && label.pending_rejoin.is_none()
-        && evidence::is_survivor(formed, observation))
-    .then_some(formed)
+    (later && !claimed && evidence::is_survivor(formed, observation)).then_some(formed)
 }

@@ -250,9 +250,11 @@ impl World {
         task.group = None;
         task.disk.has_joined_raft = false;
         if let (Some(group), Some(peer)) = (self.join_group(i, via), self.tasks[i].disk.peer_id) {
-            let address = self.tasks[i].address;
-            self.groups[group].voters.insert(peer, address);
             let task = &mut self.tasks[i];
+            task.learner_in = self.holds_learners.then_some(group);
+            if !self.holds_learners {
+                self.groups[group].voters.insert(peer, task.address);
+            }
             task.group = Some(group);
             task.up = true;
             task.disk.has_joined_raft = true;

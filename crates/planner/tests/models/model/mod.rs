@@ -157,6 +157,14 @@ fn schedules_in_which_members_learn_late_of_a_new_one() {
 }
 
 #[test]
+fn schedules_that_lose_the_quorum_again_during_a_rejoin() {
+    let count = depth::schedules(3_000);
+    if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::second_loss_schedule) {
+        panic!("{found}");
+    }
+}
+
+#[test]
 fn schedules_that_begin_with_a_total_loss() {
     use std::sync::atomic::Ordering::Relaxed;
     let count = if deep() { 200_000 } else { 2_000 };

@@ -2,15 +2,15 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use planner::records::Stage;
 
 use crate::model::steps::{Fault, Step};
-use crate::model::world::{Group, Restore, Sabotage, World};
+use crate::model::world::{Group, Restore, Sabotage, Task, World};
 
 /// The number of random steps before the faults stop.
 const LENGTH: usize = 120;
@@ -122,6 +122,33 @@ pub fn lagging_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
         task.outdated_voters = None;
     }
     world.converged().map(drop)
+}
+
+/// Loses voters again while a survivor rejoins. Any member that is left must recover the quorum without an operator.
+pub fn second_loss_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let tasks: u8 = rng.random_range(4..=6);
+    let mut world = World::half_lost(tasks, rng.random_range(2..=tasks / 2), 0, 0, sabotage);
+    world.holds_learners = true;
+    let mut ticks = 0..40;
+    while !world.tasks.iter().any(Task::is_learner) {
+        ensure!(ticks.next().is_some(), "no rejoin:{}", world.describe());
+        world = world.run_without_faults(1)?;
+    }
+    world = world.run_without_faults(rng.random_range(2..6))?;
+    world.holds_learners = false;
+    let members = (0..world.tasks.len()).filter(|i| world.tasks[*i].is_member());
+    let mut members: Vec<usize> = members.collect();
+    members.shuffle(&mut rng);
+    let kept = rng.random_range(1..=members.len());
+    for lost in members.split_off(kept) {
+        world.hit(lost, Fault::Crash { reuse: false });
+    }
+    world.clone().converged()?;
+    world = world.run_without_faults(rng.random_range(0..16))?;
+    world.budget = rng.random_range(0..=3);
+    let calm = rng.random_range(8..80);
+    run_random_steps(world, rng, calm)
 }
 
 /// Counts the schedules that started a restore. `RESTORED` counts those that finished one.

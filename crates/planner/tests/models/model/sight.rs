@@ -186,11 +186,11 @@ impl World {
             is_membership_verified: task.memory.is_membership_verified,
             raft_peers: match group {
                 Some(group) if is_member => (task.outdated_voters.clone().filter(|_| !task.leads))
-                    .unwrap_or_else(|| self.groups[group].voters.keys().copied().collect()),
+                    .unwrap_or_else(|| self.peers(group)),
                 _ => BTreeSet::new(),
             },
             peer_id: task.disk.peer_id,
-            is_serving: task.up,
+            is_serving: task.up && !task.is_learner(),
             zone: None,
             reachable_peers: BTreeSet::new(),
             is_fully_replicated: task.leads && self.commits(i),
@@ -220,7 +220,10 @@ impl World {
         let (true, Some(group), Some(peer_id)) = (task.up, task.group, task.disk.peer_id) else {
             return QdrantProcess::Stopped;
         };
-        let group = &self.groups[group];
+        if task.is_learner() {
+            return QdrantProcess::Running(Observed::Unknown("it awaits a leader".to_owned()));
+        }
+        let (peers, group) = (self.peers(group), &self.groups[group]);
         let commits = self.commits(i);
         let is_voter = group.voters.contains_key(&peer_id);
         let label = task
@@ -237,7 +240,7 @@ impl World {
             is_leader: task.leads && is_voter,
             has_leader: task.leads || commits,
             is_voter,
-            peers: group.voters.keys().copied().collect(),
+            peers,
             consensus_stopped: !is_voter,
             ready: true,
             cluster_identity: Observed::Known(group.cluster_identity.clone()),

@@ -382,6 +382,7 @@ impl World {
     fn tick(&mut self) {
         self.ticks += 1;
         self.ghosts.clear();
+        (0..self.tasks.len()).for_each(|i| self.promote(i));
         for task in &mut self.tasks {
             task.has_decided = false;
             task.listed = !task.unlisted;
@@ -418,6 +419,7 @@ impl World {
                     unlisted: task.unlisted,
                     dns: task.dns.clone(),
                     group: task.group,
+                    learner_in: task.learner_in,
                     heartbeat: task.heartbeat,
                     commit: task.commit,
                     state: initial_state(&task.disk),

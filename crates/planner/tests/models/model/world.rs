@@ -89,6 +89,8 @@ pub struct World {
     pub has_ecs: bool,
     /// Whether clients keep writing, and members ship the write log. The version of their data is their commit index.
     pub has_log: bool,
+    /// Whether a survivor that rejoins stays a learner. Otherwise it is a voter at once.
+    pub holds_learners: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -110,6 +112,9 @@ pub struct Task {
     pub disk: Disk,
     /// The Raft cluster that the peer on this disk belongs to.
     pub group: Option<usize>,
+    /// The Raft cluster that it has rejoined without a vote. Qdrant does not respond until a leader has recorded its
+    /// collections (v1.19.0, `handle_existing_collections`).
+    pub learner_in: Option<usize>,
     /// The voters that its Qdrant lists while it applies no Raft entries. A leader ignores them: one that lags has
     /// given a new peer no data yet, which the model cannot tell from data that is needed.
     pub outdated_voters: Option<BTreeSet<PeerId>>,
@@ -242,6 +247,7 @@ impl World {
             ends: false,
             has_ecs: false,
             has_log: false,
+            holds_learners: false,
         };
         for _ in 0..tasks {
             let task = world.launch(None);
@@ -265,6 +271,7 @@ impl World {
             hears_ecs: self.has_ecs.then_some(true),
             disk: Disk::EMPTY,
             group: None,
+            learner_in: None,
             up: false,
             leads: false,
             memory: MembershipState::default(),
@@ -504,6 +511,28 @@ impl World {
             && peer.is_some_and(|id| self.groups[group].voters.contains_key(&id))
     }
 
+    /// The voters and the learners of a group.
+    pub fn peers(&self, group: usize) -> BTreeSet<PeerId> {
+        let learners = self.tasks.iter().filter(|it| it.is_learner());
+        let learners = learners.filter(|it| it.group == Some(group));
+        let voters = self.groups[group].voters.keys().copied();
+        voters
+            .chain(learners.filter_map(|it| it.disk.peer_id))
+            .collect()
+    }
+
+    /// Makes a learner a voter, if its group can commit that.
+    pub fn promote(&mut self, i: usize) {
+        let task = &self.tasks[i];
+        let may_vote = task.is_learner() && task.runs() && !task.cut && !self.holds_learners;
+        if let (true, Some(group), Some(peer)) = (may_vote, task.group, task.disk.peer_id)
+            && self.quorum(group)
+        {
+            self.groups[group].voters.insert(peer, task.address);
+            self.tasks[i].learner_in = None;
+        }
+    }
+
     /// Whether a write through this task's Qdrant would commit.
     pub fn commits(&self, i: usize) -> bool {
         let Some(group) = self.tasks[i].group else {
@@ -569,6 +598,10 @@ impl Task {
 
     pub fn awake(&self) -> bool {
         self.paused.is_none()
+    }
+
+    pub fn is_learner(&self) -> bool {
+        self.learner_in.is_some() && self.learner_in == self.group
     }
 
     /// Whether the task's Qdrant is running and not paused.

@@ -200,6 +200,19 @@ fn survivors_claim_again_if_the_claimant_dies_before_they_rejoin() {
 }
 
 #[test]
+fn a_survivor_that_was_outdated_stays_so_if_the_claimant_dies_before_anyone_rejoins() {
+    let mut scene = claimant_lost();
+    let second = scene.store().generations.get_mut(&2).unwrap();
+    let Some(ClaimOutcome::GenerationFormed(formed)) = &mut second.outcome else {
+        panic!("generation 2 is formed")
+    };
+    formed.outdated_survivors = peers([2]);
+    let mut decisions = (0..COMPLETE * 2).map(|_| scene.round());
+    let claim = decisions.find(claims_recovery).unwrap();
+    assert_matches!(claim.action, Action::ClaimQuorumRecovery { behind, .. } if behind == peers([2]));
+}
+
+#[test]
 fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 6] = [
         ("the claimant heartbeats", &|s| {
@@ -278,6 +291,39 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
         [PeerId(1), PeerId(2)]
     );
     assert_eq!(behind, peers([2]), "it missed the writes made since");
+}
+
+/// Generation 2 has lost its voter 3, and lists peer 2, which has begun to rejoin.
+fn second_loss(rejoins_without_vote: bool) -> Option<Action> {
+    let mut scene = claimant_lost();
+    scene.seen.disk.label = Some(DataLabel::for_generation(&second(), Stage::Member));
+    scene.seen.disk.voters = peers([1, 3]);
+    let mut qdrant = crate::membership::scene::qdrant(Some(second()));
+    qdrant.peers = peers([1, 2, 3]);
+    qdrant.can_commit = Some(false);
+    qdrant.commit_index = 30;
+    scene.seen.qdrant_process = crate::membership::scene::running(qdrant);
+    survivor(&mut scene, 2, |report| {
+        report.state = NodeState::HoldsData;
+        report.generation = Some(second().generation);
+        report.is_serving = false;
+        report.details.quorum_lost = false;
+        report.details.recovery.rejoins_without_vote = rejoins_without_vote;
+    });
+    let mut decisions = (0..COMPLETE * 2).map(|_| scene.round());
+    decisions.find(claims_recovery).map(|it| it.action)
+}
+
+#[test]
+fn a_survivor_that_rejoins_without_a_vote_blocks_no_claim_and_counts_as_outdated() {
+    let Some(Action::ClaimQuorumRecovery {
+        missing, behind, ..
+    }) = second_loss(true)
+    else {
+        panic!("there is no claim")
+    };
+    assert_eq!((missing, behind), (peers([3]), peers([2])));
+    assert_eq!(second_loss(false), None, "a voter may be ahead");
 }
 
 /// Makes peer 2, which has priority over this peer, report why it cannot start the quorum recovery.
