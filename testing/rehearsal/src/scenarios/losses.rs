@@ -1,6 +1,7 @@
 //! Loses any tasks, and checks that the cluster recovers without an operator. With `--template` and `--times`, the first
 //! six cases measure how long that takes.
 
+mod during_rejoin;
 mod loss;
 mod single_replicas;
 mod unusual;
@@ -10,6 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
+use self::during_rejoin::during_rejoin;
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
 use self::single_replicas::{index_deleted, loader_without_store, many_collections};
 use self::unusual::{
@@ -42,6 +44,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("all-without-ecs", without_ecs, timed, Victims::All),
         case!("shard-then-all", with_ecs, shard_then_all),
         case!("all-then-shard", with_ecs, all_then_shard),
+        case!("during-rejoin", six_real, during_rejoin),
         case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
         case!("shard-on-request", waiting, shard_on_request),
@@ -103,6 +106,12 @@ fn with_ecs(answering: &mut Setup) {
     answering
         .env
         .push(("ENTRYPOINT_LOSS_TIMEOUT", "240s".into()));
+}
+
+/// The stand-in does not wait for a leader before it responds.
+fn six_real(real: &mut Setup) {
+    with_ecs(real);
+    (real.at_least, real.real) = (6, true);
 }
 
 fn without_ecs(denying: &mut Setup) {

@@ -219,9 +219,14 @@ impl Loss {
         pass(timing::DEAD + Duration::from_millis(world.draw(12_000) as u64)).await;
         let mut tasks = world.ecs.running();
         tasks.retain(|_| world.draw(2) == 0);
+        self.add(world, &tasks).await
+    }
+
+    /// Kills the `tasks` too, at once.
+    pub(super) async fn add(&mut self, world: &World, tasks: &[Arc<Task>]) -> Result<(), Failure> {
         self.shards = (0..SHARDS).collect();
         self.ended = Instant::now();
-        world.kill_all(&tasks, "a second loss").await
+        world.kill_all(tasks, "a second loss").await
     }
 
     /// Checks that only the last writes to the lost shards are missing, and that a pin says so. Removes the pins.
