@@ -107,8 +107,11 @@ impl JobMaker<'_> {
             test("exhaustive search with two tasks", Load::Core, two_tasks).env("MODEL_LONG", "1"),
         ];
         if self.tier == Tier::Full {
-            let sweep = "--package entrypoint --lib sweep";
-            jobs.push(test("the whole sweep", Load::Machine, sweep).env("SWEEP", ""));
+            // It runs far longer than it compiles, so it is optimised, which `.cargo/rustc` would prevent. Without
+            // `--package`, it shares all dependencies with tier 1.
+            let optimised = "--config profile.dev.package.entrypoint.opt-level=1 --lib sweep::";
+            let sweep = test("the whole sweep", Load::Machine, optimised);
+            jobs.push(sweep.env("SWEEP", "").env("RUSTC_WRAPPER", ""));
             let ageing = "cargo test --locked --package entrypoint --lib ageing -- --ignored";
             jobs.push(Job::new("fifteen months of backups", Load::Core, ageing));
         }
