@@ -213,6 +213,27 @@ fn a_survivor_that_was_outdated_stays_so_if_the_claimant_dies_before_anyone_rejo
 }
 
 #[test]
+fn a_recovery_carries_over_only_the_metadata_of_its_own_earlier_generations() {
+    let published = |generation| ClusterIdentity {
+        generation,
+        ..second()
+    };
+    let third = ClusterIdentity {
+        previous_generation: Some(id(2, "two")),
+        ..published(id(3, "three"))
+    };
+    let label = DataLabel::for_generation(&third, Stage::Member);
+    assert!(label.has_recovered_from(&published(id(2, "two"))));
+    assert!(label.has_recovered_from(&published(id(1, "one"))));
+    assert!(!label.has_recovered_from(&published(id(2, "a rival"))));
+    assert!(!label.has_recovered_from(&published(id(4, "four"))));
+    assert!(!label.has_recovered_from(&ClusterIdentity {
+        store_id: "another".into(),
+        ..published(id(1, "one"))
+    }));
+}
+
+#[test]
 fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 6] = [
         ("the claimant heartbeats", &|s| {
