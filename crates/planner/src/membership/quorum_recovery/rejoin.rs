@@ -107,8 +107,8 @@ pub(crate) fn decide(
     decision.with_state(NodeState::HoldsData)
 }
 
-/// Reports that a survivor whose rejoin is pending cannot lead a recovery, and raises an alarm if it has nobody to join.
-/// The generation that it began to rejoin may have been superseded.
+/// Reports that a survivor whose rejoin is pending cannot lead a recovery, and raises an alarm if the generation has no
+/// leader. The generation that it began to rejoin may have been superseded.
 pub(crate) fn report_pending_rejoin(
     settings: &Settings,
     memory: &MembershipState,
