@@ -52,12 +52,8 @@ fn publish(
     let desired = match cluster_identity {
         Some(cluster_identity) if label.has_recovered_from(cluster_identity) => true,
         Some(cluster_identity) if !cluster_identity.reached_initial_size && complete => true,
-        // Clearing the `restore` flag is not urgent. Skip the write if there is no quorum, so that it cannot delay
-        // quorum recovery.
         Some(cluster_identity) => {
-            cluster_identity.has_unfinished_restore
-                && !label.has_unfinished_restore
-                && consensus_works(qdrant)
+            cluster_identity.has_unfinished_restore && !label.has_unfinished_restore
         }
         None => true,
     };
@@ -67,7 +63,8 @@ fn publish(
         .as_ref()
         .is_some_and(|cluster_identity| cluster_identity.reached_initial_size);
     let complete = complete || recovered || was_complete;
-    (desired && qdrant.is_leader)
+    // Without a quorum the write would be retried forever, and a quorum recovery begins only if no action is pending.
+    (desired && qdrant.is_leader && consensus_works(qdrant))
         .then(|| {
             label
                 .formed_cluster_identity(&settings.service, complete)

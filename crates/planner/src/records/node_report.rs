@@ -305,10 +305,10 @@ pub struct RecoveryStatus {
     /// has changed. Qdrant starts at a new address only after a quorum has recorded the change.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub cannot_vote: bool,
-    /// The task has begun to rejoin with its data, and is not a voter yet. The members may list its peer already, but
-    /// its replicas and its commit index are those of the previous generation.
+    /// The task has begun to rejoin with its data, and cannot commit: it is no running voter, or its probe write fails.
+    /// The members may list its peer already, but it still has replicas of the previous generation.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub rejoins_without_vote: bool,
+    pub rejoins_without_commits: bool,
     /// The task's own open quorum recovery claim, as read back from the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "claims")]

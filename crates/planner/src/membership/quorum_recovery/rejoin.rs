@@ -134,9 +134,14 @@ pub(crate) fn report_pending_rejoin(
             .push(Alarm::RejoinAwaitsLeader { generation, why });
     }
     decision.recovery_status.cannot_claim_reason = Some(why);
-    let disk = &observation.disk;
-    decision.recovery_status.rejoins_without_vote =
-        disk.peer_id.is_some_and(|us| !disk.voters.contains(&us));
+    // A voter finishes by dropping replicas, which needs commits. Until a probe write has failed, it may be committing.
+    let voter = match &observation.qdrant_process {
+        QdrantProcess::Running(Observed::Known(qdrant)) if qdrant.is_voter => Some(qdrant),
+        _ => None,
+    };
+    decision.make_probe_write = voter.is_some();
+    decision.recovery_status.rejoins_without_commits =
+        voter.is_none_or(|it| it.can_commit == Some(false));
 }
 
 /// The members whose replicas may replace the local ones; `None` until the set has been stable for two heartbeats.

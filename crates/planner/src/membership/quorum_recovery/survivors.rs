@@ -229,10 +229,10 @@ impl<'a> SurvivorView<'a> {
     }
 
     /// Whether the survivor has joined the generation, as opposed to only being listed as one of its survivors, or
-    /// being a learner in it.
+    /// being unable to finish its rejoin.
     pub(crate) fn has_joined_generation(&self, peer: PeerId, report: &NodeReport) -> bool {
         report.generation.as_ref() == Some(self.generation)
-            && !report.details.recovery.rejoins_without_vote
+            && !report.details.recovery.rejoins_without_commits
             && (report.state == NodeState::Member
                 || (self.has_joined && self.all_peers.contains(&peer)))
     }

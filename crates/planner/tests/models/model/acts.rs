@@ -93,8 +93,12 @@ impl World {
             Action::StartRejoin { formed, via, .. } => {
                 self.start_rejoin(i, &formed, host(via), intent.proven.as_ref());
             }
-            // The model has no replicas to drop.
-            Action::FinishRejoin { formed, .. } => self.settle(i, &formed),
+            // The model has no replicas, so it assumes one to drop in favor of any settled member. That needs a commit.
+            Action::FinishRejoin { formed, settled } => {
+                if settled.is_empty() || self.commits(i) {
+                    self.settle(i, &formed);
+                }
+            }
             Action::RetryClaimWrite => {
                 if let Some(label) = self.tasks[i].disk.label.clone() {
                     self.claim(i, label, how);

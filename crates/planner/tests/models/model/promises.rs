@@ -10,13 +10,23 @@ use crate::model::world::{STEADY, Task, World};
 /// The number of fault-free ticks within which the world must converge.
 const CONVERGENCE_TICKS: u8 = 60;
 
+/// What a quorum recovery may wait for forever: a store that was emptied, or a Raft state that is gone. Any other
+/// obstacle is a task that must eventually give way, or raise an alarm of its own.
+const NEEDS_OPERATOR: [&str; 3] = [
+    "the store does not belong to this cluster",
+    "the store has no record of this generation",
+    "the Raft state on this disk was reset in order to rejoin",
+];
+
 /// Whether the alarm tells an operator what is blocking the cluster, rather than just reporting progress.
 fn names(alarm: &Alarm) -> bool {
     match alarm {
         Alarm::QuorumRecovery { .. } | Alarm::ClusterLost { .. } | Alarm::NotAMember { .. } => {
             false
         }
-        Alarm::QuorumLost { next, .. } => next.contains("automatic quorum recovery is blocked: "),
+        Alarm::QuorumLost { next: why, .. } | Alarm::RejoinAwaitsLeader { why, .. } => {
+            NEEDS_OPERATOR.iter().any(|it| why.ends_with(it))
+        }
         _ => true,
     }
 }
@@ -181,6 +191,14 @@ impl World {
         };
         if !excused {
             bail!("no cluster and no alarm");
+        }
+        let may_claim = |alarm: &Alarm| matches!(alarm, Alarm::QuorumLost { next, .. } if next.starts_with("starting"));
+        if self
+            .tasks
+            .iter()
+            .any(|it| it.alarms.0.iter().any(may_claim))
+        {
+            bail!("a survivor may recover the quorum, but never does");
         }
         for (g, group) in self.groups.iter().enumerate() {
             let holders = self.tasks.iter().filter(|task| {

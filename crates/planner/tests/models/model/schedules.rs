@@ -124,7 +124,7 @@ pub fn lagging_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     world.converged().map(drop)
 }
 
-/// Loses voters again while a survivor rejoins. Any member that is left must recover the quorum without an operator.
+/// Loses members again while a survivor rejoins. Any member that is left must recover the quorum without an operator.
 pub fn second_loss_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(4..=6);
@@ -137,6 +137,8 @@ pub fn second_loss_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()>
     }
     world = world.run_without_faults(rng.random_range(2..6))?;
     world.holds_learners = false;
+    // The learners may get their vote, and begin to finish their rejoin.
+    world = world.run_without_faults(rng.random_range(0..4))?;
     let members = (0..world.tasks.len()).filter(|i| world.tasks[*i].is_member());
     let mut members: Vec<usize> = members.collect();
     members.shuffle(&mut rng);

@@ -198,6 +198,10 @@ fn only_the_leader_publishes_and_marks_complete_only_with_enough_members() {
     waits(&scene.round(), "in the cluster");
     scene.qdrant().is_leader = true;
     acts(&scene.round(), &publish(formed(1, "one")));
+    // The write would keep an isolated leader from recovering the quorum.
+    scene.qdrant().can_commit = Some(false);
+    acts(&scene.round(), &Action::Wait);
+    scene.qdrant().can_commit = None;
     scene.qdrant().cluster_identity = unknown();
     waits(&scene.round(), "in the cluster");
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "one")));

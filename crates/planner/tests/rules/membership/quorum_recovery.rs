@@ -663,6 +663,24 @@ fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation()
 }
 
 #[test]
+fn a_rejoining_voter_reports_that_it_cannot_commit_only_after_a_failed_probe_write() {
+    let mut scene = rejoiner([1, 3], true);
+    assert!(scene.round().recovery_status.rejoins_without_commits);
+    let mut inside = crate::membership::scene::qdrant(Some(second()));
+    inside.peers = peers([1, 3]);
+    scene.seen.qdrant_process = crate::membership::scene::running(inside);
+    for (can_commit, is_reported) in [(None, false), (Some(true), false), (Some(false), true)] {
+        scene.qdrant().can_commit = can_commit;
+        let decision = scene.round();
+        assert!(decision.make_probe_write);
+        assert_eq!(
+            decision.recovery_status.rejoins_without_commits,
+            is_reported
+        );
+    }
+}
+
+#[test]
 fn a_rejoin_finishes_although_the_last_collection_is_deleted() {
     let mut scene = rejoiner([1, 3], true);
     scene.seen.disk.has_collections = false;

@@ -315,7 +315,7 @@ fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet(
 }
 
 /// Generation 2 has lost its voter 3, and lists peer 2, which has begun to rejoin.
-fn second_loss(rejoins_without_vote: bool) -> Option<Action> {
+fn second_loss(rejoins_without_commits: bool) -> Option<Action> {
     let mut scene = claimant_lost();
     scene.seen.disk.label = Some(DataLabel::for_generation(&second(), Stage::Member));
     scene.seen.disk.voters = peers([1, 3]);
@@ -329,14 +329,14 @@ fn second_loss(rejoins_without_vote: bool) -> Option<Action> {
         report.generation = Some(second().generation);
         report.is_serving = false;
         report.details.quorum_lost = false;
-        report.details.recovery.rejoins_without_vote = rejoins_without_vote;
+        report.details.recovery.rejoins_without_commits = rejoins_without_commits;
     });
     let mut decisions = (0..COMPLETE * 2).map(|_| scene.round());
     decisions.find(claims_recovery).map(|it| it.action)
 }
 
 #[test]
-fn a_survivor_that_rejoins_without_a_vote_blocks_no_claim_and_counts_as_outdated() {
+fn a_survivor_that_cannot_finish_its_rejoin_blocks_no_claim_and_counts_as_outdated() {
     let Some(Action::ClaimQuorumRecovery {
         missing, behind, ..
     }) = second_loss(true)
@@ -344,7 +344,7 @@ fn a_survivor_that_rejoins_without_a_vote_blocks_no_claim_and_counts_as_outdated
         panic!("there is no claim")
     };
     assert_eq!((missing, behind), (peers([3]), peers([2])));
-    assert_eq!(second_loss(false), None, "a voter may be ahead");
+    assert_eq!(second_loss(false), None, "it may be committing");
 }
 
 /// Makes peer 2, which has priority over this peer, report why it cannot start the quorum recovery.
