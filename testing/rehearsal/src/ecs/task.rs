@@ -117,6 +117,12 @@ impl Task {
         lock(&self.liveness).checks = checks;
     }
 
+    /// `None` before Qdrant's first start, and after a scenario has damaged the file.
+    pub(crate) fn stored_raft_state(&self) -> Option<serde_json::Value> {
+        let file = std::fs::read(self.disk.join("storage/raft_state.json")).ok()?;
+        serde_json::from_slice(&file).ok()
+    }
+
     /// Whether a scenario has paused or partitioned the task.
     pub(crate) fn paused(&self) -> bool {
         lock(&self.liveness).paused.is_some()

@@ -167,11 +167,8 @@ async fn holder(client: &reqwest::Client, task: &Task) -> Holder {
     }
 }
 
-/// `None` before Qdrant's first start, and after a scenario has damaged the file.
 fn stored_peer(task: &Task) -> Option<u64> {
-    let state = std::fs::read(task.disk.join("storage/raft_state.json")).ok()?;
-    let state: Value = serde_json::from_slice(&state).ok()?;
-    state.get("this_peer_id")?.as_u64()
+    task.stored_raft_state()?.get("this_peer_id")?.as_u64()
 }
 
 async fn collections(

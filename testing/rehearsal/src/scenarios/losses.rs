@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
-use self::during_rejoin::during_rejoin;
+use self::during_rejoin::{Rejoiner, during_rejoin};
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
 use self::single_replicas::{index_deleted, loader_without_store, many_collections};
 use self::unusual::{
@@ -44,7 +44,18 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("all-without-ecs", without_ecs, timed, Victims::All),
         case!("shard-then-all", with_ecs, shard_then_all),
         case!("all-then-shard", with_ecs, all_then_shard),
-        case!("during-rejoin", six_real, during_rejoin),
+        case!(
+            "learner-rejoins",
+            six_real,
+            during_rejoin,
+            Rejoiner::Learner
+        ),
+        case!(
+            "voter-rejoins",
+            slow_rejoins,
+            during_rejoin,
+            Rejoiner::Voter
+        ),
         case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
         case!("shard-on-request", waiting, shard_on_request),
@@ -112,6 +123,18 @@ fn with_ecs(answering: &mut Setup) {
 fn six_real(real: &mut Setup) {
     with_ecs(real);
     (real.at_least, real.real) = (6, true);
+}
+
+/// A voter finishes its rejoin after two heartbeats, and two replacements must join before that.
+fn slow_rejoins(slow: &mut Setup) {
+    six_real(slow);
+    let timeouts = [
+        ("ENTRYPOINT_HEARTBEAT", "3s"),
+        ("ENTRYPOINT_CLAIM_TIMEOUT", "12s"),
+        ("ENTRYPOINT_DEAD_TIMEOUT", "12s"),
+    ];
+    slow.env
+        .extend(timeouts.map(|(name, it)| (name, it.to_owned())));
 }
 
 fn without_ecs(denying: &mut Setup) {

@@ -1,27 +1,41 @@
-//! Loses the quorum a second time, while a survivor of the first loss is a learner.
+//! Loses the quorum a second time, while a survivor of the first loss is rejoining.
 
 use serde_json::Value;
 
 use super::begin;
-use super::loss::{Loss, until_served, until_whole};
+use super::loss::{Loss, holders_of, until_served, until_whole};
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 
-/// The learner gets its vote within a fraction of a second, so the second loss can come too late.
+/// A rejoin is short, so the second loss can come too late.
 const ATTEMPTS: usize = 4;
 
-/// Three survivors rejoin one at a time, without replacements. The leader dies when the last one is a learner.
-pub(super) async fn during_rejoin(world: &World) -> Result<(), Failure> {
+/// How far the survivor has come.
+#[derive(Clone, Copy)]
+pub(super) enum Rejoiner {
+    /// The last of three survivors, without replacements. The leader dies.
+    Learner,
+    /// The second of two survivors, which has yet to drop its replica of the shard that both hold. Replacements that
+    /// have a vote die.
+    Voter,
+}
+
+pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(), Failure> {
     let ledger = begin(world).await?;
     for _ in 0..ATTEMPTS {
         let generations = world.efs.all_formed().len();
-        let mut lost = world.ecs.running();
-        let survivors = lost.split_off(lost.len() - 3);
-        world.ecs.shut_all_zones();
-        let mut loss = Loss::cause(world, &ledger, &lost).await?;
-        let find = || leader_beside_a_learner(&survivors);
-        let leader = world.aim("a survivor is a learner", RESTORED, find).await?;
-        loss.add(world, &[leader]).await?;
+        let mut survivors = holders_of(world, 0).await?;
+        match rejoiner {
+            Rejoiner::Learner => world.ecs.shut_all_zones(),
+            Rejoiner::Voter => survivors.truncate(2),
+        }
+        let mut loss = Loss::cause(world, &ledger, &all_but(world, &survivors)).await?;
+        let find = || match rejoiner {
+            Rejoiner::Learner => leader_beside_a_learner(&survivors).map(|it| vec![it]),
+            Rejoiner::Voter => is_voter_rejoining(&survivors).then(|| all_but(world, &survivors)),
+        };
+        let victims = world.aim("a survivor rejoins", RESTORED, find).await?;
+        loss.add(world, &victims).await?;
         world.ecs.open_all_zones();
         until_served(world, &ledger).await?;
         until_whole(world).await?;
@@ -30,25 +44,60 @@ pub(super) async fn during_rejoin(world: &World) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    let detail = format!("it was a voter already in all {ATTEMPTS} attempts");
-    Err(Failure::late("the leader dies beside a learner", detail))
+    let detail = format!("the quorum held in all {ATTEMPTS} attempts");
+    Err(Failure::late("the quorum is lost during a rejoin", detail))
 }
 
-/// The claimant, once both voters list one learner. It reads their disks, because the observer is too slow.
+fn all_but(world: &World, survivors: &[Arc<Task>]) -> Vec<Arc<Task>> {
+    let mut tasks = world.ecs.running();
+    tasks.retain(|task| survivors.iter().all(|it| it.number != task.number));
+    tasks
+}
+
+/// What a voter's disk says of its cluster. The observer is too slow for a rejoin.
+struct Voter {
+    voters: usize,
+    learners: usize,
+    is_claimant: bool,
+}
+
+impl Voter {
+    fn read(task: &Task) -> Option<Self> {
+        let raft = task.stored_raft_state()?;
+        let members = |kind| {
+            raft.pointer(&format!("/state/conf_state/{kind}"))?
+                .as_array()
+        };
+        let (own, voters) = (raft.get("this_peer_id")?, members("voters")?);
+        voters.contains(own).then_some(Self {
+            voters: voters.len(),
+            learners: members("learners")?.len(),
+            is_claimant: raft.get("first_voter") == Some(own),
+        })
+    }
+}
+
+/// The claimant, once both voters list one learner.
 fn leader_beside_a_learner(survivors: &[Arc<Task>]) -> Option<Arc<Task>> {
-    let as_voter = |task: &Arc<Task>| {
-        let file = std::fs::read(task.disk.join("storage/raft_state.json")).ok()?;
-        let raft: Value = serde_json::from_slice(&file).ok()?;
-        let (members, own) = (
-            raft.pointer("/state/conf_state")?,
-            raft.get("this_peer_id")?,
-        );
-        let voters = members.get("voters")?.as_array()?;
-        let has_learner = members.get("learners")?.as_array()?.len() == 1;
-        (voters.len() == 2 && voters.contains(own) && has_learner)
-            .then(|| (Arc::clone(task), raft.get("first_voter") == Some(own)))
+    let voters = survivors
+        .iter()
+        .filter_map(|it| Some((it, Voter::read(it)?)));
+    let voters: Vec<_> = voters
+        .filter(|(_, it)| (it.voters, it.learners) == (2, 1))
+        .collect();
+    let (claimant, _) = voters.iter().find(|(_, it)| it.is_claimant)?;
+    (voters.len() == 2).then(|| Arc::clone(claimant))
+}
+
+/// Whether one of the two survivors has not finished its rejoin, and they are only half of the voters.
+fn is_voter_rejoining(survivors: &[Arc<Task>]) -> bool {
+    let is_rejoining = |task: &Arc<Task>| {
+        let label = std::fs::read(task.disk.join("storage/.entrypoint/stamp.json")).ok();
+        let label = label.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
+        label.is_some_and(|it| it.get("rejoin").is_some())
     };
-    let voters: Vec<_> = survivors.iter().filter_map(as_voter).collect();
-    let mut voters = (voters.len() == 2).then_some(voters)?.into_iter();
-    voters.find_map(|(task, is_first)| is_first.then_some(task))
+    // The six voters of the lost generation are on the disk until the rejoin has reset it.
+    let is_in_half =
+        |task: &Arc<Task>| Voter::read(task).is_some_and(|it| (4..6).contains(&it.voters));
+    survivors.iter().any(is_rejoining) && survivors.iter().all(is_in_half)
 }
