@@ -212,7 +212,7 @@ impl fmt::Display for Alarm {
             ),
             Self::RejoinAwaitsLeader { generation, why } => write!(
                 f,
-                "this node must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or restore from a backup"
+                "this node must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or see docs/runbook.md#quorum_recovery_stuck"
             ),
             Self::GenerationRecordsLost(generation) => write!(
                 f,

@@ -16,7 +16,7 @@ use crate::membership::memory::{MembershipState, advance_capped};
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::survivors::generation_to_rejoin;
-use crate::membership::quorum_recovery::{claim, may_claim};
+use crate::membership::quorum_recovery::{claim, may_claim, source};
 use crate::observation::{Observation, QdrantProcess};
 use crate::observed::Observed;
 use crate::records::{
@@ -107,8 +107,8 @@ pub(crate) fn decide(
     decision.with_state(NodeState::HoldsData)
 }
 
-/// Reports that a survivor whose rejoin is pending cannot lead a recovery, and raises an alarm if the generation has no
-/// leader. The generation that it began to rejoin may have been superseded.
+/// Reports that a survivor whose rejoin is pending cannot lead a recovery. If the generation has no leader, it gives way
+/// to a newer store, or else raises an alarm. The generation that it began to rejoin may have been superseded.
 pub(crate) fn report_pending_rejoin(
     settings: &Settings,
     memory: &MembershipState,
@@ -127,7 +127,22 @@ pub(crate) fn report_pending_rejoin(
         }
         _ => false,
     };
-    if awaits_leader && memory.not_a_member_for >= settings.generation_loss_timeout {
+    // A voter that is only starting finishes its rejoin by itself, and may have the generation's last writes.
+    let disk = &observation.disk;
+    let starts_as_voter = decision.reason == Reason::QdrantStarting
+        && disk.peer_id.is_some_and(|us| disk.voters.contains(&us));
+    if awaits_leader && !starts_as_voter {
+        source::compare_rejoin_with_store(
+            settings,
+            memory,
+            observation,
+            label,
+            generation,
+            decision,
+        );
+    }
+    let is_stuck = awaits_leader && decision.reason != Reason::StoreIsNewer;
+    if is_stuck && memory.not_a_member_for >= settings.generation_loss_timeout {
         let (generation, why) = (generation.clone(), why.clone());
         decision
             .alarms

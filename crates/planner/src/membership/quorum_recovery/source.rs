@@ -10,6 +10,7 @@
 
 use super::survivors::SurvivorView;
 use crate::decision::{Action, Decision, Reason};
+use crate::ids::GenerationId;
 use crate::membership::evidence::node_reports;
 use crate::membership::memory::MembershipState;
 use crate::observation::{LogPosition, Observation};
@@ -87,6 +88,36 @@ pub(crate) fn compare_with_store(
         (Err(_), _) => return,
     };
     decision.read_log_after = is_time_to_read.then(|| own.clone());
+    give_way_if_outdated(memory, observation, label, &own, decision);
+}
+
+/// The same for a survivor that can neither finish its rejoin nor claim. It has nothing of that generation yet.
+pub(super) fn compare_rejoin_with_store(
+    settings: &Settings,
+    memory: &MembershipState,
+    observation: &Observation,
+    label: &DataLabel,
+    generation: &GenerationId,
+    decision: &mut Decision,
+) {
+    if settings.auto_quorum_recovery {
+        let generation = generation.clone();
+        let own = LogPosition {
+            generation,
+            index: 0,
+        };
+        give_way_if_outdated(memory, observation, label, &own, decision);
+        decision.read_log_after = Some(own);
+    }
+}
+
+fn give_way_if_outdated(
+    memory: &MembershipState,
+    observation: &Observation,
+    label: &DataLabel,
+    own: &LogPosition,
+    decision: &mut Decision,
+) {
     // The remembered end only grows, so it stays a proof while the tasks that take over restart the timer.
     let end = (memory.log_end.as_ref()).filter(|it| it.generation == own.generation);
     let Some(end) = end.filter(|it| it.index > own.index) else {

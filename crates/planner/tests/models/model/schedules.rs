@@ -124,12 +124,13 @@ pub fn lagging_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     world.converged().map(drop)
 }
 
-/// Loses members again while a survivor rejoins. Any member that is left must recover the quorum without an operator.
+/// Loses members again while a survivor rejoins. That needs no operator if a member is left, or if the write log has
+/// the new generation.
 pub fn second_loss_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(4..=6);
     let mut world = World::half_lost(tasks, rng.random_range(2..=tasks / 2), 0, 0, sabotage);
-    world.holds_learners = true;
+    (world.holds_learners, world.has_log) = (true, rng.random());
     let mut ticks = 0..40;
     while !world.tasks.iter().any(Task::is_learner) {
         ensure!(ticks.next().is_some(), "no rejoin:{}", world.describe());
@@ -142,7 +143,7 @@ pub fn second_loss_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()>
     let members = (0..world.tasks.len()).filter(|i| world.tasks[*i].is_member());
     let mut members: Vec<usize> = members.collect();
     members.shuffle(&mut rng);
-    let kept = rng.random_range(1..=members.len());
+    let kept = rng.random_range(usize::from(!world.has_log)..=members.len());
     for lost in members.split_off(kept) {
         world.hit(lost, Fault::Crash { reuse: false });
     }

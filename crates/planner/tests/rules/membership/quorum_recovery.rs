@@ -681,6 +681,32 @@ fn a_rejoining_voter_reports_that_it_cannot_commit_only_after_a_failed_probe_wri
 }
 
 #[test]
+fn a_survivor_without_a_member_to_rejoin_gives_way_only_to_a_store_that_has_that_generation() {
+    let reported = |index, change: fn(&mut Scene)| {
+        let mut scene = rejoiner([], false);
+        scene.seen.probes.clear();
+        scene.store().has_backups = Some(true);
+        scene.logged_index = Observed::Known(index);
+        change(&mut scene);
+        scene.rounds(2).reported_state
+    };
+    assert_eq!(reported(7, |_| {}), NodeState::Stuck);
+    assert_eq!(reported(0, |_| {}), NodeState::HoldsData);
+    let refusals: [fn(&mut Scene); 3] = [
+        |scene| scene.logged_index = Observed::Unknown("it hangs".to_owned()),
+        |scene| scene.settings.auto_quorum_recovery = false,
+        |scene| {
+            scene.seen.disk.voters = peers([1, 3]);
+            let starting = Observed::Unknown("it loads".to_owned());
+            scene.seen.qdrant_process = QdrantProcess::Running(starting);
+        },
+    ];
+    for refuse in refusals {
+        assert_eq!(reported(7, refuse), NodeState::HoldsData);
+    }
+}
+
+#[test]
 fn a_rejoin_finishes_although_the_last_collection_is_deleted() {
     let mut scene = rejoiner([1, 3], true);
     scene.seen.disk.has_collections = false;
