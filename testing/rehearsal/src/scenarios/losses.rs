@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
-use self::during_rejoin::{Rejoiner, during_rejoin};
+use self::during_rejoin::{Rejoiner, during_rejoin, until_served_with_operator};
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
 use self::single_replicas::{index_deleted, loader_without_store, many_collections};
 use self::unusual::{
@@ -55,6 +55,18 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             slow_rejoins,
             during_rejoin,
             Rejoiner::Voter
+        ),
+        case!(
+            "rejoins-alone",
+            real_returns,
+            during_rejoin,
+            Rejoiner::Alone
+        ),
+        case!(
+            "rejoins-overtaken",
+            real_returns,
+            during_rejoin,
+            Rejoiner::Overtaken
         ),
         case!("shard-in-transfers", with_ecs, shard_in_transfers),
         case!("shard-without-log", without_log, shard_without_log),
@@ -162,6 +174,11 @@ fn partitions(network: &mut Setup) {
 fn six_with_partitions(six: &mut Setup) {
     partitions(six);
     six.at_least = 6;
+}
+
+fn real_returns(real: &mut Setup) {
+    six_with_partitions(real);
+    real.real = true;
 }
 
 fn unlogged_partitions(unlogged: &mut Setup) {
@@ -412,8 +429,10 @@ pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failu
     let mut loss = Loss::cause(world, ledger, &any_tasks(world).await?).await?;
     if world.draw(2) == 0 {
         loss.repeat(world).await?;
+        until_served_with_operator(world, ledger).await?;
+    } else {
+        until_served(world, ledger).await?;
     }
-    until_served(world, ledger).await?;
     ledger.during(world, until_whole(world)).await?;
     loss.check(world, ledger).await
 }

@@ -4,8 +4,10 @@ use serde_json::Value;
 
 use super::begin;
 use super::loss::{Loss, holders_of, until_served, until_whole};
+use crate::ecs::task::Pause;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
+use crate::scenarios::write_log::{Ledger, NAME, WINDOW, pass};
 
 /// A rejoin is short, so the second loss can come too late.
 const ATTEMPTS: usize = 4;
@@ -18,6 +20,10 @@ pub(super) enum Rejoiner {
     /// The second of two survivors, which has yet to drop its replica of the shard that both hold. Replacements that
     /// have a vote die.
     Voter,
+    /// The second of two survivors, which has just begun. All others die, so an operator may be needed.
+    Alone,
+    /// The same, but it is frozen until the write log has the new generation. No operator is needed.
+    Overtaken,
 }
 
 pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(), Failure> {
@@ -27,17 +33,30 @@ pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(
         let mut survivors = holders_of(world, 0).await?;
         match rejoiner {
             Rejoiner::Learner => world.ecs.shut_all_zones(),
-            Rejoiner::Voter => survivors.truncate(2),
+            _ => survivors.truncate(2),
         }
         let mut loss = Loss::cause(world, &ledger, &all_but(world, &survivors)).await?;
         let find = || match rejoiner {
             Rejoiner::Learner => leader_beside_a_learner(&survivors).map(|it| vec![it]),
             Rejoiner::Voter => is_voter_rejoining(&survivors).then(|| all_but(world, &survivors)),
+            Rejoiner::Alone | Rejoiner::Overtaken => {
+                let rejoining = survivors.iter().find(|it| is_rejoining(it))?;
+                rejoining.pause(Pause::Whole);
+                Some(all_but(world, &[Arc::clone(rejoining)]))
+            }
         };
         let victims = world.aim("a survivor rejoins", RESTORED, find).await?;
+        if matches!(rejoiner, Rejoiner::Overtaken) {
+            pass(WINDOW).await;
+        }
         loss.add(world, &victims).await?;
+        let frozen = survivors.iter().filter(|it| it.paused());
+        frozen.for_each(|it| it.resume());
         world.ecs.open_all_zones();
-        until_served(world, &ledger).await?;
+        match rejoiner {
+            Rejoiner::Alone => until_served_with_operator(world, &ledger).await?,
+            _ => until_served(world, &ledger).await?,
+        }
         until_whole(world).await?;
         loss.check(world, &ledger).await?;
         if world.efs.all_formed().len() > generations + 1 {
@@ -46,6 +65,43 @@ pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(
     }
     let detail = format!("the quorum held in all {ATTEMPTS} attempts");
     Err(Failure::late("the quorum is lost during a rejoin", detail))
+}
+
+/// Waits until all shards serve. If only rejoining survivors have data, and all raise their alarm, it stops them as
+/// `docs/runbook.md` says. No other state gets that help.
+pub(super) async fn until_served_with_operator(
+    world: &World,
+    ledger: &Ledger,
+) -> Result<(), Failure> {
+    let stranded = || {
+        let sample = world.observer.latest();
+        let has_alarm = |task: &Arc<Task>| {
+            let status = sample
+                .running()
+                .find(|it| it.id == task.id)
+                .and_then(|it| it.status.as_ref());
+            let mut alarms = status.into_iter().flat_map(|it| &it.alarms);
+            alarms.any(|it| it.contains("runbook.md#quorum_recovery_stuck"))
+        };
+        let mut holders = world.ecs.running();
+        holders.retain(|it| it.disk.join("storage/collections").join(NAME).exists());
+        let is_stranded = |task| is_rejoining(task) && has_alarm(task);
+        let are_stranded = !holders.is_empty() && holders.iter().all(is_stranded);
+        are_stranded.then_some(holders)
+    };
+    let mut served = std::pin::pin!(until_served(world, ledger));
+    let holders = tokio::select! {
+        ended = &mut served => return ended,
+        Ok(holders) = world.aim("the survivors are stranded", RESTORED, stranded) => holders,
+    };
+    world.kill_all(&holders, "an operator stops it").await?;
+    served.await
+}
+
+fn is_rejoining(task: &Arc<Task>) -> bool {
+    let label = std::fs::read(task.disk.join("storage/.entrypoint/stamp.json")).ok();
+    let label = label.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
+    label.is_some_and(|it| it.get("rejoin").is_some())
 }
 
 fn all_but(world: &World, survivors: &[Arc<Task>]) -> Vec<Arc<Task>> {
@@ -91,11 +147,6 @@ fn leader_beside_a_learner(survivors: &[Arc<Task>]) -> Option<Arc<Task>> {
 
 /// Whether one of the two survivors has not finished its rejoin, and they are only half of the voters.
 fn is_voter_rejoining(survivors: &[Arc<Task>]) -> bool {
-    let is_rejoining = |task: &Arc<Task>| {
-        let label = std::fs::read(task.disk.join("storage/.entrypoint/stamp.json")).ok();
-        let label = label.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
-        label.is_some_and(|it| it.get("rejoin").is_some())
-    };
     // The six voters of the lost generation are on the disk until the rejoin has reset it.
     let is_in_half =
         |task: &Arc<Task>| Voter::read(task).is_some_and(|it| (4..6).contains(&it.voters));
