@@ -83,6 +83,14 @@ impl Spawned {
             .and_then(|seen| *seen)
     }
 
+    /// Empty once the process has exited, because its id may then be that of any other process.
+    pub(crate) fn descendants(&self) -> Vec<i32> {
+        match self.exit() {
+            None => descendants(self.pid),
+            Some(_) => Vec::new(),
+        }
+    }
+
     /// Signals the process but not its children. Does nothing if it has exited.
     pub(crate) fn signal(&self, signal: Signal) {
         if self.exit().is_none() {
@@ -282,4 +290,30 @@ fn status_kib(pid: i32, name: &str) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find(|line| line.starts_with(name))?;
     line.split_whitespace().nth(1)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exited_process_has_no_descendants_although_its_id_is_in_use_again() {
+        let mut cat = std::process::Command::new("cat");
+        let mut child = cat.stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let (end, exit) = watch::channel(None);
+        let spawned = Spawned {
+            pid: std::process::id() as i32,
+            started: Instant::now(),
+            exit,
+        };
+        assert!(spawned.descendants().contains(&(child.id() as i32)));
+        end.send_replace(Some(Exit {
+            code: Some(0),
+            signal: None,
+            at: Instant::now(),
+        }));
+        assert_eq!(spawned.descendants(), [0; 0]);
+        // It ends with its input.
+        child.wait().unwrap();
+    }
 }

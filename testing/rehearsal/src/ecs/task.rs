@@ -189,7 +189,7 @@ impl Task {
         let Some(process) = self.process() else {
             return;
         };
-        let below = process::descendants(process.pid);
+        let below = process.descendants();
         process.signal(Signal::SIGKILL);
         for pid in below {
             process::send(pid, Signal::SIGKILL);
@@ -207,7 +207,7 @@ impl Task {
         }
         process.signal(Signal::SIGSTOP);
         if what == Pause::Whole {
-            for pid in process::descendants(process.pid) {
+            for pid in process.descendants() {
                 process::send(pid, Signal::SIGSTOP);
             }
         }
@@ -220,7 +220,7 @@ impl Task {
         };
         // During a partition, the entrypoint may have suspended its Qdrant. Leave it to the entrypoint to resume it.
         if lock(&self.liveness).paused != Some(Pause::Nothing) {
-            for pid in process::descendants(process.pid) {
+            for pid in process.descendants() {
                 process::send(pid, Signal::SIGCONT);
             }
             process.signal(Signal::SIGCONT);
@@ -233,7 +233,7 @@ impl Task {
     /// The process ids of the entrypoint's descendants, normally just Qdrant.
     pub(crate) fn below(&self) -> Vec<i32> {
         self.process()
-            .map(|process| process::descendants(process.pid))
+            .map(|process| process.descendants())
             .unwrap_or_default()
     }
 }
