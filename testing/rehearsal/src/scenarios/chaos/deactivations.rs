@@ -61,11 +61,15 @@ impl Deactivations {
                             peer: *peer,
                         };
                         let host = self.tasks.get(peer).filter(|task| !touched.contains(task));
+                        let mut moves = collection.transfers.iter().filter(|it| !it.keeps);
                         if replica.active() {
                             active.insert(id);
                         } else if replica.state == "Initializing" {
                             // Only new replicas are Initializing, so a timed-out request must have recreated the shard
                             // key. This is not a deactivation.
+                        } else if moves.any(|it| (it.shard, it.to) == (*shard, *peer)) {
+                            // So is the target of a move: the replica has moved away and back between two looks. Qdrant
+                            // recovers a Dead replica by a transfer that keeps its source.
                         } else if let Some(host) = host.filter(|_| before.contains(&id)) {
                             let detail = format!(
                                 "{name}/{shard} on t{host} (peer {peer}) went from Active to {} at {:.2}, \
@@ -87,13 +91,24 @@ impl Deactivations {
 mod tests {
     use super::*;
     use crate::histories::check::layout::tests::collection;
-    use crate::observe::copies::Holder;
+    use crate::observe::copies::{Holder, Transfer};
     use crate::observe::sample::Raft;
 
     /// Returns the reports produced when the replica on t2 goes through these states.
     fn reports(states: &[&str], touched: &[usize], is_voter: bool) -> Vec<String> {
+        reports_beside(&[], states, touched, is_voter)
+    }
+
+    fn reports_beside(
+        transfers: &[Transfer],
+        states: &[&str],
+        touched: &[usize],
+        is_voter: bool,
+    ) -> Vec<String> {
         let (mut deactivations, mut found) = (Deactivations::default(), Vec::new());
         for state in states {
+            let mut seen = collection(&["Active", state]);
+            seen.transfers.extend(transfers.iter().cloned());
             let holder = |task: usize| Holder {
                 task,
                 raft: Some(Raft {
@@ -101,7 +116,7 @@ mod tests {
                     is_voter,
                     ..Raft::default()
                 }),
-                collections: Some([("c".into(), collection(&["Active", state]))].into()),
+                collections: Some([("c".into(), seen.clone())].into()),
                 ..Holder::default()
             };
             let look = Look {
@@ -124,6 +139,24 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_target_of_a_move_is_not_reported_but_that_of_a_recovery_is() {
+        let count = |to, keeps| {
+            let transfer = Transfer {
+                shard: 0,
+                from: 1,
+                to,
+                keeps,
+                revives: false,
+            };
+            reports_beside(&[transfer], &["Active", "Recovery"], &[], true).len()
+        };
+        assert_eq!(
+            (count(2, false), count(2, true), count(3, false)),
+            (0, 1, 1)
+        );
     }
 
     #[test]
