@@ -123,6 +123,20 @@ impl Task {
         serde_json::from_slice(&file).ok()
     }
 
+    /// The entrypoint's label on the task's data.
+    pub(crate) fn stored_label(
+        &self,
+    ) -> std::io::Result<serde_json::Map<String, serde_json::Value>> {
+        let file = std::fs::read(self.disk.join("storage/.entrypoint/stamp.json"))?;
+        Ok(serde_json::from_slice(&file)?)
+    }
+
+    /// Whether the task has begun to rejoin after a quorum recovery, and has not finished.
+    pub(crate) fn is_rejoining(&self) -> bool {
+        self.stored_label()
+            .is_ok_and(|it| it.contains_key("rejoin"))
+    }
+
     /// Whether a scenario has paused or partitioned the task.
     pub(crate) fn paused(&self) -> bool {
         lock(&self.liveness).paused.is_some()

@@ -3,6 +3,7 @@
 
 mod during_rejoin;
 mod loss;
+mod operator;
 mod single_replicas;
 mod unusual;
 
@@ -11,8 +12,9 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use planner::alarms::AlarmName;
 
-use self::during_rejoin::{Rejoiner, during_rejoin, until_served_with_operator};
+use self::during_rejoin::{Rejoiner, during_rejoin};
 use self::loss::{Loss, acknowledge, any_tasks, eventually, holders_of, until_served, until_whole};
+use self::operator::until_served_with_operator;
 use self::single_replicas::{index_deleted, loader_without_store, many_collections};
 use self::unusual::{
     Newest, before_first_backup, left_behind, left_behind_by_a_backup, lose_after_partition,

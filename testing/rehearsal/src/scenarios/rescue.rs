@@ -315,8 +315,7 @@ async fn waiting(world: &World) -> Result<(), Failure> {
     let prepare = || {
         std::fs::create_dir_all(own_files.join("aside/old"))?;
         std::fs::write(own_files.join("aside/old/data"), "the last replica")?;
-        let mut label: serde_json::Map<_, _> =
-            serde_json::from_slice(&std::fs::read(own_files.join("stamp.json"))?)?;
+        let mut label = task.stored_label()?;
         let held = json!({"task": "gone", "claim": {"number": 2, "token": "lost"}});
         label.insert("held".to_owned(), held);
         std::fs::write(own_files.join("new"), serde_json::to_vec(&label)?)?;

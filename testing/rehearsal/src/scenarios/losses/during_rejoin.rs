@@ -1,13 +1,12 @@
 //! Loses the quorum a second time, while a survivor of the first loss is rejoining.
 
-use serde_json::Value;
-
 use super::begin;
 use super::loss::{Loss, holders_of, until_served, until_whole};
+use super::operator::until_served_with_operator;
 use crate::ecs::task::Pause;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
-use crate::scenarios::write_log::{Ledger, NAME, WINDOW, pass};
+use crate::scenarios::write_log::{WINDOW, pass};
 
 /// A rejoin is short, so the second loss can come too late.
 const ATTEMPTS: usize = 4;
@@ -22,7 +21,7 @@ pub(super) enum Rejoiner {
     Voter,
     /// The second of two survivors, which has just begun. All others die, so an operator may be needed.
     Alone,
-    /// The same, but it is frozen until the write log has the new generation. No operator is needed.
+    /// The same, but it is frozen for as long as the new generation's write log may lag. No operator is needed.
     Overtaken,
 }
 
@@ -40,7 +39,7 @@ pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(
             Rejoiner::Learner => leader_beside_a_learner(&survivors).map(|it| vec![it]),
             Rejoiner::Voter => is_voter_rejoining(&survivors).then(|| all_but(world, &survivors)),
             Rejoiner::Alone | Rejoiner::Overtaken => {
-                let rejoining = survivors.iter().find(|it| is_rejoining(it))?;
+                let rejoining = survivors.iter().find(|it| it.is_rejoining())?;
                 rejoining.pause(Pause::Whole);
                 Some(all_but(world, &[Arc::clone(rejoining)]))
             }
@@ -65,43 +64,6 @@ pub(super) async fn during_rejoin(world: &World, rejoiner: Rejoiner) -> Result<(
     }
     let detail = format!("the quorum held in all {ATTEMPTS} attempts");
     Err(Failure::late("the quorum is lost during a rejoin", detail))
-}
-
-/// Waits until all shards serve. If only rejoining survivors have data, and all raise their alarm, it stops them as
-/// `docs/runbook.md` says. No other state gets that help.
-pub(super) async fn until_served_with_operator(
-    world: &World,
-    ledger: &Ledger,
-) -> Result<(), Failure> {
-    let stranded = || {
-        let sample = world.observer.latest();
-        let has_alarm = |task: &Arc<Task>| {
-            let status = sample
-                .running()
-                .find(|it| it.id == task.id)
-                .and_then(|it| it.status.as_ref());
-            let mut alarms = status.into_iter().flat_map(|it| &it.alarms);
-            alarms.any(|it| it.contains("runbook.md#quorum_recovery_stuck"))
-        };
-        let mut holders = world.ecs.running();
-        holders.retain(|it| it.disk.join("storage/collections").join(NAME).exists());
-        let is_stranded = |task| is_rejoining(task) && has_alarm(task);
-        let are_stranded = !holders.is_empty() && holders.iter().all(is_stranded);
-        are_stranded.then_some(holders)
-    };
-    let mut served = std::pin::pin!(until_served(world, ledger));
-    let holders = tokio::select! {
-        ended = &mut served => return ended,
-        Ok(holders) = world.aim("the survivors are stranded", RESTORED, stranded) => holders,
-    };
-    world.kill_all(&holders, "an operator stops it").await?;
-    served.await
-}
-
-fn is_rejoining(task: &Arc<Task>) -> bool {
-    let label = std::fs::read(task.disk.join("storage/.entrypoint/stamp.json")).ok();
-    let label = label.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
-    label.is_some_and(|it| it.get("rejoin").is_some())
 }
 
 fn all_but(world: &World, survivors: &[Arc<Task>]) -> Vec<Arc<Task>> {
@@ -150,5 +112,5 @@ fn is_voter_rejoining(survivors: &[Arc<Task>]) -> bool {
     // The six voters of the lost generation are on the disk until the rejoin has reset it.
     let is_in_half =
         |task: &Arc<Task>| Voter::read(task).is_some_and(|it| (4..6).contains(&it.voters));
-    survivors.iter().any(is_rejoining) && survivors.iter().all(is_in_half)
+    survivors.iter().any(|it| it.is_rejoining()) && survivors.iter().all(is_in_half)
 }
