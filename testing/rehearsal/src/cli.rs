@@ -255,7 +255,10 @@ fn list() -> io::Result<()> {
     let mut output = io::stdout().lock();
     for scenario in ALL {
         writeln!(output, "{:<26} {}", scenario.name, scenario.about)?;
-        for case in scenario.cases.iter().filter(|case| !case.name.is_empty()) {
+        if matches!(scenario.cases, [only] if only.name.is_empty()) {
+            continue;
+        }
+        for case in scenario.cases {
             writeln!(output, "  {}/{}", scenario.name, case.name)?;
         }
     }
