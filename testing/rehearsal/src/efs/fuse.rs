@@ -161,6 +161,8 @@ impl Through {
         }
     }
 
+    /// A path of `node`. As on NFS (`NFS4ERR_STALE`), a file that was removed or replaced is stale. "Not found"
+    /// would say that its name is gone, too.
     fn path(&self, node: INodeNo) -> io::Result<PathBuf> {
         if node == INodeNo::ROOT {
             return Ok(self.root.clone());
@@ -173,7 +175,7 @@ impl Through {
         alive
             .next()
             .cloned()
-            .ok_or_else(|| io::ErrorKind::NotFound.into())
+            .ok_or_else(|| nix::errno::Errno::ESTALE.into())
     }
 
     fn child(&self, parent: INodeNo, name: &OsStr) -> io::Result<PathBuf> {

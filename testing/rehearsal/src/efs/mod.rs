@@ -339,6 +339,26 @@ mod tests {
     }
 
     #[test]
+    fn a_replaced_file_is_stale_and_only_a_removed_name_is_not_found() {
+        let folder = tempfile::tempdir().unwrap();
+        let Some(efs) = breakable(folder.path()) else {
+            return;
+        };
+        let record = efs.path().join("record");
+        std::fs::write(&record, "old").unwrap();
+        let opened = std::fs::File::open(&record).unwrap();
+        std::fs::write(efs.real.join("draft"), "new").unwrap();
+        std::fs::rename(efs.real.join("draft"), efs.real.join("record")).unwrap();
+        let stale = opened.metadata().unwrap_err();
+        assert_eq!(stale.kind(), std::io::ErrorKind::StaleNetworkFileHandle);
+        assert_eq!(std::fs::read_to_string(&record).unwrap(), "new");
+
+        std::fs::remove_file(efs.real.join("record")).unwrap();
+        let missing = std::fs::read(&record).unwrap_err();
+        assert_eq!(missing.kind(), std::io::ErrorKind::NotFound);
+    }
+
+    #[test]
     fn faults_do_what_they_say() {
         let folder = tempfile::tempdir().unwrap();
         let Some(efs) = breakable(folder.path()) else {
