@@ -31,6 +31,8 @@ fn setup(setup: &mut Setup) {
 
 async fn moves_come_last(world: &World) -> Result<(), Failure> {
     let mut points = begin(world).await?;
+    // On a slow machine, the writers would make their collection large enough to be moved before it is loaded.
+    points.halt().await?;
     let (since, leader) = (world.timeline.now(), world.leader()?);
     for number in 0..COLLECTIONS {
         world.create(&leader, &format!("c{number}"), USUAL).await?;
