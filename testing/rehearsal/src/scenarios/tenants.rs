@@ -17,7 +17,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         Case {
             name: "restored",
             tier: Tier::Full,
-            setup,
+            setup: |restored| {
+                setup(restored);
+                // A promotion that ends during the backup aborts it. The case then reports that it missed its moment.
+                restored.allowed.events.push("set.given_up");
+            },
             run: |world| Box::pin(restored(world)),
         },
         Case {
