@@ -10,7 +10,9 @@ use planner::records::backup::layout;
 
 use super::prelude::*;
 use super::repairing::{begin, end, end_unnoticed};
-use super::scheduled_backups::{BACKUP_TIMEOUT, frequent_backups_with_faults, made};
+use super::scheduled_backups::{
+    BACKUP_TIMEOUT, frequent_backups_with_faults, made, usual_stop_timeout,
+};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::backups::{self, Backup};
@@ -58,7 +60,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         Case {
             name: "left-over",
             tier: Tier::Full,
-            setup: frequent_backups_with_faults,
+            setup: |setup| {
+                frequent_backups_with_faults(setup);
+                usual_stop_timeout(setup);
+            },
             run: |world| Box::pin(left_over(world)),
         },
     ],
@@ -72,11 +77,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 fn setup(setup: &mut Setup) {
     frequent_backups_with_faults(setup);
     setup.breakable_store = true;
-    // Use the templates' value. The rehearsal's default leaves a final backup so little time that a few backups on a
-    // slow store would rightly raise the alarm that it will not finish.
-    setup
-        .env
-        .push(("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()));
+    usual_stop_timeout(setup);
     let events = [
         "store.unchecked",
         "action.failed",
