@@ -106,7 +106,7 @@ pub(crate) struct Setup {
     pub released: Option<&'static str>,
     /// Whether the case needs an otherwise idle machine.
     pub alone: bool,
-    /// Whether the case rolls a cluster under heavy writes, which takes two cores on a real Qdrant.
+    /// Whether the case takes two cores on a real Qdrant, as rolling a cluster under heavy writes does.
     pub heavy: bool,
     /// The second byte of the case's addresses, if a recorded store names them.
     pub network: Option<u8>,

@@ -35,6 +35,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |all| {
                 setup(all);
                 all.at_least = 6;
+                all.heavy = true;
                 // Each restore creates twelve replicas.
                 let small = ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB", "1".to_owned());
                 all.env.push(small);
