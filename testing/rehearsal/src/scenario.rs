@@ -154,6 +154,13 @@ impl Setup {
             .push(("ENTRYPOINT_WRITE_LOG_KEEP", "off".to_owned()));
     }
 
+    /// Tells the tasks the templates' stop timeout. The rehearsal's default leaves a final backup so little time that a
+    /// few slow backups would rightly raise the alarm that it will not finish.
+    pub(crate) fn usual_stop_timeout(&mut self) {
+        self.env
+            .push(("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()));
+    }
+
     /// The default setup for a cluster of `size` tasks.
     pub(crate) fn new(size: usize) -> Self {
         Self {

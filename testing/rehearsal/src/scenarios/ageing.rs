@@ -53,12 +53,11 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_VERIFY", "1s"),
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "1s"),
         ("ENTRYPOINT_WRITE_LOG_KEEP", "60s"),
-        // An alarm compares the slowest backups with this.
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s"),
     ];
     setup
         .env
         .extend(settings.map(|(name, value)| (name, value.to_owned())));
+    setup.usual_stop_timeout();
     // A backup can meet the creation or the deletion of a short-lived collection.
     setup.allowed.events.push("set.incomplete");
 }

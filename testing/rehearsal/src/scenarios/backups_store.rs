@@ -10,9 +10,7 @@ use planner::records::backup::layout;
 
 use super::prelude::*;
 use super::repairing::{begin, end, end_unnoticed};
-use super::scheduled_backups::{
-    BACKUP_TIMEOUT, frequent_backups_with_faults, made, usual_stop_timeout,
-};
+use super::scheduled_backups::{BACKUP_TIMEOUT, frequent_backups_with_faults, made};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::backups::{self, Backup};
@@ -62,7 +60,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             tier: Tier::Full,
             setup: |setup| {
                 frequent_backups_with_faults(setup);
-                usual_stop_timeout(setup);
+                setup.usual_stop_timeout();
             },
             run: |world| Box::pin(left_over(world)),
         },
@@ -77,7 +75,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 fn setup(setup: &mut Setup) {
     frequent_backups_with_faults(setup);
     setup.breakable_store = true;
-    usual_stop_timeout(setup);
+    setup.usual_stop_timeout();
     let events = [
         "store.unchecked",
         "action.failed",

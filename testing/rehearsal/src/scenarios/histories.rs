@@ -87,9 +87,9 @@ fn setup(setup: &mut Setup, size: usize) {
         ("ENTRYPOINT_BACKUP_VERIFY", "off".into()),
         // The comparison would repair differences before a check finds them.
         ("ENTRYPOINT_DIVERGENCE_INTERVAL", "24h".into()),
-        // A backup waits for stalled streams, and an alarm compares its duration with this.
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".into()),
     ];
+    // A backup waits for stalled streams.
+    setup.usual_stop_timeout();
     setup.without_write_log();
     setup.allowed.events = vec![
         // The steps kill Qdrant.

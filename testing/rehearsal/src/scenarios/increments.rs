@@ -48,10 +48,8 @@ restic --no-cache --no-lock dump latest /collections/notes/shard-0/shard.snapsho
 fn setup(setup: &mut Setup) {
     (setup.size, setup.real) = (1, true);
     setup.programs = &["restic", "curl"];
-    setup.env = vec![
-        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-    ];
+    setup.env = vec![("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned())];
+    setup.usual_stop_timeout();
     setup.allowed.events = vec!["set.missed", "store.lost"];
     setup.allowed.events.extend(super::uploads::EVENTS);
 }

@@ -60,7 +60,6 @@ fn setup(setup: &mut Setup) {
     setup.size = 1;
     setup.longest = Duration::from_secs(900);
     setup.env = vec![
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
         // The long interval makes a scheduled backup during the test unlikely.
         ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
@@ -69,6 +68,7 @@ fn setup(setup: &mut Setup) {
             FLUSH.as_secs().to_string(),
         ),
     ];
+    setup.usual_stop_timeout();
     // Writing gigabytes to the disk can make store operations time out.
     setup.allowed.events = vec!["set.missed", "store.lost"];
     setup.allowed.events.extend(super::uploads::EVENTS);

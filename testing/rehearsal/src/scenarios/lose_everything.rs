@@ -156,10 +156,8 @@ pub(super) fn allow_corrupt_backup(setup: &mut Setup) {
 pub(super) fn quiet_setup(setup: &mut Setup) {
     (setup.size, setup.real, setup.generations) = (1, true, 2);
     setup.longest = Duration::from_secs(1800);
-    setup.env = vec![
-        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-    ];
+    setup.env = vec![("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned())];
+    setup.usual_stop_timeout();
     setup.allowed.events = vec!["set.missed", "store.lost"];
     allow_total_loss(setup);
 }

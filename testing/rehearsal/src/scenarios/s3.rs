@@ -7,7 +7,7 @@ use planner::alarms::AlarmName;
 use super::lose_everything::{lose, newest, one_more, restored};
 use super::prelude::*;
 use super::repairing::{begin, end_unnoticed, kill_and_repair, setup_of_several};
-use super::scheduled_backups::{made, made_within, usual_stop_timeout};
+use super::scheduled_backups::{made, made_within};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::points::Points;
@@ -74,7 +74,7 @@ pub(super) fn use_bucket(setup: &mut Setup) {
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     use_bucket(setup);
-    usual_stop_timeout(setup);
+    setup.usual_stop_timeout();
     let backups = [
         ("ENTRYPOINT_BACKUP_INTERVAL", "10s"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "60s"),

@@ -16,7 +16,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             tier: Tier::Gate,
             setup: |setup| {
                 frequent_backups(setup);
-                usual_stop_timeout(setup);
+                setup.usual_stop_timeout();
             },
             run: |world| Box::pin(on_schedule(world)),
         },
@@ -69,14 +69,6 @@ fn frequent_backups(setup: &mut Setup) {
 pub(super) fn frequent_backups_with_faults(setup: &mut Setup) {
     frequent_backups(setup);
     setup.allowed.events.push("set.not_taken");
-}
-
-/// Uses the templates' stop timeout. The rehearsal's default leaves a final backup so little time that a few backups
-/// on a slow store or a busy machine would rightly raise the alarm that it will not finish.
-pub(super) fn usual_stop_timeout(setup: &mut Setup) {
-    setup
-        .env
-        .push(("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()));
 }
 
 /// Sets up hourly backups, for cases that may kill a task while it is backing up a shard.

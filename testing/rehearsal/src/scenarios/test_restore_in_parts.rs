@@ -31,9 +31,9 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
         ("ENTRYPOINT_WRITE_LOG_KEEP", "off".to_owned()),
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
         (disks::SCRATCH_SIZE, DISK.to_string()),
     ];
+    setup.usual_stop_timeout();
     setup.allowed.events = vec!["set.missed", "store.lost", "steward.paused"];
 }
 
