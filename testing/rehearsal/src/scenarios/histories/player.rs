@@ -200,7 +200,12 @@ impl<'w> Player<'w> {
             _ => {}
         }
         let (application, tally) = (&self.application, &mut self.tally);
-        self.disturbances.begin(application, step, tally).await
+        let began = Timestamp::now();
+        self.disturbances.begin(application, step, tally).await?;
+        if matches!(step, Step::Upload { is_whole: true, .. }) {
+            self.recoveries.uploads.push(began..=Timestamp::now());
+        }
+        Ok(())
     }
 
     async fn send(&mut self, request: &Request, via: &Via) -> Result<(), Failure> {

@@ -40,6 +40,8 @@ pub(super) struct Recoveries {
     store_outage: Option<RangeInclusive<Timestamp>>,
     /// The past times in which the store has failed, or a recovery has run.
     outages: Vec<RangeInclusive<Timestamp>>,
+    /// When uploads have replaced collections. A replaced collection's aliases are gone for a part of that time.
+    pub(super) uploads: Vec<RangeInclusive<Timestamp>>,
     pub(super) older_file: Option<OlderFile>,
     pub(super) partition: Option<Partition>,
 }
@@ -137,6 +139,13 @@ impl Recoveries {
             {
                 return Ok(());
             }
+            Err(why)
+                if why.contains("no collection")
+                    && self.was_uploading(until)
+                    && !meanings(until - USUAL_LOSS).contains(&Some(name.to_owned())) =>
+            {
+                return Ok(());
+            }
             Err(why) => return Err(Failure::new(AT_THAT_TIME, why)),
         };
         let reached = said
@@ -169,6 +178,13 @@ impl Recoveries {
             AT_THAT_TIME,
             format!("{name} at {until}, {}\n{said}", differences.join("\n")),
         ))
+    }
+
+    /// Whether the log's state at `time` may be from the middle of an upload.
+    fn was_uploading(&self, time: Timestamp) -> bool {
+        let is_near =
+            |it: &RangeInclusive<Timestamp>| *it.start() <= time && time <= *it.end() + USUAL_LOSS;
+        self.uploads.iter().any(is_near)
     }
 
     fn has_changed(&self, from: Timestamp, to: Timestamp) -> bool {
