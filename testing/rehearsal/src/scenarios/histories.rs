@@ -263,6 +263,10 @@ async fn save_shrunk(
     let fails = async |steps: &[Step]| {
         let stop = player.play(steps).await?;
         let same = stop.filter(|stop| stop.failure.invariant == failure.invariant);
+        // One invariant can break for two reasons, so a reader must be able to compare.
+        if let Some(Stop { played, failure }) = &same {
+            world.step(format!("{played} steps fail too: {failure}"));
+        }
         Ok::<_, Failure>(same.map(|stop| stop.played))
     };
     let shrunk = shrink(steps.clone(), world.lasting.unwrap_or(SHRINKING), fails).await;
