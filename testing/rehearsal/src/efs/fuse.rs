@@ -7,7 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{
+    DirBuilderExt, DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt,
+};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -219,9 +221,9 @@ impl Through {
         ];
         for entry in fs::read_dir(self.path(node)?)? {
             let entry = entry?;
-            // Skip a file that vanishes between the listing and its `stat`.
-            if let Ok(metadata) = entry.path().symlink_metadata() {
-                all.push((metadata.ino(), kind(&metadata), entry.file_name()));
+            // Most file systems list the type. On the others, skip a file that vanishes before its `stat`.
+            if let Ok(file_type) = entry.file_type() {
+                all.push((entry.ino(), kind(file_type), entry.file_name()));
             }
         }
         Ok(all)

@@ -1,16 +1,16 @@
 //! Converts attributes, file types and open flags between FUSE and the standard library.
 
-use std::fs::{Metadata, OpenOptions};
+use std::fs::{self, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::time::SystemTime;
 
 use fuser::{FileAttr, FileType, INodeNo, Mode};
 
-pub(super) fn kind(metadata: &Metadata) -> FileType {
-    if metadata.is_dir() {
+pub(super) fn kind(file_type: fs::FileType) -> FileType {
+    if file_type.is_dir() {
         FileType::Directory
-    } else if metadata.is_symlink() {
+    } else if file_type.is_symlink() {
         FileType::Symlink
     } else {
         FileType::RegularFile
@@ -32,7 +32,7 @@ pub(super) fn attributes(metadata: &Metadata, root: bool) -> FileAttr {
         mtime: time(metadata.modified()),
         ctime: time(metadata.modified()),
         crtime: SystemTime::UNIX_EPOCH,
-        kind: kind(metadata),
+        kind: kind(metadata.file_type()),
         perm: (metadata.mode() & 0o7777) as u16,
         nlink: metadata.nlink() as u32,
         uid: metadata.uid(),
