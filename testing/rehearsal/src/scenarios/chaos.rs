@@ -96,6 +96,10 @@ fn setup(setup: &mut Setup) {
     // One collection uses Qdrant's default write consistency factor of 1. The others use the entrypoint's default.
     setup.least = 1;
     setup.env = vec![
+        // The clients saturate a small machine, and each heartbeat scans the simulated store. At the harness's
+        // usual pace, that takes the CPU time that a repair needs to meet its deadline.
+        ("ENTRYPOINT_HEARTBEAT", "500ms".into()),
+        ("ENTRYPOINT_ROUND", "100ms".into()),
         (
             "ENTRYPOINT_BACKUP_INTERVAL",
             format!("{}s", restore::INTERVAL.as_secs()),
