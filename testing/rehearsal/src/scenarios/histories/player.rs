@@ -202,13 +202,8 @@ impl<'w> Player<'w> {
         let (application, tally) = (&self.application, &mut self.tally);
         let began = Timestamp::now();
         self.disturbances.begin(application, step, tally).await?;
-        if let Step::Upload {
-            replica,
-            is_whole: true,
-        } = step
-        {
-            let upload = (replica.collection.clone(), began..=Timestamp::now());
-            self.recoveries.uploads.push(upload);
+        if matches!(step, Step::Upload { is_whole: true, .. }) {
+            self.recoveries.uploads.push(began..=Timestamp::now());
         }
         Ok(())
     }

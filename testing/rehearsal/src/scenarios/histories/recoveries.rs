@@ -40,8 +40,8 @@ pub(super) struct Recoveries {
     store_outage: Option<RangeInclusive<Timestamp>>,
     /// The past times in which the store has failed, or a recovery has run.
     outages: Vec<RangeInclusive<Timestamp>>,
-    /// The collections that uploads have replaced, and when. Their aliases are gone for a part of that time.
-    pub(super) uploads: Vec<(String, RangeInclusive<Timestamp>)>,
+    /// When uploads have replaced collections. A replaced collection's aliases are gone for a part of that time.
+    pub(super) uploads: Vec<RangeInclusive<Timestamp>>,
     pub(super) older_file: Option<OlderFile>,
     pub(super) partition: Option<Partition>,
 }
@@ -141,8 +141,8 @@ impl Recoveries {
             }
             Err(why)
                 if why.contains("no collection")
-                    && (meanings(until - USUAL_LOSS).iter().flatten())
-                        .any(|meant| meant != name && self.was_uploading(meant, until)) =>
+                    && self.was_uploading(until)
+                    && !meanings(until - USUAL_LOSS).contains(&Some(name.to_owned())) =>
             {
                 return Ok(());
             }
@@ -180,11 +180,11 @@ impl Recoveries {
         ))
     }
 
-    /// Whether the log's state at `time` may be from the middle of an upload over `collection`.
-    fn was_uploading(&self, collection: &str, time: Timestamp) -> bool {
-        self.uploads.iter().any(|(replaced, times)| {
-            replaced == collection && *times.start() <= time && time <= *times.end() + USUAL_LOSS
-        })
+    /// Whether the log's state at `time` may be from the middle of an upload.
+    fn was_uploading(&self, time: Timestamp) -> bool {
+        let is_near =
+            |it: &RangeInclusive<Timestamp>| *it.start() <= time && time <= *it.end() + USUAL_LOSS;
+        self.uploads.iter().any(is_near)
     }
 
     fn has_changed(&self, from: Timestamp, to: Timestamp) -> bool {
