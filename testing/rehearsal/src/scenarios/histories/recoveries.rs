@@ -163,11 +163,14 @@ impl Recoveries {
             .to_owned();
         for original in meanings(reached) {
             let original = original.as_ref().unwrap_or(&present);
-            let states = match unchanged_backup(world, original, reached)? {
-                Some(times) => self.timeline.states_during(&times, reached, original),
-                None => self.timeline.states(reached, until, Some(original)),
-            };
-            let Err(why) = found.find_among(COPY, original, &states) else {
+            let logged = self.timeline.states(reached, until, Some(original));
+            let mut outcome = found.find_among(COPY, original, &logged);
+            // A backup of that second is only a candidate: the log may have reached the same second from another one.
+            if let Some(times) = unchanged_backup(world, original, reached)? {
+                let backed_up = self.timeline.states_during(&times, reached, original);
+                outcome = outcome.or_else(|_| found.find_among(COPY, original, &backed_up));
+            }
+            let Err(why) = outcome else {
                 tally.restores += 1;
                 tally.short += usize::from(self.has_changed(reached, until - USUAL_LOSS));
                 return delete_copy(application).await;
