@@ -43,6 +43,14 @@ pub(super) struct Disturbances {
     crashed: BTreeSet<String>,
     /// From each earlier crash until all nodes were back.
     pub(super) past_crashes: Vec<RangeInclusive<Timestamp>>,
+    pub(super) replacements: Vec<Replacement>,
+}
+
+/// An upload, even of one shard, has deleted a collection and created it again. In between, neither it nor its aliases
+/// existed.
+pub(super) struct Replacement {
+    pub collection: String,
+    pub times: RangeInclusive<Timestamp>,
 }
 
 /// A replica that exists, and the layout that its node reports.
@@ -104,7 +112,7 @@ impl Disturbances {
             Step::Backup => (&mut tally.backups, back_up(application).await),
             Step::Upload { replica, is_whole } => (
                 &mut tally.uploads,
-                upload(application, replica, *is_whole).await,
+                upload(application, replica, *is_whole, &mut self.replacements).await,
             ),
             Step::Stream { replica, millis } => {
                 let time = Duration::from_millis(*millis);
@@ -209,6 +217,7 @@ async fn upload(
     application: &Application<'_>,
     replica: &Replica,
     is_whole: bool,
+    replacements: &mut Vec<Replacement>,
 ) -> Result<bool, Error> {
     let Some(Located { task, shard, .. }) = locate(application, replica).await? else {
         return Ok(false);
@@ -233,15 +242,20 @@ async fn upload(
             .address
             .to_string();
         let targets = Vec::from_iter(lock(&application.history).model().points.keys().cloned());
-        let mut others = Vec::new();
+        let (mut others, mut replaced) = (Vec::new(), vec![name]);
         if let Some(other) = targets.iter().find(|it| is_whole && it.collection != *name) {
             let other_file = direct.snapshot(&second, &other.collection).await?;
             others.push((format!("/collections/{}", other.collection), other_file));
+            replaced.push(&other.collection);
         }
-        let before = uploads::all(application.world)?;
+        let (before, began) = (uploads::all(application.world)?, Timestamp::now());
         let own = [(&host, &path, &file), (&second, &path, &file)].into_iter();
         let all = own.chain(others.iter().map(|(path, file)| (&second, path, file)));
         try_join_all(all.map(|(host, path, file)| direct.upload(host, path, "", file))).await?;
+        replacements.extend(replaced.into_iter().map(|name| Replacement {
+            collection: name.clone(),
+            times: began..=Timestamp::now(),
+        }));
         let mut new = uploads::all(application.world)?;
         new.retain(|it| before.iter().all(|earlier| earlier.token != it.token));
         ensure!(

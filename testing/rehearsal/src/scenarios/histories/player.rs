@@ -138,8 +138,14 @@ impl<'w> Player<'w> {
             // Only the log leads to a time.
             Step::Restore { .. } if !has_write_log(world) => {}
             Step::Restore { name, seconds_ago } => {
+                let replacements = &self.disturbances.replacements;
                 self.recoveries
-                    .restore(&self.application, name, *seconds_ago, &mut self.tally)
+                    .restore(
+                        &self.application,
+                        (name, *seconds_ago),
+                        replacements,
+                        &mut self.tally,
+                    )
                     .await?;
             }
             Step::StoreOutage { is_full, millis } => {
@@ -200,12 +206,7 @@ impl<'w> Player<'w> {
             _ => {}
         }
         let (application, tally) = (&self.application, &mut self.tally);
-        let began = Timestamp::now();
-        self.disturbances.begin(application, step, tally).await?;
-        if matches!(step, Step::Upload { is_whole: true, .. }) {
-            self.recoveries.uploads.push(began..=Timestamp::now());
-        }
-        Ok(())
+        self.disturbances.begin(application, step, tally).await
     }
 
     async fn send(&mut self, request: &Request, via: &Via) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupScope, ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
+use super::disturbances::Replacement;
 use super::endings::{end_and_start, until_back};
 use super::held::{Held, USUAL_LOSS, has_write_log};
 use super::older_file::OlderFile;
@@ -40,8 +41,6 @@ pub(super) struct Recoveries {
     store_outage: Option<RangeInclusive<Timestamp>>,
     /// The past times in which the store has failed, or a recovery has run.
     outages: Vec<RangeInclusive<Timestamp>>,
-    /// When uploads have replaced collections. A replaced collection's aliases are gone for a part of that time.
-    pub(super) uploads: Vec<RangeInclusive<Timestamp>>,
     pub(super) older_file: Option<OlderFile>,
     pub(super) partition: Option<Partition>,
 }
@@ -91,8 +90,8 @@ impl Recoveries {
     pub(super) async fn restore(
         &self,
         application: &Application<'_>,
-        name: &str,
-        seconds_ago: u32,
+        (name, seconds_ago): (&str, u32),
+        replacements: &[Replacement],
         tally: &mut Tally,
     ) -> Result<(), Failure> {
         let world = application.world;
@@ -120,10 +119,22 @@ impl Recoveries {
             states.iter().map(meaning).collect::<BTreeSet<_>>()
         };
         let bases = kept_backups(world)?;
-        let said = match command(&*world.leader()?, &arguments)
-            .await
-            .map_err(|why| why.to_string())
+        let ask = async || {
+            let answer = command(&*world.leader()?, &arguments).await;
+            Ok::<_, Failure>(answer.map_err(|why| why.to_string()))
+        };
+        let upload = upload_around(until, replacements, &meanings(until - USUAL_LOSS));
+        let mut answer = ask().await?;
+        // The log may get the upload's deletion only after the request was accepted. A repeat must then see it too.
+        if upload.is_some()
+            && (answer.as_ref()).is_err_and(|why| why.contains("no longer reaches"))
+            && let Err(why) = ask().await?
+            && why.contains("no collection")
         {
+            world.step("The restore has failed after it was accepted");
+            answer = Err(why);
+        }
+        let said = match answer {
             Ok(said) => said,
             Err(why)
                 if why.contains("no backup and log lead")
@@ -141,10 +152,14 @@ impl Recoveries {
             }
             Err(why)
                 if why.contains("no collection")
-                    && self.was_uploading(until)
-                    && !meanings(until - USUAL_LOSS).contains(&Some(name.to_owned())) =>
+                    && let Some(upload) = upload =>
             {
-                return Ok(());
+                // The log may end in the middle of an upload, but it must not stay there.
+                world.step(format!("An upload ran during {upload:.3?}: {why}"));
+                let later = *upload.end() + USUAL_LOSS + SignedDuration::from_secs(1);
+                let wait = later.duration_since(Timestamp::now());
+                tokio::time::sleep(wait.max(SignedDuration::ZERO).unsigned_abs()).await;
+                return Box::pin(self.restore(application, (name, 0), replacements, tally)).await;
             }
             Err(why) => return Err(Failure::new(AT_THAT_TIME, why)),
         };
@@ -181,13 +196,6 @@ impl Recoveries {
             AT_THAT_TIME,
             format!("{name} at {until}, {}\n{said}", differences.join("\n")),
         ))
-    }
-
-    /// Whether the log's state at `time` may be from the middle of an upload.
-    fn was_uploading(&self, time: Timestamp) -> bool {
-        let is_near =
-            |it: &RangeInclusive<Timestamp>| *it.start() <= time && time <= *it.end() + USUAL_LOSS;
-        self.uploads.iter().any(is_near)
     }
 
     fn has_changed(&self, from: Timestamp, to: Timestamp) -> bool {
@@ -361,6 +369,17 @@ impl ReportedLoss {
         let own = self.by_collection.get(collection);
         own.map_or(self.in_general, |own| self.in_general.min(*own))
     }
+}
+
+/// The times of the last upload to one of `collections` from whose middle the log's state at `time` may be.
+fn upload_around<'a>(
+    time: Timestamp,
+    replacements: &'a [Replacement],
+    collections: &BTreeSet<Option<String>>,
+) -> Option<&'a RangeInclusive<Timestamp>> {
+    let own = (replacements.iter()).filter(|it| collections.contains(&Some(it.collection.clone())));
+    own.map(|it| &it.times)
+        .rfind(|times| *times.start() <= time && time <= *times.end() + USUAL_LOSS)
 }
 
 /// How often the tasks have logged that a cluster without a backup is lost.
