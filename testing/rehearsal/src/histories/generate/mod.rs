@@ -76,6 +76,8 @@ enum Kind {
     DropReplica,
     Crash,
     Restore,
+    /// A restore of the collection that an upload has just replaced.
+    RestoreAfterUpload,
     StoreOutage,
     End,
     /// Followed by writes to its collection, and by `EndInUpload`.
@@ -260,6 +262,10 @@ impl Generator {
                     seconds_ago: dice.one([0, 1, 2, 3, 5, 8, 13, 21, 34]),
                 }
             }
+            Kind::RestoreAfterUpload => Step::Restore {
+                name: self.burst.as_ref()?.collection.clone(),
+                seconds_ago: dice.one([0, 0, 1]),
+            },
             Kind::StoreOutage => Step::StoreOutage {
                 is_full: dice.percent(50),
                 millis: 1000 + 6 * millis,
@@ -464,6 +470,19 @@ impl Generator {
         })
     }
 
+    /// A restore to about the time of an upload, sometimes after a crash.
+    fn restore_after(&mut self, uploaded: &Replica) -> Burst {
+        let crash = self.dice.percent(50).then_some(Kind::Crash);
+        Burst {
+            collection: uploaded.collection.clone(),
+            kinds: [Kind::RestoreAfterUpload]
+                .into_iter()
+                .chain(crash)
+                .collect(),
+            before: self.model.clone(),
+        }
+    }
+
     /// The writes and the loss that follow a snapshot, and sometimes the creation of a shard.
     fn loss_after(&mut self, step: &Step) -> Option<Burst> {
         let dice = &mut self.dice;
@@ -505,7 +524,10 @@ impl Iterator for Generator {
             if let Some(Step::Transfer { replica, .. } | Step::DropReplica(replica)) = &step {
                 self.burst = self.burst_after(kind, replica);
             } else if self.scope == Scope::Recoveries && self.burst.is_none() {
-                self.burst = step.as_ref().and_then(|step| self.loss_after(step));
+                self.burst = step.as_ref().and_then(|step| match step {
+                    Step::Upload { replica, .. } => Some(self.restore_after(replica)),
+                    _ => self.loss_after(step),
+                });
             }
             if step.is_some() {
                 return step;
