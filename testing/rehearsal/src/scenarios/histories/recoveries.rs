@@ -102,16 +102,20 @@ impl Recoveries {
         }
         world.step(format!("Restoring {name} to {until}"));
         let time = until.to_string();
-        let arguments = [
-            "restore",
-            "--collection",
-            name,
-            "--until",
-            &time,
-            "--as",
-            COPY,
-            "--wait",
-        ];
+        let ask = async |mode| {
+            let arguments = [
+                "restore",
+                "--collection",
+                name,
+                "--until",
+                &time,
+                "--as",
+                COPY,
+                mode,
+            ];
+            let answer = command(&*world.leader()?, &arguments).await;
+            Ok::<_, Failure>(answer.map_err(|why| why.to_string()))
+        };
         let meanings = |since| {
             let states = self.timeline.states(since, until, None);
             let meaning =
@@ -119,16 +123,10 @@ impl Recoveries {
             states.iter().map(meaning).collect::<BTreeSet<_>>()
         };
         let bases = kept_backups(world)?;
-        let ask = async || {
-            let answer = command(&*world.leader()?, &arguments).await;
-            Ok::<_, Failure>(answer.map_err(|why| why.to_string()))
-        };
-        let upload = upload_around(until, replacements, &meanings(until - USUAL_LOSS));
-        let mut answer = ask().await?;
-        // The log may get the upload's deletion only after the request was accepted. A repeat must then see it too.
-        if upload.is_some()
-            && (answer.as_ref()).is_err_and(|why| why.contains("no longer reaches"))
-            && let Err(why) = ask().await?
+        let mut answer = ask("--wait").await?;
+        // The log may get a deletion only after the request was accepted. A new plan must then see it too.
+        if (answer.as_ref()).is_err_and(|why| why.contains("no longer reaches"))
+            && let Err(why) = ask("--dry-run").await?
             && why.contains("no collection")
         {
             world.step("The restore has failed after it was accepted");
@@ -152,7 +150,8 @@ impl Recoveries {
             }
             Err(why)
                 if why.contains("no collection")
-                    && let Some(upload) = upload =>
+                    && let Some(upload) =
+                        upload_around(until, replacements, &meanings(until - USUAL_LOSS)) =>
             {
                 // The log may end in the middle of an upload, but it must not stay there.
                 world.step(format!("An upload ran during {upload:.3?}: {why}"));
