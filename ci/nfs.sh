@@ -67,10 +67,12 @@ while kill -0 "$guest" 2>/dev/null; do
     fi
     sleep 1
 done
-# Linux 6.1 as a guest has a fixed buffer for the CPU's registers, which is too small for those of AMX.
-if grep -q 'ptrace set fp regs failed' "$log"; then
-    skip "this linux.uml cannot restore this CPU's registers: use a machine without AMX"
+if ! grep -q "$up" "$log"; then
+    # Linux 6.1 as a guest has a fixed buffer for the CPU's registers, which is too small for those of AMX.
+    if grep -q 'ptrace set fp regs failed' "$log"; then
+        skip "this linux.uml cannot restore this CPU's registers: use a machine without AMX"
+    fi
+    skip "the guest could not mount NFS: $(tail -n 1 "$log")"
 fi
-grep -q "$up" "$log" || skip "the guest could not mount NFS: $(tail -n 1 "$log")"
 cat "$log"
 grep -q "$passed" "$log"
