@@ -45,6 +45,8 @@ events! {
     NODE_ORDERED = "node.ordered": "This node has accepted an operator's `entrypoint node` order.";
     RESERVE_RELEASED = "disk.reserve_released": "The disk is full, so the space that was held back for a restart is released.";
     READY = "ready": "This node is ready for traffic from the load balancer.";
+    READS_REFUSED = "reads.refused": "This node answers reads with 503, because its data may be outdated. Includes the reason.";
+    READS_RESUMED = "reads.resumed": "This node serves reads again.";
     QDRANT_BUILD = "qdrant.build": "The Qdrant version and which of our patches it includes.";
     QDRANT_STARTED = "qdrant.started": "Qdrant was started.";
     QDRANT_EXITED = "qdrant.exited": "Qdrant exited unexpectedly. Includes the exit status and the restart delay.";

@@ -45,21 +45,18 @@ fn means_yes(value: &OsStr) -> bool {
         .any(|no| value.eq_ignore_ascii_case(no))
 }
 
-/// Whether fresh reads are enabled.
-pub fn is_on() -> bool {
-    ON.load(Ordering::Relaxed)
+/// Waits until this node has applied everything committed before this call, however long that takes.
+pub async fn confirmed() {
+    // Waiting cannot fail, because the senders of both channels are statics.
+    let _confirmed = PROOFS.wait(raft_position::applied()).await;
 }
 
-/// Waits until this node has applied everything committed before this call. Returns immediately if disabled.
+/// Waits for [`confirmed`]. Returns immediately if fresh reads are disabled.
 ///
 /// # Errors
 /// Raft does not respond in time: this node cannot reach a majority, or there is no leader.
 pub async fn prove() -> CollectionResult<()> {
-    if !is_on() {
-        return Ok(());
-    }
-    let proof = PROOFS.wait(raft_position::applied());
-    if matches!(timeout(CONFIRM_TIMEOUT, proof).await, Ok(Ok(()))) {
+    if !ON.load(Ordering::Relaxed) || timeout(CONFIRM_TIMEOUT, confirmed()).await.is_ok() {
         return Ok(());
     }
     Err(CollectionError::shard_unavailable(format!(

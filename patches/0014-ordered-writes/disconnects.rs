@@ -10,13 +10,14 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::error::ErrorInternalServerError;
 use actix_web::http::Method;
 use actix_web::middleware::Next;
+use collection::callers;
 
 /// The REST API's middleware.
 pub async fn rest(request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse<BoxBody>, Error> {
     if request.method() == Method::GET || is_for_points(request.path()) || is_recovery(request.path()) {
         return next.call(request).await;
     }
-    let detached = actix_web::rt::spawn(async move { next.call(request).await });
+    let detached = actix_web::rt::spawn(callers::serve(callers::current(), async move { next.call(request).await }));
     detached.await.map_err(ErrorInternalServerError)?
 }
 

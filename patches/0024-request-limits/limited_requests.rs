@@ -11,7 +11,6 @@ use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage};
 use common::disk_reserve;
 use futures::StreamExt;
-use storage::rbac::{AccessRequirements, Auth};
 use storage::request_limits;
 use tokio::time::Instant;
 
@@ -46,14 +45,9 @@ pub async fn rest(mut request: ServiceRequest, next: Next<BoxBody>) -> Result<Se
     Ok(response)
 }
 
-/// The entrypoint calls only the Qdrant of its own task, directly and with full access. A proxy in the task also has a
-/// local address, but names its client.
+/// The entrypoint restores only through the Qdrant of its own task. A proxy in the task also has a local address.
 fn is_from_entrypoint(request: &ServiceRequest) -> bool {
-    // Without an API key there is no `Auth`, and every client has full access.
-    let has_full_access = request.extensions().get::<Auth>().is_none_or(|auth| {
-        auth.unlogged_access().check_global_access(AccessRequirements::new().manage()).is_ok()
-    });
-    has_full_access && !request.headers().contains_key(header::X_FORWARDED_FOR) && request.peer_addr().is_some_and(is_local)
+    crate::client_gate::is_direct_with_full_access(request) && request.peer_addr().is_some_and(is_local)
 }
 
 /// Only an address of this host can be bound.

@@ -70,6 +70,8 @@ pub struct Disk {
     pub voters: BTreeSet<PeerId>,
     /// The last committed entry in the Raft state.
     pub commit_index: Option<u64>,
+    /// The last applied entry in the Raft state.
+    pub applied_index: Option<u64>,
     /// The term in the Raft state; 0 if there is no Raft state.
     pub term: u64,
     /// The address of this peer in the Raft state.
@@ -90,6 +92,7 @@ impl Disk {
         was_ready: false,
         voters: BTreeSet::new(),
         commit_index: None,
+        applied_index: None,
         term: 0,
         own_address_in_raft: None,
         raft_damage: None,

@@ -17,6 +17,9 @@ use crate::{ApiKey, BaseUrl, Error};
 /// actix-web default), so that no request uses a connection that is about to be closed.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
+/// The `User-Agent` by which the patch `fresh-reads` tells an entrypoint from a client.
+pub const ENTRYPOINT_AGENT: &str = "qdrant-ecs-entrypoint";
+
 /// A client for one Qdrant node.
 ///
 /// Cheap to clone. Never uses a proxy, never follows a redirect, never retries.
@@ -28,6 +31,7 @@ pub struct Client {
     base: BaseUrl,
     api_key: Option<ApiKey>,
     timeout: Duration,
+    is_entrypoint: bool,
 }
 
 /// The HTTP client could not be set up on this machine.
@@ -87,6 +91,7 @@ impl Client {
             base,
             api_key,
             timeout,
+            is_entrypoint: false,
         })
     }
 
@@ -99,6 +104,17 @@ impl Client {
             base,
             api_key: None,
             timeout,
+            is_entrypoint: false,
+        }
+    }
+
+    /// Makes the requests those of an entrypoint. A patched Qdrant serves them while it refuses clients, and exempts
+    /// their reads from strict mode.
+    #[must_use]
+    pub fn for_entrypoint(self) -> Self {
+        Self {
+            is_entrypoint: true,
+            ..self
         }
     }
 
@@ -248,6 +264,9 @@ impl Client {
             .uri(url.as_str());
         if let Some(key) = self.api_key.as_ref().filter(|_| !request.keyless) {
             message = message.header("api-key", key.header());
+        }
+        if self.is_entrypoint {
+            message = message.header(header::USER_AGENT, ENTRYPOINT_AGENT);
         }
         if let Some(flag) = request.flag {
             message = message.header(flag, "1");

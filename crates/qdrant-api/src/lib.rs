@@ -23,6 +23,7 @@ mod lenient;
 mod metadata;
 mod points;
 mod quotas;
+mod read_lease;
 mod recovery_point;
 mod recreate;
 mod replica;
@@ -43,7 +44,7 @@ mod parser_properties;
 pub use self::url::{BaseUrl, InvalidBaseUrl};
 pub use aliases::{Alias, AliasChange};
 pub use canaries::is_canary;
-pub use client::{BuildError, Client, Readiness};
+pub use client::{BuildError, Client, ENTRYPOINT_AGENT, Readiness};
 pub use cluster::{Cluster, ClusterInfo, ConsensusThread, PeerUri, RaftInfo, Role, SendFailures};
 pub use collections::{
     CollectionCluster, CollectionInfo, CollectionParams, CollectionStatus, CreateCollection,
@@ -58,6 +59,7 @@ pub use points::{
     Page, Payload, Point, PointId, ReadConsistency, Record, UpdateResult, UpdateStatus,
     WriteOrdering,
 };
+pub use read_lease::ReadLease;
 pub use recovery_point::RecoveryPoint;
 pub use recreate::{CannotRecreate, Recreation};
 pub use replica::{ReplicaPage, SplitPoint, StoredPoints, UpdateQueue};

@@ -3,3 +3,4 @@
 pub(crate) mod act;
 pub(crate) mod freeze_detector;
 pub(crate) mod quorum_recovery;
+pub(crate) mod read_lease;

@@ -213,6 +213,7 @@ impl Disk {
             has_quarantined_data: has_entries(&self.state_dir().join(QUARANTINE))?,
             was_ready: self.served()?,
             commit_index: raft.as_ref().map(|raft| raft.commit_index),
+            applied_index: raft.as_ref().map(|raft| raft.applied_index),
             term: raft.as_ref().map_or(0, |raft| raft.term),
             voters: raft
                 .as_ref()

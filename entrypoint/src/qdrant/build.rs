@@ -50,7 +50,10 @@ const EFFECTS_IF_MISSING: [(&str, &str); 35] = [
         "steady-leader",
         "a returning node forces a Raft election, which blocks consensus for 2 to 4 seconds",
     ),
-    ("fresh-reads", "QDRANT_FRESH_READS has no effect"),
+    (
+        "fresh-reads",
+        "a node that is cut off serves outdated points for as long as that lasts, and QDRANT_FRESH_READS has no effect",
+    ),
     (
         "short-stops",
         "writes to a shard stall for several seconds whenever one of its replicas recovers",
@@ -65,7 +68,7 @@ const EFFECTS_IF_MISSING: [(&str, &str); 35] = [
     ),
     (
         "closed-for-restore",
-        "client writes during disaster recovery are acknowledged and then lost, and a restored collection gets its name only as an alias",
+        "during disaster recovery, reads miss points and acknowledged writes are lost, and a restored collection gets its name only as an alias",
     ),
     (
         "mixed-tls",

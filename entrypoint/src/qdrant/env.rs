@@ -53,6 +53,7 @@ pub(super) fn for_task(
         SocketAddr::new(address, config.control_port)
     );
     env.push((patch_variables::UPLOADS_URL.into(), uploads.into()));
+    env.push((patch_variables::READ_LEASE.into(), "true".into()));
     if config.mixed_tls {
         env.push((patch_variables::MIXED_TLS.into(), "true".into()));
     }

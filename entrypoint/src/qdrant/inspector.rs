@@ -109,6 +109,7 @@ impl Inspector {
             unapplied_raft_entries: self.pending,
             recovery_mode: latest.is_some_and(|latest| latest.recovery_mode),
             layout: latest.map(|latest| latest.layout.clone()),
+            ..QdrantHealthDetails::default()
         }
     }
 

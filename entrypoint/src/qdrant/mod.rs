@@ -98,7 +98,7 @@ impl Endpoint {
             |e: Box<dyn std::error::Error + Send + Sync>| QdrantError::Client(at.clone(), e);
         let base: BaseUrl = at.parse().map_err(|e| error(Box::new(e)))?;
         let client = Client::with_tls(base, self.api_key.clone(), timeout, tls);
-        client.map_err(|e| error(Box::new(e)))
+        Ok(client.map_err(|e| error(Box::new(e)))?.for_entrypoint())
     }
 }
 

@@ -109,7 +109,7 @@ impl Standins {
         }
         let base = BaseUrl::try_from(SocketAddr::new(address(1), REST)).unwrap();
         Self {
-            client: Client::over(Wire::in_process(front.clone()), base, TIMEOUT),
+            client: Client::over(Wire::in_process(front.clone()), base, TIMEOUT).for_entrypoint(),
             peers,
             front,
         }

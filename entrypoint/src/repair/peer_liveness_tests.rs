@@ -84,6 +84,7 @@ fn record(n: u8, counter: u64) -> HeartbeatRecord {
         has_quarantined_data: false,
         peer_id: Some(PeerId(n.into())),
         voters: Default::default(),
+        applied_index: None,
         zone: None,
         revision: None,
     }

@@ -371,8 +371,13 @@ impl StoreRecords {
         every: Duration,
     ) -> Result<(), StoreRecordError> {
         if let Some((last, at)) = &self.written {
-            member.counter = last.counter;
-            if member == *last && at.elapsed() < every {
+            // The index changes with every Raft entry, which is not worth a write.
+            let comparable = HeartbeatRecord {
+                counter: last.counter,
+                applied_index: last.applied_index,
+                ..member.clone()
+            };
+            if comparable == *last && at.elapsed() < every {
                 return Ok(());
             }
         }

@@ -63,6 +63,7 @@ fn member(state: NodeState) -> HeartbeatRecord {
         has_quarantined_data: false,
         peer_id: None,
         voters: Default::default(),
+        applied_index: None,
         zone: None,
         revision: None,
     }

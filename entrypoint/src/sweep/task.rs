@@ -171,7 +171,7 @@ impl Task {
     ) -> Self {
         let (config, wire) = (&**config(network), network.wire(Sender::Entrypoint(number)));
         let base = BaseUrl::try_from(SocketAddr::new(address(number), REST)).unwrap();
-        let client = Client::over(wire.clone(), base, TIMEOUT);
+        let client = Client::over(wire.clone(), base, TIMEOUT).for_entrypoint();
         let ports = Ports {
             control: CONTROL,
             http: REST,

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use planner::alarms::{ActiveAlarm, AlarmName};
 use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
-use planner::membership::health::{Fault, QdrantHealthTracker};
+use planner::membership::health::{Fault, QdrantHealthDetails, QdrantHealthTracker};
 use planner::membership::memory::{ElapsedTime, MembershipState};
 use planner::names::ShardRef;
 use planner::observation::{Disk as DiskView, Observation};
@@ -114,6 +114,8 @@ pub(crate) struct Task {
     pub(crate) settings: Settings,
     pub(crate) membership: MembershipState,
     pub(crate) health: QdrantHealthTracker,
+    /// Whether Qdrant's read lease has expired.
+    refuses_reads: watch::Receiver<bool>,
     /// `None` until the disk has been searched for collections that are set aside.
     pub(crate) rescue: Option<RescueStatus>,
     pub(crate) set_aside_replicas: BTreeSet<ShardRef>,
@@ -378,7 +380,10 @@ impl Task {
             longest_freeze: self.freeze_detector.take_longest_freeze(),
         };
         self.last_iteration = Some(now);
-        let own = self.qdrant.latest_health_inspection();
+        let own = QdrantHealthDetails {
+            refuses_reads: *self.refuses_reads.borrow(),
+            ..self.qdrant.latest_health_inspection()
+        };
         let decision = (self.health).decide(
             &self.settings,
             &mut self.membership,
@@ -439,6 +444,7 @@ impl Task {
             has_quarantined_data: disk.has_quarantined_data && !self.hides_quarantine,
             peer_id: disk.peer_id,
             voters: disk.voters.clone(),
+            applied_index: disk.applied_index,
             zone: self.identity.zone.clone(),
             revision: self.identity.revision.clone(),
         };

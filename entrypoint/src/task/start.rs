@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use planner::membership::health::QdrantHealthTracker;
 use planner::membership::memory::MembershipState;
+use planner::membership::read_lease::heartbeat_lag;
 use planner::records::NodeDetails;
 use qdrant_api::Client;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::worker::BackupWorker;
 use crate::backup::write_log::{self, watch::LogWatch};
 use crate::canary::Canary;
+use crate::membership::read_lease::ReadLeaseKeeper;
 use crate::platform::vitals::{ClientLoadDetector, LoadRecorder, Sampler};
 use crate::repair::content::ContentComparer;
 use crate::repair::{
@@ -228,7 +230,24 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
         );
         let has_write_log = config.write_log_keep().is_some();
         let log_end = LogEndReader::new(backup_store.clone(), has_write_log, settings.task.clone());
+        let (refuses_reads_sender, refuses_reads) = watch::channel(false);
+        let read_lease = qdrant.has_patch("fresh-reads").then(|| ReadLeaseKeeper {
+            qdrant: qdrant.client().clone(),
+            store_records: store_records.handle_for_other_loop(),
+            shared_state: reader.clone(),
+            heartbeat_lag: heartbeat_lag(config.heartbeat, config.probe_timeout),
+            refuses_reads: refuses_reads_sender,
+        });
+        let mut jobs = vec![
+            sweeper,
+            comparer,
+            content,
+            vitals,
+            leader_job_driver.spawn("canary", cloning!(canary => canary)),
+        ];
+        jobs.extend(read_lease.map(|keeper| AbortOnDropHandle::new(tokio::spawn(keeper.run()))));
         let task = Self {
+            refuses_reads,
             health: QdrantHealthTracker::new(config.dead_timeout),
             rescue: None,
             silent_peers: SilentPeers::new(&config, ecs.clone()),
@@ -271,13 +290,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             current_verification,
             _verifications: verifications,
             restorer,
-            _jobs: vec![
-                sweeper,
-                comparer,
-                content,
-                vitals,
-                leader_job_driver.spawn("canary", cloning!(canary => canary)),
-            ],
+            _jobs: jobs,
             leader_job_driver,
         };
         (task, reader, canary)

@@ -38,6 +38,8 @@ pub struct QdrantHealthDetails {
     pub recovery_mode: bool,
     /// Qdrant's view of the replica states, once it has been read.
     pub layout: Option<Layout>,
+    /// Whether Qdrant refuses reads, because it cannot confirm that it is up to date.
+    pub refuses_reads: bool,
 }
 
 /// What this task remembers about the health of its Qdrant.
@@ -53,6 +55,7 @@ pub struct QdrantHealthTracker {
     snapshot_requests: u8,
     /// How long Qdrant has been stopped, unresponsive or faulty; `None` while it is serving.
     down: Option<Duration>,
+    refuses_reads: bool,
 }
 
 /// The health state that is reset whenever Qdrant restarts.
@@ -113,7 +116,7 @@ impl QdrantHealthTracker {
         service: Option<&DesiredServiceState>,
     ) -> bool {
         let keeps_its_disk = !on_ecs || service.is_some_and(|it| it.keeps_unready_tasks);
-        keeps_its_disk && self.cannot_serve(observation)
+        keeps_its_disk && (self.refuses_reads || self.cannot_serve(observation))
     }
 
     /// Wraps [`crate::decide`], and also takes the health of Qdrant into account.
@@ -126,6 +129,7 @@ impl QdrantHealthTracker {
         own: &QdrantHealthDetails,
     ) -> Decision {
         let decision = self.decide_with_faults(settings, memory, passed, observation, own);
+        self.refuses_reads = own.refuses_reads;
         let responds = matches!(&observation.qdrant_process, QdrantProcess::Running(Observed::Known(it)) if !it.consensus_stopped);
         self.down = match responds && self.fault().is_none() {
             true => None,

@@ -19,6 +19,7 @@ pub mod outage;
 pub(crate) mod own_removal;
 pub(crate) mod quarantine;
 pub(crate) mod quorum_recovery;
+pub mod read_lease;
 pub(crate) mod readiness;
 pub mod rescue;
 pub mod stale_records;

@@ -390,6 +390,9 @@ pub struct HeartbeatRecord {
     /// The voters in the task's Raft state. Older images do not record them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub voters: BTreeSet<PeerId>,
+    /// The index of the last Raft entry that the task's Qdrant has applied, if it has a Raft state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied_index: Option<u64>,
     /// The Availability Zone.
     pub zone: Option<String>,
     /// `family:revision` of the task definition.

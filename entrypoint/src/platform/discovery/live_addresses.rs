@@ -90,6 +90,7 @@ mod tests {
             has_quarantined_data: false,
             peer_id: None,
             voters: Default::default(),
+            applied_index: None,
             zone: None,
             revision: None,
         };

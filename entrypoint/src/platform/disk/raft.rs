@@ -26,6 +26,8 @@ pub(super) struct StoredRaftState {
     pub(super) term: u64,
     /// The index of the last entry known to be committed.
     pub(super) commit_index: u64,
+    /// The index of the last applied entry.
+    pub(super) applied_index: u64,
     pub(super) voters: BTreeSet<PeerId>,
     /// The ID of the peer that owns this disk.
     pub(super) peer_id: PeerId,
@@ -39,6 +41,8 @@ struct State {
     this_peer_id: u64,
     #[serde(default)]
     peer_address_by_id: BTreeMap<u64, String>,
+    /// The next entry to apply, and the last one.
+    apply_progress_queue: Option<(u64, u64)>,
 }
 
 #[derive(Deserialize)]
@@ -71,6 +75,7 @@ pub(super) fn observe(storage: &Path) -> Result<Option<StoredRaftState>, DiskErr
     Ok(Some(StoredRaftState {
         term: read.state.hard_state.term,
         commit_index: read.state.hard_state.commit,
+        applied_index: (read.apply_progress_queue).map_or(0, |(next, _)| next.saturating_sub(1)),
         voters: read
             .state
             .conf_state

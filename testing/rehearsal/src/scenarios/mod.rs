@@ -14,7 +14,7 @@ mod disks;
 mod diverged;
 mod dns_faults;
 mod drains;
-mod early_writes;
+mod early_clients;
 mod first_write;
 mod grow;
 mod histories;
@@ -27,6 +27,7 @@ mod lose_everything;
 mod losses;
 mod low_factor;
 mod node_orders;
+mod outdated_reads;
 mod partition;
 mod qdrant_faults;
 mod quorum_loss;
@@ -225,7 +226,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &losses::SCENARIO,
     &insert_during_snapshot::SCENARIO,
     &first_write::SCENARIO,
-    &early_writes::SCENARIO,
+    &early_clients::SCENARIO,
     &tenants::SCENARIO,
     &ageing::SCENARIO,
     &increments::SCENARIO,
@@ -239,6 +240,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &diverged::SCENARIO,
     &low_factor::SCENARIO,
     &partition::SCENARIO,
+    &outdated_reads::SCENARIO,
     &dns_faults::DNS_AND_STORE_OUT,
     &qdrant_faults::CRASH_LOOP_EVERYWHERE,
     &qdrant_faults::CRASH_LOOP_ONE,

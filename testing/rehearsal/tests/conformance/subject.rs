@@ -17,6 +17,9 @@ use planner::release::Build;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+/// The header that makes a request an entrypoint's.
+pub const AS_ENTRYPOINT: (&str, &str) = ("user-agent", qdrant_api::ENTRYPOINT_AGENT);
+
 /// Limits the number of concurrent clusters in this test process.
 static ROOM: Semaphore = Semaphore::const_new(2);
 const UNSHARE: [&str; 2] = ["--map-root-user", "--mount"];
@@ -465,10 +468,23 @@ impl Node {
         path: &str,
         body: Option<Value>,
     ) -> Result<Answer> {
+        let key = key.map(|key| ("api-key", key));
+        self.call_with_headers(key.as_slice(), method, path, body)
+            .await
+    }
+
+    /// Send a REST request with only these headers.
+    pub async fn call_with_headers(
+        &self,
+        headers: &[(&str, &str)],
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Answer> {
         let url = format!("http://{}:6333{path}", self.spec.ip);
         let mut request = self.client.request(method.parse().unwrap(), url);
-        if let Some(key) = key {
-            request = request.header("api-key", key);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
         }
         if let Some(body) = body {
             request = request.json(&body);

@@ -370,6 +370,7 @@ impl World {
             has_quarantined_data: task.disk.has_quarantined_data && !task.hides_quarantine,
             peer_id: task.disk.peer_id,
             voters,
+            applied_index: None,
             zone: None,
             revision: None,
         };

@@ -429,6 +429,10 @@ fn a_task_refuses_traffic_while_qdrant_cannot_serve_unless_ecs_might_stop_it() {
 
     node.scene.seen.qdrant_process = running;
     assert!(!refuses(&mut node));
+    node.own.refuses_reads = true;
+    assert!(refuses(&mut node));
+    node.own.refuses_reads = false;
+    assert!(!refuses(&mut node));
     node.scene.seen.qdrant_process = QdrantProcess::Stopped;
     node.scene.seen.crash_loop_last_exit = Some("exit code 101".to_owned());
     assert!(refuses(&mut node));

@@ -18,6 +18,7 @@ mod loss;
 mod peers;
 mod quarantine;
 mod quorum_recovery;
+mod read_lease;
 mod removal;
 mod rescue;
 mod restore;

@@ -98,6 +98,7 @@ pub fn record(n: u8, state: NodeState, generation: Option<GenerationId>) -> Hear
         has_quarantined_data: false,
         peer_id: None,
         voters: Default::default(),
+        applied_index: None,
         zone: None,
         revision: None,
     }

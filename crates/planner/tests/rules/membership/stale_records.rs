@@ -57,6 +57,7 @@ fn member(counter: u64) -> HeartbeatRecord {
         has_quarantined_data: false,
         peer_id: Some(PeerId(9)),
         voters: Default::default(),
+        applied_index: None,
         zone: None,
         revision: None,
     }

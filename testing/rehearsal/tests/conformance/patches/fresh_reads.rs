@@ -4,11 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::future::join_all;
+use jiff::Timestamp;
 use serde_json::json;
 
-use super::grpc::{Call, Message, OK, PUBLIC};
+use super::grpc::{Call, Message, OK, PUBLIC, UNAVAILABLE};
 use super::peers::{cluster_with, stays_pending};
-use crate::subject::{Lab, Node, Spec, assert_took, s, until};
+use crate::subject::{AS_ENTRYPOINT, Lab, Node, Spec, assert_took, s, until};
+
+const LEASE: &str = "/cluster/read-lease";
 
 /// Three nodes with fresh reads enabled, and a shard of ten points.
 async fn fresh(lab: &Lab, replicas: u64) -> [Node; 3] {
@@ -61,6 +64,40 @@ async fn without_a_majority_reads_are_refused(lab: Lab) {
     assert!(start.elapsed() < s(20), "took {:?}", start.elapsed());
 }
 
+/// The lease ends with the quorum, and the entrypoint can renew it.
+async fn a_node_without_a_lease_serves_only_other_nodes(lab: Lab) {
+    let [first, second] = cluster_with(&lab, |_, spec| spec.env("QDRANT_READ_LEASE", "true")).await;
+    first.create(1, 2, 30).await;
+    first.write(0..10).await;
+    second.pause();
+    until("the lease has expired", s(60), async || {
+        let lease = first.get(LEASE).await.result();
+        ensure!(lease["remaining_ms"] == 0, "{lease}");
+        Ok(())
+    })
+    .await;
+    let count = Call::new("Points/Count", &Message::to_collection());
+    let (point, list, count) = tokio::join!(
+        first.get("/collections/c/points/1"),
+        first.get("/collections"),
+        count.send(first.spec.ip, PUBLIC),
+    );
+    assert_eq!((point.status, list.status), (503, 503), "{point:?}");
+    assert_eq!(count.unwrap().code(), UNAVAILABLE);
+    let own = first.call_with_headers(&[AS_ENTRYPOINT], "GET", "/collections", None);
+    assert_eq!(own.await.unwrap().status, 200);
+
+    let renew = async |confirmed_at: Timestamp| {
+        let renewal = json!({"confirmed_at_ms": confirmed_at.as_millisecond()});
+        first.put(LEASE, renewal).await.status
+    };
+    assert_eq!(renew(Timestamp::now() + s(3600)).await, 400);
+    assert_eq!(renew(Timestamp::now() - s(10)).await, 200);
+    assert_eq!(first.get(LEASE).await.result()["remaining_ms"], 0);
+    assert_eq!(renew(Timestamp::now()).await, 200);
+    assert_eq!(first.count().await.unwrap(), 10);
+}
+
 /// No other replica could tell the node that it is behind.
 async fn without_a_majority_the_only_replica_acknowledges_no_write(lab: Lab) {
     let mut nodes = fresh(&lab, 1).await;
@@ -96,6 +133,7 @@ async fn a_read_does_not_wait_for_further_messages(lab: Lab) {
 super::proofs!("fresh-reads": [
     a_resumed_node_reads_acknowledged_writes,
     without_a_majority_reads_are_refused,
+    a_node_without_a_lease_serves_only_other_nodes,
     without_a_majority_the_only_replica_acknowledges_no_write,
     a_read_does_not_wait_for_further_messages,
 ]);
