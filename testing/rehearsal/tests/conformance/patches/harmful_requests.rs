@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::freezing::{create_vector, delete_vector, dense};
-use crate::subject::{Answer, Lab, Node, s, until};
+use crate::subject::{AS_ENTRYPOINT, Answer, Lab, Node, s, until};
 
 fn collection(settings: Value) -> Value {
     let mut config = json!({"vectors": {"size": 1, "distance": "Dot"}});
@@ -317,11 +317,30 @@ async fn a_vector_name_stays_inside_its_segment(lab: Lab) {
     assert!(!shard.join("escaped").exists());
 }
 
+async fn strict_mode_refuses_no_read_of_an_entrypoint(lab: Lab) {
+    let node = lab.founder().await;
+    let strict = json!({"enabled": true, "search_allow_exact": false, "read_rate_limit": 1});
+    let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "strict_mode_config": strict});
+    node.put("/collections/c", config).await.result();
+    let exact = json!({"exact": true});
+    for path in [
+        "/collections/c/points/count",
+        "/collections/c/shards/0/points/count",
+    ] {
+        assert_eq!(node.post(path, exact.clone()).await.status, 400, "{path}");
+        for _ in 0..3 {
+            let count = node.call_with_headers(&[AS_ENTRYPOINT], "POST", path, Some(exact.clone()));
+            assert_eq!(count.await.unwrap().result()["count"], 0, "{path}");
+        }
+    }
+}
+
 super::proofs!(
     "request-limits": [
         extreme_settings_are_refused,
         a_restore_keeps_settings_beyond_the_limits,
         a_client_cannot_pass_for_a_restore,
+    strict_mode_refuses_no_read_of_an_entrypoint,
         deeply_nested_values_are_refused,
         a_read_of_a_shard_without_replicas_gets_an_error,
         a_read_during_the_deletion_of_its_vector_gets_an_answer,
