@@ -1,14 +1,15 @@
-//! Keeps clients away from what the entrypoint is restoring: from all writes during disaster recovery, and from the
+//! Keeps clients away from what the entrypoint is restoring: from all collections during disaster recovery, and from the
 //! names that a restore record lists as `closed`.
 //!
 //! A closed name is never reported as missing and only the restore can create it, because applications create the
-//! collections that they miss. It takes no writes, and no reads while its collection is only partly loaded.
+//! collections that they miss. It takes no writes or changes, and no reads while its collection is only partly loaded.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::grpc::raft_position;
+use collection::callers::{self, Caller};
 use collection::collection::Collection;
 use collection::operations::CollectionUpdateOperations;
 use collection::operations::shard_selector_internal::ShardSelectorInternal;
@@ -18,7 +19,7 @@ use segment::types::Payload;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::content_manager::collection_meta_ops::CollectionMetaOperations;
+use crate::content_manager::collection_meta_ops::{AliasOperations, CollectionMetaOperations};
 use crate::content_manager::errors::StorageError;
 use crate::content_manager::toc::TableOfContent;
 use crate::rbac::CollectionPass;
@@ -118,11 +119,26 @@ fn closed(name: &str) -> StorageError {
     being_restored(&format!("collection `{name}`"))
 }
 
-/// Runs `look_up`, and runs it again later if the name is closed and missing.
+/// Rejects every request of a client during disaster recovery.
+pub fn admit_client() -> Result<(), StorageError> {
+    if RECORDS.borrow().is_recovering {
+        return Err(being_restored("the cluster"));
+    }
+    Ok(())
+}
+
+/// Runs `look_up`, and runs it again later if the name is closed and missing, or a client finds it partly loaded.
 pub async fn find<F>(name: &str, look_up: impl Fn() -> F) -> Result<Arc<Collection>, StorageError>
 where
     F: Future<Output = Result<Arc<Collection>, StorageError>>,
 {
+    let look_up = || async {
+        let collection = look_up().await?;
+        if callers::is(Caller::Client) {
+            admit_read(&collection).await?;
+        }
+        Ok(collection)
+    };
     // The name can open between a failed look-up and a later check.
     let was_closed = is_closed(name);
     let found = look_up().await;
@@ -147,9 +163,6 @@ pub async fn for_write(
 ) -> Result<Arc<Collection>, StorageError> {
     if is_index_operation(operation) {
         return Ok(collection);
-    }
-    if RECORDS.borrow().is_recovering {
-        return Err(being_restored("the cluster"));
     }
     if !is_closed(collection.name()) {
         return Ok(collection);
@@ -214,13 +227,50 @@ pub async fn admit_read(collection: &Collection) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Rejects the creation of a closed name, except by the restore.
-pub fn admit_change(operation: &CollectionMetaOperations) -> Result<(), StorageError> {
+/// A change of collections or aliases that has been admitted, with the names that must be open for it.
+pub struct AdmittedChange(Vec<String>);
+
+impl AdmittedChange {
+    /// Withholds the acknowledgement if a name was closed before the change was applied, because the restore can undo it.
+    pub fn confirm(&self) -> Result<(), StorageError> {
+        self.0.iter().find(|name| is_closed(name)).map_or(Ok(()), |name| Err(closed(name)))
+    }
+}
+
+/// Rejects the creation of a closed name, except by the restore, and every other change that a client makes to one.
+pub fn admit_change(operation: &CollectionMetaOperations) -> Result<AdmittedChange, StorageError> {
     if let CollectionMetaOperations::CreateCollection(create) = operation
         && is_closed(&create.collection_name)
         && !has_job_token(create.create_collection.metadata.as_ref())
     {
         return Err(closed(&create.collection_name));
     }
-    Ok(())
+    let names = changed_names(operation).into_iter().filter(|_| callers::is(Caller::Client));
+    let admitted = AdmittedChange(names.cloned().collect());
+    admitted.confirm()?;
+    Ok(admitted)
+}
+
+/// The existing names that an operation changes, and the aliases that it creates. A move of a replica changes no name.
+fn changed_names(operation: &CollectionMetaOperations) -> Vec<&String> {
+    match operation {
+        CollectionMetaOperations::UpdateCollection(change) => vec![&change.collection_name],
+        CollectionMetaOperations::DeleteCollection(change) => vec![&change.0],
+        CollectionMetaOperations::CreateShardKey(change) => vec![&change.collection_name],
+        CollectionMetaOperations::DropShardKey(change) => vec![&change.collection_name],
+        CollectionMetaOperations::CreatePayloadIndex(change) => vec![&change.collection_name],
+        CollectionMetaOperations::DropPayloadIndex(change) => vec![&change.collection_name],
+        CollectionMetaOperations::CreateNamedVector(change) => vec![&change.collection_name],
+        CollectionMetaOperations::DeleteNamedVector(change) => vec![&change.collection_name],
+        CollectionMetaOperations::ChangeAliases(changes) => changes.actions.iter().flat_map(names_in).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn names_in(action: &AliasOperations) -> Vec<&String> {
+    match action {
+        AliasOperations::CreateAlias(action) => vec![&action.create_alias.alias_name, &action.create_alias.collection_name],
+        AliasOperations::DeleteAlias(action) => vec![&action.delete_alias.alias_name],
+        AliasOperations::RenameAlias(action) => vec![&action.rename_alias.old_alias_name, &action.rename_alias.new_alias_name],
+    }
 }

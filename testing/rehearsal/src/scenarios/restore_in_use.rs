@@ -311,9 +311,11 @@ async fn total_loss(world: &World) -> Result<(), Failure> {
     };
     let recovery = world.aim("the end of the recovery", RESTORED, is_ready);
     application.during(world, recovery).await?;
-    let misses = application.misses.get();
-    expect("the application creates the name", misses > 0, misses)?;
-    restored_ids(world, 0..AFTER_BACKUP.end).await.map(drop)
+    never_missed(&application)?;
+    lost_nothing(
+        &application,
+        &restored_ids(world, 0..AFTER_BACKUP.end).await?,
+    )
 }
 
 /// After a total loss, the tasks wait until the operator chooses the older of two backups.

@@ -2,11 +2,12 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Api, Timeout, body, timed};
+use super::{Api, Timeout, body, closed, timed};
 use crate::aliases::AliasChange;
 use crate::data;
 use crate::model::Op;
@@ -43,10 +44,13 @@ fn shown(api: &Api, wanted: impl Fn(&str) -> bool) -> Value {
 pub(super) async fn change(
     State(api): State<Api>,
     Query(timeout): Query<Timeout>,
+    headers: HeaderMap,
     Json(request): Json<Value>,
 ) -> Response {
     timed(async {
         let timeout = timeout.get()?;
+        api.node
+            .read(|inner| closed::admit_aliases(&inner.model, &headers, &request))?;
         let Changes { actions } = body(request)?;
         let gone = |change: &AliasChange| matches!(change, AliasChange::Delete { .. });
         let news = !actions.iter().all(gone);

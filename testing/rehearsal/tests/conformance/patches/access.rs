@@ -1,12 +1,13 @@
 //! Tests who may write, and when: the patches `internal-access` and `closed-for-restore`.
 
 use anyhow::ensure;
+use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::grpc::{Call, INTERNAL, Message, OK, PERMISSION_DENIED};
+use super::grpc::{Call, INTERNAL, Message, OK, PERMISSION_DENIED, PUBLIC, UNAVAILABLE};
 use super::peers::{Peer, catch_up, cluster, place, stays_pending};
 use crate::cluster::points;
-use crate::subject::{Lab, Node, s, until};
+use crate::subject::{AS_ENTRYPOINT, Lab, Node, s, until};
 
 const RECORD: &str = "/cluster/metadata/keys/entrypoint.restore";
 
@@ -65,14 +66,90 @@ async fn clients_cannot_write_during_a_restore(lab: Lab) {
     assert_eq!(status_of_a_write(&peers[0]).await, 200);
 }
 
-async fn a_founder_that_expects_a_recovery_takes_no_write_before_it(lab: Lab) {
-    let node = lab.node(1).env("QDRANT_EXPECTS_RECOVERY", "true").start();
+/// A request on each kind of route for the collection `c`.
+fn requests_of_clients() -> Vec<(&'static str, &'static str, Option<Value>)> {
+    let gets = [
+        "/collections",
+        "/%63ollections",
+        "/aliases",
+        "/snapshots",
+        "/collections/c",
+        "/collections/c/exists",
+        "/collections/missing",
+        "/collections/c/points/0",
+        "/collections/c/shards/0/snapshot",
+    ];
+    let mut requests = Vec::from_iter(gets.map(|path| ("GET", path, None)));
+    requests.extend([
+        ("POST", "/collections/c/points/count", Some(json!({}))),
+        ("POST", "/collections/c/snapshots", None),
+        ("PUT", "/collections/new", Some(json!({}))),
+    ]);
+    requests.extend(changes_of_c());
+    requests
+}
+
+fn changes_of_c() -> Vec<(&'static str, &'static str, Option<Value>)> {
+    let index = json!({"field_name": "k", "field_schema": "keyword"});
+    let alias = json!({"actions": [{"create_alias": {"alias_name": "a", "collection_name": "c"}}]});
+    let settings = json!({"strict_mode_config": {"enabled": true}});
+    vec![
+        ("PUT", "/collections/c/points", Some(points(0..1))),
+        ("PUT", "/collections/c/index", Some(index)),
+        (
+            "PUT",
+            "/collections/c/vectors/words",
+            Some(json!({"sparse": {}})),
+        ),
+        ("PATCH", "/collections/c", Some(settings)),
+        ("POST", "/collections/aliases", Some(alias)),
+        ("DELETE", "/collections/c", None),
+    ]
+}
+
+/// The node has no record of the recovery yet.
+async fn only_nodes_are_served_during_a_recovery(lab: Lab) {
+    let spec = lab
+        .node(1)
+        .key("full")
+        .env("QDRANT_EXPECTS_RECOVERY", "true");
+    let node = spec
+        .env("QDRANT__SERVICE__READ_ONLY_API_KEY", "reader")
+        .start();
     node.leads_itself().await;
-    node.create(1, 1, 10).await;
-    assert!(!node.try_write(0..1).await);
+    let full = ("api-key", "full");
+    let entrypoint = [full, AS_ENTRYPOINT];
+    let config = Some(config_with_token(Value::Null));
+    let created = node.call_with_headers(&entrypoint, "PUT", "/collections/c", config);
+    created.await.unwrap().result();
+
+    for (method, path, body) in requests_of_clients() {
+        let answer = node.call(method, path, body).await.unwrap();
+        assert_eq!(answer.status, 503, "{method} {path}: {answer:?}");
+    }
+    for method in ["Points/Count", "Collections/Get", "Collections/Delete"] {
+        let call = Call::new(method, &Message::to_collection()).with("api-key", "full");
+        let reply = call.send(node.spec.ip, PUBLIC).await.unwrap();
+        assert_eq!(reply.code(), UNAVAILABLE, "{method}");
+    }
+    for (headers, status) in [
+        (&entrypoint[..], 200),
+        (&[full, ("user-agent", "Qdrant/1.19.0")], 200),
+        (&[("api-key", "reader"), AS_ENTRYPOINT], 503),
+        (
+            &[full, AS_ENTRYPOINT, ("x-forwarded-for", "192.0.2.1")],
+            503,
+        ),
+    ] {
+        let answer = node.call_with_headers(headers, "GET", "/collections/c", None);
+        assert_eq!(answer.await.unwrap().status, status, "{headers:?}");
+    }
+    assert_eq!(node.get("/collections/c/cluster").await.status, 200);
+
     let finished = json!({"finished": true});
     (node.put(&format!("{RECORD}?wait=true"), finished).await).result();
     assert!(node.try_write(0..1).await);
+    assert_eq!(node.count().await.unwrap(), 1);
 }
 
 /// Records a manual restore with the token `t` that has closed these names.
@@ -106,6 +183,36 @@ async fn a_node_that_lags_acknowledges_no_write_that_the_undo_backup_may_lack(la
     }
 }
 
+async fn a_closed_name_takes_no_change(lab: Lab) {
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    close(&node, &["c"]).await;
+    let before = node.get("/collections/c").await.result();
+    for (method, path, body) in changes_of_c() {
+        let answer = node.call(method, path, body).await.unwrap();
+        assert_eq!(answer.status, 503, "{method} {path}: {answer:?}");
+    }
+    let deletion = Call::new("Collections/Delete", &Message::to_collection());
+    let reply = deletion.send(node.spec.ip, PUBLIC).await.unwrap();
+    assert_eq!(reply.code(), UNAVAILABLE);
+    assert_eq!(node.get("/collections/c").await.result(), before);
+
+    let deletion = node.call_with_headers(&[AS_ENTRYPOINT], "DELETE", "/collections/c", None);
+    assert_eq!(deletion.await.unwrap().result(), true);
+}
+
+async fn a_node_that_lags_acknowledges_no_change_of_a_closed_name(lab: Lab) {
+    let peers = cluster::<3>(&lab).await;
+    place(&peers, &[1]).await;
+    let lag = peers[2].lag();
+    close(&peers[0], &["c"]).await;
+    let settings = Some(json!({"strict_mode_config": {"enabled": true}}));
+    let mut change = Box::pin(peers[2].call("PATCH", "/collections/c", settings));
+    stays_pending(&mut change, s(1)).await;
+    drop(lag);
+    assert_eq!(change.await.unwrap().status, 503);
+}
+
 fn config_with_token(token: Value) -> Value {
     json!({"vectors": {"size": 1, "distance": "Dot"}, "metadata": {"entrypoint.restore_job": token}})
 }
@@ -135,12 +242,13 @@ async fn a_partly_loaded_collection_serves_no_client(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
     close(&node, &["c", "d"]).await;
-    let creation = node.put("/collections/d", config_with_token(json!("t")));
-    creation.await.result();
+    let config = Some(config_with_token(json!("t")));
+    let creation = node.call_with_headers(&[AS_ENTRYPOINT], "PUT", "/collections/d", config);
+    creation.await.unwrap().result();
     let search = json!({"vector": [1.0], "limit": 1});
     let recommend = json!({"positive": [[1.0]], "limit": 1});
     let discover = json!({"target": [1.0], "limit": 1});
-    for (route, body) in [
+    let reads = [
         ("points/count", json!({})),
         ("points", json!({"ids": [0]})),
         ("points/scroll", json!({})),
@@ -153,10 +261,18 @@ async fn a_partly_loaded_collection_serves_no_client(lab: Lab) {
         ("points/recommend/batch", json!({"searches": [recommend]})),
         ("points/discover", discover.clone()),
         ("points/discover/batch", json!({"searches": [discover]})),
-    ] {
+        ("snapshots", json!({})),
+    ];
+    // Each waits for the name to open.
+    let refused = reads.map(async |(route, body)| {
         let path = format!("/collections/d/{route}");
         assert_eq!(node.post(&path, body).await.status, 503, "{route}");
-    }
+    });
+    join_all(refused).await;
+    assert_eq!(node.get("/collections/d").await.status, 503);
+    let count = Call::new("Points/Count", &Message::of(1, "d"));
+    let reply = count.send(node.spec.ip, PUBLIC).await.unwrap();
+    assert_eq!(reply.code(), UNAVAILABLE);
     let replica = node.post("/collections/d/shards/0/points/count", json!({}));
     assert_eq!(replica.await.status, 200);
     // The collection that is about to be replaced serves reads.
@@ -172,7 +288,9 @@ super::proofs!(
     "internal-access": [a_read_only_key_cannot_write_through_the_internal_port],
     "closed-for-restore": [
         clients_cannot_write_during_a_restore,
-        a_founder_that_expects_a_recovery_takes_no_write_before_it,
+        only_nodes_are_served_during_a_recovery,
+        a_closed_name_takes_no_change,
+        a_node_that_lags_acknowledges_no_change_of_a_closed_name,
         a_node_that_lags_acknowledges_no_write_that_the_undo_backup_may_lack,
         a_closed_name_is_neither_missing_nor_free,
         a_partly_loaded_collection_serves_no_client,
