@@ -38,7 +38,10 @@ impl ClusterSettings {
     /// Collects the current settings. Quotas are read from Qdrant's file in `storage`, because `GET /quotas` waits for
     /// every dead peer.
     pub(crate) fn collect_current(storage: &Path, view: &ClusterView) -> Self {
-        let mut settings = Self::default();
+        let mut settings = Self {
+            uuids: collection_uuids(storage, view),
+            ..Self::default()
+        };
         let file = storage.join("quota.json");
         match std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
             Ok(quotas) => settings.quotas = Some(quotas).filter(has_custom_quotas),
@@ -50,13 +53,6 @@ impl ClusterSettings {
             ),
         }
         for (name, collection) in view.readable_collections() {
-            match collection_uuid(storage, name) {
-                Ok(uuid) => settings.uuids.extend(uuid.map(|uuid| (name.clone(), uuid))),
-                Err(why) => tracing::warn!(
-                    event = events::BACKUP_INCOMPLETE,
-                    "The backup omits the uuid of {name}: {why:#}"
-                ),
-            }
             for (id, shard) in &collection.shards {
                 let live_replicas = shard
                     .replicas
@@ -74,6 +70,24 @@ impl ClusterSettings {
         }
         settings
     }
+}
+
+/// The uuid of each collection in `view`, from Qdrant's files in `storage`.
+pub(super) fn collection_uuids(
+    storage: &Path,
+    view: &ClusterView,
+) -> BTreeMap<CollectionName, String> {
+    let mut uuids = BTreeMap::new();
+    for (name, _) in view.readable_collections() {
+        match collection_uuid(storage, name) {
+            Ok(uuid) => uuids.extend(uuid.map(|uuid| (name.clone(), uuid))),
+            Err(why) => tracing::warn!(
+                event = events::BACKUP_INCOMPLETE,
+                "The backup omits the uuid of {name}: {why:#}"
+            ),
+        }
+    }
+    uuids
 }
 
 /// Whether the quotas differ from Qdrant's default.

@@ -32,7 +32,7 @@ use planner::time::Utc;
 use qdrant_api::Client;
 
 use super::catalog::BackupCatalog;
-use super::cluster_settings::ClusterSettings;
+use super::cluster_settings::{ClusterSettings, collection_uuids};
 use super::describe_collection::api_shard_key;
 use super::{BackupStore, BackupStoreError, restore_records};
 use crate::events;
@@ -205,8 +205,13 @@ impl BackupRun<'_> {
         let restore =
             restore.map_err(|error| ManifestWriteError::Transient(error_chain(&error)))?;
         let view = &observation.view;
+        let settings = ClusterSettings {
+            raft_index: raft_index_at_start,
+            ..ClusterSettings::collect_current(self.storage_dir, view)
+        };
         let end = ClusterAtBackupEnd {
             view,
+            uuids: &settings.uuids,
             descriptions: &observation.collection_descriptions,
             provenance: &self.provenance,
             now: observation.now,
@@ -222,10 +227,6 @@ impl BackupRun<'_> {
                 return Err(ManifestWriteError::Permanent(why));
             }
         }
-        let settings = ClusterSettings {
-            raft_index: raft_index_at_start,
-            ..ClusterSettings::collect_current(self.storage_dir, view)
-        };
         let kept = self
             .backup_store
             .create_restic_snapshot(&manifest, &settings)
@@ -312,6 +313,7 @@ impl BackupRun<'_> {
             prefers_restic_repository: self.use_restic_repository,
             now: seen.now,
             collections_being_restored,
+            uuids: collection_uuids(self.storage_dir, view),
             previously_failed_replicas: BTreeSet::new(),
             closed_to_clients_for: BTreeMap::new(),
             previous_uploaders: self.previous_sources(catalog, &present).await,

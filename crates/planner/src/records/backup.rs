@@ -126,6 +126,9 @@ pub struct PlannedCollection {
     #[serde(rename = "index")]
     pub directory_index: CollectionDirectoryIndex,
     pub name: CollectionName,
+    /// Qdrant's uuid of the collection, which tells it from a later one of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uuid: Option<String>,
     /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
     /// The source replica of each shard.

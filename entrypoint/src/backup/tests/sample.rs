@@ -72,6 +72,7 @@ pub(crate) fn plan(collections: u32) -> BackupPlan {
     let collections = (0..collections).map(|n| PlannedCollection {
         directory_index: CollectionDirectoryIndex(n),
         name: format!("collection-{n:04}").as_str().into(),
+        uuid: None,
         description: Some(description(3)),
         shard_sources: (0..3).map(|shard| (ShardId(shard), holder())).collect(),
         missing_data: Vec::new(),

@@ -6,6 +6,7 @@
 //! longer be confirmed. A problem with one shard affects only its own collection.
 
 use core::fmt;
+use std::collections::BTreeMap;
 
 use crate::backup::create::plan::{CollectionDescriptions, is_source_lost};
 use crate::cluster::view::{ClusterView, ReplicaState};
@@ -32,6 +33,8 @@ pub struct ClusterAtBackupEnd<'a> {
     pub view: &'a ClusterView,
     /// The current configuration of each collection.
     pub descriptions: &'a CollectionDescriptions,
+    /// The current uuid of each collection.
+    pub uuids: &'a BTreeMap<CollectionName, String>,
     /// The task that finishes the backup, and its generation.
     pub provenance: &'a BackupProvenance,
     pub now: Utc,
@@ -240,8 +243,8 @@ fn entry(
     }
 }
 
-/// Checks that the collection's sharding and vectors have not changed since the backup was planned. Aliases, indexes
-/// and other settings may change; the manifest keeps the values from the plan.
+/// Checks that the name still belongs to the planned collection, and that its sharding and vectors have not changed.
+/// Aliases, indexes and other settings may change; the manifest keeps the values from the plan.
 fn unchanged(
     planned: &PlannedCollection,
     end: ClusterAtBackupEnd<'_>,
@@ -264,6 +267,9 @@ fn unchanged(
         && collection.running_operation.is_some()
     {
         return Err(MissingReason::Resharding);
+    }
+    if planned.uuid.is_some() && planned.uuid.as_ref() != end.uuids.get(&planned.name) {
+        return Err(MissingReason::ConfigChangedDuringBackup);
     }
     let sharding_of = |d: &CollectionDescription| (d.sharding, d.shard_count, d.shard_keys.clone());
     let same = sharding_of(before) == sharding_of(after) && before.vectors() == after.vectors();

@@ -113,6 +113,8 @@ pub struct BackupPlanInput {
     pub previous_uploaders: PreviousShardUploaders,
     /// Collections known to have been deleted, see [`crate::restore::deleted_collections::deletions_to_record`].
     pub deleted_collections: BTreeMap<CollectionName, BackupId>,
+    /// Qdrant's uuid of each collection.
+    pub uuids: BTreeMap<CollectionName, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,6 +188,7 @@ pub fn plan_backup(
         collections.push(PlannedCollection {
             directory_index: CollectionDirectoryIndex(index),
             name: (*name).clone(),
+            uuid: order.uuids.get(*name).cloned(),
             description,
             shard_sources: BTreeMap::new(),
             missing_data,

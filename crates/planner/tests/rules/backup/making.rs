@@ -1,6 +1,7 @@
 //! Tests how a manifest is created from a plan and its parts.
 
 use std::assert_matches;
+use std::collections::BTreeMap;
 
 use planner::backup::create::manifest::{
     ClusterAtBackupEnd, NoManifestReason, create_manifest, shards_without_upload_result,
@@ -9,7 +10,7 @@ use planner::backup::create::plan::CollectionDescriptions;
 use planner::cluster::view::CollectionOperation;
 use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
-use planner::names::ShardId;
+use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
 use planner::records::backup::missing::{
     MissingReason, MissingShardOrCollection, ReplicaStateCheckTime,
@@ -22,7 +23,7 @@ use serde_json::json;
 
 use crate::backup::sample::{
     SLOT, at, backup_id, cluster, collection, described, generation, manifest, name, parts,
-    planned, source,
+    planned, source, uuids,
 };
 
 struct Scene {
@@ -30,6 +31,7 @@ struct Scene {
     parts: Vec<UploadResultRecord>,
     view: ClusterView,
     described: CollectionDescriptions,
+    uuids: BTreeMap<CollectionName, String>,
 }
 
 impl Scene {
@@ -40,6 +42,7 @@ impl Scene {
             plan,
             view: cluster(),
             described: described(),
+            uuids: uuids(),
         }
     }
 
@@ -47,6 +50,7 @@ impl Scene {
         let end = ClusterAtBackupEnd {
             view: &self.view,
             descriptions: &self.described,
+            uuids: &self.uuids,
             provenance: &source(),
             now: at("2026-02-28T09:15:20Z"),
         };
@@ -243,6 +247,23 @@ fn a_collection_that_changed_is_not_complete() {
     let mut scene = Scene::new();
     scene.described.remove(&name("articles"));
     assert_matches!(scene.lack()[0].why, MissingReason::CollectionUnreadable(_));
+}
+
+#[test]
+fn a_collection_that_is_created_again_with_the_same_settings_is_incomplete() {
+    let replaced = of_all(MissingReason::ConfigChangedDuringBackup);
+    let mut scene = Scene::new();
+    scene.uuids.insert(name("articles"), "another".to_owned());
+    assert_eq!(scene.lack(), replaced);
+    assert_eq!(scene.assemble().unwrap().collections[0].files, []);
+    scene.uuids.remove(&name("articles"));
+    assert_eq!(scene.lack(), replaced, "its uuid is unknown at the end");
+    scene.plan.collections[0].uuid = None;
+    assert_eq!(
+        scene.assemble().unwrap(),
+        manifest(),
+        "the plan has no uuid"
+    );
 }
 
 #[test]

@@ -145,6 +145,13 @@ pub fn described() -> CollectionDescriptions {
 
 pub const SLOT: &str = "20260228T091500Z";
 
+pub fn uuids() -> BTreeMap<CollectionName, String> {
+    let names = described().into_keys();
+    names
+        .map(|name| (name.clone(), format!("uuid of {name}")))
+        .collect()
+}
+
 pub fn order() -> BackupPlanInput {
     BackupPlanInput {
         backup: backup_id(SLOT),
@@ -158,6 +165,7 @@ pub fn order() -> BackupPlanInput {
         previously_failed_replicas: BTreeSet::new(),
         closed_to_clients_for: BTreeMap::new(),
         previous_uploaders: BTreeMap::new(),
+        uuids: uuids(),
         deleted_collections: BTreeMap::new(),
     }
 }
@@ -214,6 +222,7 @@ pub fn made(plan: &BackupPlan, parts: &[UploadResultRecord]) -> BackupManifest {
     let end = ClusterAtBackupEnd {
         view: &view,
         descriptions: &described,
+        uuids: &uuids(),
         provenance: &source,
         now: at("2026-02-28T09:15:20Z"),
     };
