@@ -47,6 +47,7 @@ pub(crate) async fn pin_backup(
         at: now_utc().context("system time is out of range")?,
         pinned_by: request.owner.clone(),
         why: request.reason.clone(),
+        replaced: None,
     };
     match backup_store.create_record(&pin).await {
         Ok(CreateOutcome::OursStored) => {}
@@ -74,13 +75,20 @@ pub(crate) async fn pin_backup(
     }
 }
 
-/// Unpins a backup, and returns a message that describes the removed pin.
+/// Unpins a backup, and returns a message that describes the removed pin. An operator's pin from before a loss stays.
 pub(crate) async fn unpin_backup(
     backup_store: &BackupStore,
     store_id: &StoreId,
     backup: BackupId,
 ) -> Result<String> {
     let pin = removable_pin(backup_store, store_id, backup).await?;
+    if let Some(earlier) = &pin.replaced {
+        backup_store.replace_pin(earlier).await?;
+        return Ok(format!(
+            "the loss is acknowledged; backup {backup} stays pinned: {}",
+            describe_pin(earlier)
+        ));
+    }
     let removed = backup_store
         .remove_entry(backup, BackupFolderEntry::Pin)
         .await;

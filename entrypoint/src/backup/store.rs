@@ -13,11 +13,11 @@ use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::RunningUpload;
-use planner::records::backup::ManifestSnapshotEntry;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::layout::{self, BackupFolderEntry};
 use planner::records::backup::read::{Record, read};
 use planner::records::backup::refusal::{RecordFault, RejectedRecord};
+use planner::records::backup::{ManifestSnapshotEntry, Pin};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -311,19 +311,20 @@ impl BackupStore {
         &self,
         record: &R,
     ) -> Result<CreateOutcome, BackupStoreError> {
-        let (backup, path) = (record.backup(), record.place());
-        let key = Key::new(format!("{}/{path}", layout::backup_folder(backup)))
-            .map_err(StoreError::from)?;
-        let bytes = serde_json::to_vec(record).map_err(|source| BackupStoreError::Encode {
-            path: key.to_string(),
-            source,
-        })?;
-        // Validate first: records are immutable, and an invalid one makes a complete backup unusable.
-        read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::InvalidRecord)?;
+        let (key, bytes) = encode(record)?;
         let created = self.call_store(Op::Create, key.as_str().to_owned(), move |store| {
             record_blobs::create(store, &key, &bytes)
         });
         Ok(created.await?)
+    }
+
+    /// Replaces a backup's pin in one step, so that retention never finds the backup without one.
+    pub(super) async fn replace_pin(&self, pin: &Pin) -> Result<(), BackupStoreError> {
+        let (key, bytes) = encode(pin)?;
+        let put = self.call_store(Op::Put, key.as_str().to_owned(), move |store| {
+            store.put(&key, &bytes)
+        });
+        Ok(put.await?)
     }
 
     /// Lists the verification records of a backup.
@@ -684,6 +685,19 @@ impl BackupStore {
             }
         }
     }
+}
+
+fn encode<R: Record + Serialize>(record: &R) -> Result<(Key, Vec<u8>), BackupStoreError> {
+    let (backup, path) = (record.backup(), record.place());
+    let key =
+        Key::new(format!("{}/{path}", layout::backup_folder(backup))).map_err(StoreError::from)?;
+    let bytes = serde_json::to_vec(record).map_err(|source| BackupStoreError::Encode {
+        path: key.to_string(),
+        source,
+    })?;
+    // Validate first: records are immutable, and an invalid one makes a complete backup unusable.
+    read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::InvalidRecord)?;
+    Ok((key, bytes))
 }
 
 /// The path of `key` relative to a backup's directory.

@@ -505,4 +505,7 @@ pub struct Pin {
     pub pinned_by: String,
     /// A human-readable reason for the pin.
     pub why: String,
+    /// The operator's pin that this record of a loss has replaced. It returns when the loss is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Box<Self>>,
 }

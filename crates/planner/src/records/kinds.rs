@@ -217,6 +217,15 @@ impl Pin {
             at,
             pinned_by: LOSS_OWNER.to_owned(),
             why: loss,
+            replaced: None,
+        }
+    }
+
+    /// The operator's pin: this one, or the one that it has replaced.
+    pub fn into_operators(self) -> Option<Box<Self>> {
+        match self.kind() {
+            PinKind::Kept => Some(Box::new(self)),
+            PinKind::Loss(_) => self.replaced,
         }
     }
 

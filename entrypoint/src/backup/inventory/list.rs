@@ -91,7 +91,14 @@ impl Inventory {
         store_id: &StoreId,
         backup: BackupId,
     ) -> Result<(bool, String)> {
-        pin::removable_pin(&self.store, store_id, backup).await?;
+        let pin = pin::removable_pin(&self.store, store_id, backup).await?;
+        if let Some(earlier) = pin.replaced {
+            let owner = earlier.pinned_by;
+            return Ok((
+                false,
+                format!("backup {backup} would stay pinned by {owner}"),
+            ));
+        }
         let Some(settings) = &self.retention else {
             return Ok((
                 false,

@@ -1,12 +1,14 @@
 //! Tests pinning and unpinning, including foreign backups and backups that are being deleted.
 
 use planner::backup::folder::RecordRead;
+use planner::records::PinKind;
 use planner::records::backup::Pin;
 use planner::records::backup::layout::BackupFolderEntry;
 
 use super::sample::{self, SET, backup};
 use super::{Bench, LONG, bench};
 use crate::backup::pin::{NewPin, pin_backup, unpin_backup};
+use crate::backup::recovery_losses::pin_backup_with_loss;
 
 fn pin_request() -> NewPin {
     NewPin {
@@ -116,4 +118,40 @@ async fn pin_from_a_newer_version_is_not_removed() {
         "this version reads",
     );
     assert!(bench.path("pin.json").exists());
+}
+
+#[tokio::test]
+async fn acknowledging_losses_leaves_exactly_the_operators_pin() {
+    for operators in [None, Some(sample::pin("on call"))] {
+        for losses in [
+            &["writes"][..],
+            &["writes", "writes"],
+            &["writes", "a shard"],
+        ] {
+            let bench = bench_with_backup().await;
+            let store = &bench.backup_store;
+            let stored = async || match store.read_pin(backup(SET)).await {
+                RecordRead::Valid(pin) => Some(pin),
+                RecordRead::Absent => None,
+                other => panic!("{other:?}"),
+            };
+            if let Some(pin) = &operators {
+                let _ = store.create_record(pin).await.unwrap();
+            }
+            for loss in losses {
+                pin_backup_with_loss(store, backup(SET), (*loss).to_owned())
+                    .await
+                    .unwrap();
+            }
+            let pin = stored().await.unwrap();
+            let PinKind::Loss(text) = pin.kind() else {
+                panic!("{pin:?}");
+            };
+            assert!(losses.iter().all(|loss| text.contains(loss)), "{text}");
+            unpin_backup(store, &"store".into(), backup(SET))
+                .await
+                .unwrap();
+            assert_eq!(stored().await, operators, "{losses:?}");
+        }
+    }
 }

@@ -200,5 +200,6 @@ pub(crate) fn pin(by: &str) -> Pin {
         at: now(),
         pinned_by: by.to_owned(),
         why: "a test".to_owned(),
+        replaced: None,
     }
 }

@@ -79,6 +79,7 @@ fn good_records_are_read_back_as_they_were_written() {
         at: at("2026-03-01T00:00:07Z"),
         pinned_by: "ada".to_owned(),
         why: "before the migration".to_owned(),
+        replaced: None,
     });
 }
 
