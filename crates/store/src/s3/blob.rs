@@ -17,9 +17,9 @@ use object_store::{
 };
 use uuid::Uuid;
 
-use super::S3Store;
-use super::error::{is_absent, to_store_error};
+use super::error::{is_absent, is_unanswered, to_store_error};
 use super::http::NetworkThread;
+use super::{RETRY_DELAY, S3Store, TRIES};
 use crate::read_back::Comparison;
 use crate::{BlobReader, BlobWriter, Key, Op, StoreError, read_back};
 
@@ -62,7 +62,7 @@ impl S3Store {
     pub(super) fn put_blob(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
         const OP: Op = Op::PublishBlob;
         let (path, place) = (self.path(key.as_str()), self.place(key.as_str()));
-        let put = (self.s3).put_opts(&path, bytes.clone().into(), PutMode::Create.into());
+        let put = self.put_if_absent(&path, bytes.clone().into(), Attributes::new());
         let Err(error) = self.network.block_on(put) else {
             return Ok(());
         };
@@ -72,6 +72,37 @@ impl S3Store {
             Comparison::Equal => Ok(()),
             Comparison::Differs { .. } => Err(StoreError::AlreadyExists { path: place }),
         }
+    }
+
+    /// Sends a conditional PUT, and repeats it if it gets no response, which the client does only for idempotent
+    /// requests. A repetition fails if an earlier attempt has succeeded, so the caller reads the object back.
+    async fn put_if_absent(
+        &self,
+        path: &Path,
+        payload: PutPayload,
+        attributes: Attributes,
+    ) -> object_store::Result<()> {
+        let options = PutOptions {
+            mode: PutMode::Create,
+            attributes,
+            ..PutOptions::default()
+        };
+        let send = || self.s3.put_opts(path, payload.clone(), options.clone());
+        let unanswered = match send().await {
+            Err(error) if is_unanswered(&error) => error,
+            answered => return answered.map(drop),
+        };
+        for tried in 1..TRIES {
+            tracing::debug!("Repeating the upload of {path}: {unanswered}");
+            tokio::time::sleep(RETRY_DELAY * tried).await;
+            match send().await {
+                Ok(_) => return Ok(()),
+                Err(error) if is_unanswered(&error) => {}
+                Err(_) => break,
+            }
+        }
+        // Even after a refusal, the first attempt may still take effect.
+        Err(unanswered)
     }
 
     pub(super) fn download(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
@@ -193,19 +224,10 @@ impl Upload {
         }
         let (s3, path) = (&self.store.s3, &self.path);
         let Some(id) = &self.id else {
-            let options = PutOptions {
-                mode: PutMode::Create,
-                attributes: self.attributes(),
-                ..PutOptions::default()
-            };
             let payload = PutPayload::from(std::mem::take(&mut self.buffer));
-            let sent = self
-                .store
-                .network
-                .block_on(s3.put_opts(path, payload, options));
-            return sent
-                .map(drop)
-                .map_err(|e| to_store_error(OP, self.place.clone(), e));
+            let put = self.store.put_if_absent(path, payload, self.attributes());
+            let sent = self.store.network.block_on(put);
+            return sent.map_err(|e| to_store_error(OP, self.place.clone(), e));
         };
         // Check that the key is unused, because some S3-compatible servers ignore our If-None-Match header.
         if self

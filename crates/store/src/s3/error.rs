@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::io;
 
 use object_store::Error;
+use object_store::client::{HttpError, HttpErrorKind};
 
 use crate::{Op, StoreError};
 
@@ -30,6 +31,18 @@ pub(super) fn is_absent(error: &Error) -> bool {
 /// Whether the requested range starts beyond the end of the object.
 pub(super) fn is_range_past_end(error: &Error) -> bool {
     chain(error).contains("<Code>InvalidRange</Code>")
+}
+
+/// Whether the connection broke or timed out after the request was sent.
+pub(super) fn is_unanswered(error: &Error) -> bool {
+    std::iter::successors(error.source(), |cause| (*cause).source())
+        .filter_map(|cause| cause.downcast_ref::<HttpError>())
+        .any(|cause| {
+            matches!(
+                cause.kind(),
+                HttpErrorKind::Interrupted | HttpErrorKind::Timeout
+            )
+        })
 }
 
 fn is_missing_bucket(error: &Error) -> bool {

@@ -11,6 +11,8 @@ mod blob;
 mod error;
 mod http;
 #[cfg(test)]
+mod retry_tests;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
@@ -37,9 +39,12 @@ use super::{
 };
 use crate::key::is_valid_segment;
 
-/// The maximum number of attempts when S3 rejects a create although the key does not exist. S3 returns 409 if another
-/// request for the key is in flight, and expects a retry (Amazon S3 User Guide, "Conditional writes").
+/// The maximum number of attempts when a create gets no response, or is rejected although the key does not exist. S3
+/// returns 409 if another request for the key is in flight, and expects a retry (Amazon S3 User Guide, "Conditional
+/// writes").
 const TRIES: u32 = 4;
+/// The delay before the second attempt. It grows by this much with each later one.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The maximum number of objects scanned by one listing of records, including unrelated objects.
 const MAX_OBJECTS: usize = 4 * MAX_LISTED_KEYS;
@@ -224,7 +229,7 @@ impl Store for S3Store {
                 let refused = matches!(sent, Err(object_store::Error::AlreadyExists { .. }));
                 let seen = self.load(OP, key).await;
                 if refused && matches!(seen, Ok(None)) && tried < TRIES {
-                    tokio::time::sleep(Duration::from_millis(50) * tried).await;
+                    tokio::time::sleep(RETRY_DELAY * tried).await;
                     tried += 1;
                     continue;
                 }
