@@ -79,7 +79,12 @@ impl Cgroup {
         let stat = table(&self.memory, "memory.stat");
         let of = |names: &[&str]| names.iter().find_map(|name| stat.get(*name).copied());
         let own = number(&self.memory, &["memory.max", "memory.limit_in_bytes"]);
-        let limits = [own, of(&["hierarchical_memory_limit"]), self.machine()];
+        // Only v1 shows the limit of the task around the container. Patch 0033 reads the same three.
+        let limits = [
+            own,
+            of(&["hierarchical_memory_limit"]),
+            self.machine("MemTotal:"),
+        ];
         Some(Memory {
             used,
             limit: limits.into_iter().flatten().min(),
@@ -88,6 +93,16 @@ impl Cgroup {
             mapped_page_cache: of(&["file_mapped", "total_mapped_file", "mapped_file"]),
             inactive_page_cache: of(&["inactive_file", "total_inactive_file"]),
         })
+    }
+
+    /// The lower of what the machine has available and what the limit still allows.
+    pub(crate) fn free_memory(&self) -> Option<u64> {
+        let machine = self.machine("MemAvailable:")?;
+        let allowed = self.memory().and_then(|memory| {
+            let used = memory.working_set().unwrap_or(memory.used);
+            Some(memory.limit?.saturating_sub(used))
+        });
+        Some(allowed.map_or(machine, |allowed| allowed.min(machine)))
     }
 
     pub(crate) fn cpu(&self) -> Option<Cpu> {
@@ -104,13 +119,11 @@ impl Cgroup {
         })
     }
 
-    /// The machine's total memory. It serves as an upper bound, because the task-level limit may not be visible here.
-    fn machine(&self) -> Option<u64> {
+    /// A line of `/proc/meminfo`, in bytes.
+    fn machine(&self, label: &str) -> Option<u64> {
         let text = fs::read_to_string(self.proc.join("meminfo")).ok()?;
-        let total = text
-            .lines()
-            .find_map(|line| line.strip_prefix("MemTotal:"))?;
-        let kilobytes: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(label))?;
+        let kilobytes: u64 = value.trim().strip_suffix("kB")?.trim().parse().ok()?;
         Some(kilobytes.saturating_mul(1024))
     }
 }
@@ -157,7 +170,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let all = [(
             "proc/meminfo",
-            "MemTotal:       8000000 kB\nMemFree: 1 kB\n",
+            "MemTotal:       8000000 kB\nMemFree: 1 kB\nMemAvailable:    4000 kB\n",
         )];
         for (name, text) in all.iter().chain(files) {
             let file = root.path().join(name);
@@ -222,8 +235,31 @@ mod tests {
         ]);
         let cgroup = Cgroup::find(root.path());
         assert_eq!(cgroup.memory().unwrap().limit, Some(5000));
+        assert_eq!(cgroup.free_memory(), Some(4200));
         let cpu = cgroup.cpu().unwrap();
         assert_eq!((cpu.used_seconds, cpu.throttled_seconds), (1.5, Some(1.0)));
+    }
+
+    #[test]
+    fn free_memory_is_the_lower_of_the_machines_and_the_cgroups() {
+        let free = |files: &[_]| Cgroup::find(machine(files).path()).free_memory();
+        assert_eq!(free(&[("proc/meminfo", "")]), None);
+        assert_eq!(free(&[]), Some(4_096_000));
+        for (limit, expected) in [
+            ("1000000\n", 500_000),
+            ("max\n", 4_096_000),
+            ("300000\n", 0),
+        ] {
+            let files = [
+                ("sys/fs/cgroup/memory.max", limit),
+                ("sys/fs/cgroup/memory.current", "900000\n"),
+                (
+                    "sys/fs/cgroup/memory.stat",
+                    "anon 1\ninactive_file 400000\n",
+                ),
+            ];
+            assert_eq!(free(&files), Some(expected), "{limit}");
+        }
     }
 
     #[test]

@@ -17,8 +17,7 @@ use planner::capacity::UsageHistory;
 use planner::records::Usage;
 use serde::{Deserialize, Serialize};
 
-use self::cgroup::Cgroup;
-pub(crate) use self::cgroup::{Cpu, Memory};
+pub(crate) use self::cgroup::{Cgroup, Cpu, Memory};
 use self::disks::MonitoredDirectories;
 pub(crate) use self::disks::{DirectoryRole, DiskSpace, disk_space};
 pub(crate) use self::history::{LoadHistory, LoadRecorder, LoadSample};
