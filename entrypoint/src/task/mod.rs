@@ -341,6 +341,10 @@ impl Task {
     /// Writes the heartbeat, observes and decides. The caller runs the resulting action.
     pub(crate) async fn observe_and_decide(&mut self, disk: DiskView) -> ObservedIteration {
         self.heartbeat(&disk).await;
+        self.decision_log.record_store_result(
+            "ship the write log to the store",
+            self.shipper.store_failure(Instant::now()),
+        );
         let label = disk.label.clone();
         let desired_settled = self.settled();
         // The controller periodically reads all member records to find new tasks that DNS does not list.

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use planner::backup::write_log::upkeep::quarter;
@@ -27,11 +27,14 @@ use super::storage::{RaftProgress, read_collections, wal_directory};
 use crate::backup::BackupStore;
 use crate::backup::wait_log::WaitReasonLog;
 use crate::events;
+use crate::log::error_chain;
 use crate::qdrant::other_qdrant::internal_client_for_peer;
 use crate::store::{Key, StoreError};
 
 /// Polls begin this long after a full second, so that a restore to a second misses little of the one before.
 const PHASE: Millis = 900;
+/// The store counts as failing once an object has waited for it this long.
+const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Command {
@@ -48,6 +51,14 @@ struct Started {
     commands: mpsc::Sender<Command>,
     local: LocalQdrant,
     caught_up: watch::Receiver<CaughtUp>,
+    pending_write: watch::Receiver<Option<PendingWrite>>,
+}
+
+/// An object that the store has not confirmed.
+struct PendingWrite {
+    since: Instant,
+    /// `None` while the first attempt runs.
+    error: Option<String>,
 }
 
 /// When the store last had all that this task has logged, and the last poll that it had then.
@@ -93,6 +104,7 @@ impl Shipper {
             commands,
             local: worker.local.clone(),
             caught_up: worker.caught_up.subscribe(),
+            pending_write: worker.pending_write.subscribe(),
         });
         AttachedWorker {
             worker,
@@ -144,6 +156,14 @@ impl Shipper {
         } else {
             now
         })
+    }
+
+    /// Why the store does not take the log, once that has lasted for [`WRITE_DEADLINE`].
+    pub(crate) fn store_failure(&self, now: Instant) -> Option<String> {
+        let pending = self.0.get()?.pending_write.borrow();
+        let PendingWrite { since, error } = pending.as_ref()?;
+        let why = error.as_deref().unwrap_or("the store does not respond");
+        (now >= *since + WRITE_DEADLINE).then(|| why.to_owned())
     }
 
     /// Ships the rest after Qdrant has stopped for good.
@@ -240,6 +260,7 @@ pub(crate) struct Worker {
     empty_at: Option<RaftProgress>,
     /// An object that the store has not confirmed. No poll is made meanwhile.
     unwritten: Option<(Key, Vec<u8>)>,
+    pending_write: watch::Sender<Option<PendingWrite>>,
     caught_up: watch::Sender<CaughtUp>,
     waits: WaitReasonLog,
 }
@@ -255,6 +276,7 @@ impl Worker {
             sequence: None,
             empty_at: None,
             unwritten: None,
+            pending_write: watch::Sender::default(),
             caught_up: watch::Sender::default(),
             waits: WaitReasonLog::default(),
         }
@@ -428,6 +450,10 @@ impl Worker {
             polls: Vec::new(),
         };
         self.unwritten = Some((key, draft.finish(&sequence.repository, header)?));
+        self.pending_write.send_replace(Some(PendingWrite {
+            since: Instant::now(),
+            error: None,
+        }));
         sequence.next_number += 1;
         let repository = Arc::clone(&self.sequence.insert(sequence).repository);
         self.write()?;
@@ -450,9 +476,19 @@ impl Worker {
         });
         match written {
             // Only this sequence writes the key, so an earlier attempt has succeeded.
-            Ok(_) | Err(StoreError::AlreadyExists { .. }) => self.unwritten = None,
-            Err(error) => return Err(error).context("cannot write the write log"),
+            Ok(_) | Err(StoreError::AlreadyExists { .. }) => {
+                self.unwritten = None;
+                self.pending_write.send_replace(None);
+                Ok(())
+            }
+            Err(error) => {
+                self.pending_write.send_modify(|pending| {
+                    if let Some(pending) = pending {
+                        pending.error = Some(error_chain(&error));
+                    }
+                });
+                Err(error).context("cannot write the write log")
+            }
         }
-        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 mod deletions;
 mod end;
 mod reading;
+mod stalls;
 
 use std::fs;
 use std::path::PathBuf;
