@@ -4,6 +4,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `wal` | the files of Qdrant's write-ahead log |
+//! | `unread_files` | keeps those that the shipper has not reached |
 //! | `entry` | the entries in them |
 //! | `storage` | Qdrant's files about Raft, collections and replicas |
 //! | `session` | turns what has changed in those files into events |
@@ -35,6 +36,7 @@ pub(crate) mod shipper;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod unread_files;
 mod vector_filter;
 mod wal;
 pub(crate) mod watch;

@@ -1,7 +1,7 @@
 //! Looks at Qdrant's files, and turns what has changed into the events of one poll.
 //!
-//! Nothing is queued in memory. While the store does not take objects, the entries stay in Qdrant's own log, and a
-//! stream ends if Qdrant deletes some of them first.
+//! Nothing is queued in memory. While the store does not take objects, the entries stay in Qdrant's own files, which
+//! [`FileKeeper`] keeps open. A stream ends if they exceed its budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,6 +15,7 @@ use repository::Repository;
 use super::entry::tag;
 use super::object::{UnsealedObject, push_entry};
 use super::storage::{Collection, Shard, flushed_clocks, wal_directory};
+use super::unread_files::FileKeeper;
 use super::wal::{ReadOutcome, WalReader};
 
 /// A poll stops reading entries at this size, and the next one follows at once.
@@ -133,6 +134,7 @@ pub(super) struct PollContext<'a> {
     pub read_clocks: ReadClocks<'a>,
     /// The replicas that a restore has loaded, and whose streams have not begun.
     pub loaded: &'a mut BTreeMap<LoggedShard, WalCursor>,
+    pub keeper: &'a FileKeeper,
     pub draft: &'a mut UnsealedObject,
     pub poll: &'a mut Poll,
     /// Why a replica is not being shipped.
@@ -292,6 +294,7 @@ impl Replica {
                 oldest?.0
             }
         };
+        context.keeper.add(&position.tail.unread);
         let began = context.poll.began;
         let stream = self.stream.insert(Stream {
             id,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -24,15 +24,19 @@ use super::now_millis;
 use super::object::{self, UnsealedObject};
 use super::session::{PollContext, Session, WalCursor};
 use super::storage::{RaftProgress, read_collections, wal_directory};
+use super::unread_files::FileKeeper;
 use crate::backup::BackupStore;
 use crate::backup::wait_log::WaitReasonLog;
 use crate::events;
 use crate::log::error_chain;
+use crate::platform::vitals::disk_space;
 use crate::qdrant::other_qdrant::internal_client_for_peer;
 use crate::store::{Key, StoreError};
 
 /// Polls begin this long after a full second, so that a restore to a second misses little of the one before.
 const PHASE: Millis = 900;
+/// A shipper that has not caught up for this long may lose files to Qdrant's cleanup.
+const BEHIND: Millis = 3000;
 /// The store counts as failing once an object has waited for it this long.
 const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -92,7 +96,13 @@ impl Shipper {
     pub(crate) fn start(&self, local: LocalQdrant, store: BackupStore) -> std::io::Result<()> {
         let (runtime, own) = (Handle::current(), local.clone());
         let clocks = move |name: &CollectionName, shard| runtime.block_on(own.clocks(name, shard));
-        let worker = self.attach(Worker::new(local, store, Box::new(clocks)));
+        let storage = local.storage.clone();
+        let worker = Worker::new(local, store, Box::new(clocks));
+        let keeper = worker.keeper.clone();
+        let caught_up = worker.caught_up.subscribe();
+        let thread = std::thread::Builder::new().name("write-log-files".to_owned());
+        thread.spawn(move || keep_unread_files(&keeper, &storage, &caught_up))?;
+        let worker = self.attach(worker);
         let thread = std::thread::Builder::new().name("write-log".to_owned());
         thread.spawn(move || worker.run()).map(drop)
     }
@@ -171,6 +181,23 @@ impl Shipper {
         let (done, ended) = oneshot::channel();
         self.send(Command::Finish(done));
         let _nothing_is_shipped = ended.await;
+    }
+}
+
+/// Runs until the shipper's thread has ended.
+fn keep_unread_files(keeper: &FileKeeper, storage: &Path, caught_up: &watch::Receiver<CaughtUp>) {
+    let mut waits = WaitReasonLog::default();
+    while caught_up.has_changed().is_ok() {
+        std::thread::sleep(Duration::from_millis(500));
+        if now_millis() < caught_up.borrow().at + BEHIND {
+            continue;
+        }
+        let free = disk_space(storage).map_or(0, |disk| disk.free);
+        if let Err(why) = keeper.keep(free).map_err(|why| format!("{why:#}"))
+            && waits.should_log(why.clone())
+        {
+            tracing::info!(event = events::LOG_WAITS, "{why}");
+        }
     }
 }
 
@@ -255,6 +282,7 @@ pub(crate) struct Worker {
     clocks: Clocks,
     pub generation: Option<GenerationId>,
     loaded: BTreeMap<LoggedShard, WalCursor>,
+    pub(super) keeper: FileKeeper,
     sequence: Option<Sequence>,
     /// Raft's state when there was nothing to ship yet.
     empty_at: Option<RaftProgress>,
@@ -273,6 +301,7 @@ impl Worker {
             clocks,
             generation: None,
             loaded: BTreeMap::new(),
+            keeper: FileKeeper::default(),
             sequence: None,
             empty_at: None,
             unwritten: None,
@@ -412,6 +441,7 @@ impl Worker {
             repository: &sequence.repository,
             read_clocks: &self.clocks,
             loaded: &mut self.loaded,
+            keeper: &self.keeper,
             draft: &mut sequence.draft,
             poll,
             problem,

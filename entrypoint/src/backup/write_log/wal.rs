@@ -11,6 +11,7 @@ use std::os::unix::fs::{DirEntryExt as _, FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use super::storage::{FileId, FileVersion, file_id, stamp};
+use super::unread_files::UnreadFiles;
 
 const MAGIC: [u8; 4] = *b"wal\0";
 const HEADER: u64 = 8;
@@ -59,13 +60,13 @@ impl WalFile {
 
 /// The inodes of a log's files.
 #[derive(Default, PartialEq, Eq)]
-struct WalFiles {
-    closed: BTreeMap<u64, u64>,
+pub(super) struct WalFiles {
+    pub closed: BTreeMap<u64, u64>,
     open: BTreeMap<u64, u64>,
 }
 
 impl WalFiles {
-    fn read(directory: &Path) -> io::Result<Self> {
+    pub(super) fn read(directory: &Path) -> io::Result<Self> {
         let mut listing = Self::default();
         for entry in fs::read_dir(directory)? {
             let (entry, name) = entry.map(|it| (it.ino(), it.file_name()))?;
@@ -80,7 +81,7 @@ impl WalFiles {
     }
 
     /// Opens the closed file that begins at `index`, or else the open one.
-    fn open(&self, directory: &Path, index: Option<u64>) -> io::Result<(File, u32)> {
+    pub(super) fn open(&self, directory: &Path, index: Option<u64>) -> io::Result<(File, u32)> {
         let name = match (index, self.open.keys().next()) {
             (Some(index), _) => format!("closed-{index}"),
             (None, Some(number)) => format!("open-{number}"),
@@ -127,6 +128,7 @@ pub(super) struct WalReader {
     crc: u32,
     /// The file that Qdrant goes on in, and its seed. A replica that moves can get there and be deleted between two polls.
     ahead: Option<(File, u32)>,
+    pub unread: UnreadFiles,
     /// The index of the next entry.
     pub index: u64,
 }
@@ -144,6 +146,7 @@ impl WalReader {
             }
         }
         let (file, crc) = listing.open(directory, first)?;
+        let index = first.unwrap_or(0);
         Ok(Self {
             directory: directory.to_owned(),
             identity,
@@ -152,7 +155,8 @@ impl WalReader {
             offset: HEADER,
             crc,
             ahead: None,
-            index: first.unwrap_or(0),
+            unread: UnreadFiles::new(directory.to_owned(), identity, index),
+            index,
         })
     }
 
@@ -161,6 +165,7 @@ impl WalReader {
             directory: self.directory.clone(),
             file: self.file.try_clone()?,
             ahead: None,
+            unread: UnreadFiles::new(self.directory.clone(), self.identity, self.index),
             ..*self
         })
     }
@@ -195,7 +200,7 @@ impl WalReader {
                 if let Some(next) = self.next_in_file()? {
                     return Ok(next);
                 }
-                let Some(ahead) = self.ahead.take() else {
+                let Some(ahead) = self.unread.take(self.index).or(self.ahead.take()) else {
                     return Ok(ReadOutcome::Replaced);
                 };
                 self.go_on_in(ahead);
@@ -225,6 +230,10 @@ impl WalReader {
             }
             let is_next = (listing.closed.get(&self.index)).is_some_and(|inode| *inode != own);
             if !is_next && listing.closed.values().next_back() != Some(&own) {
+                if let Some(kept) = self.unread.take(self.index) {
+                    self.go_on_in(kept);
+                    continue;
+                }
                 let is_stable = WalFiles::read(&self.directory)? == listing;
                 return Ok(if is_stable {
                     ReadOutcome::Gap
@@ -238,6 +247,7 @@ impl WalReader {
 
     fn go_on_in(&mut self, (file, seed): (File, u32)) {
         (self.file, self.crc, self.offset, self.ahead) = (file, seed, HEADER, None);
+        self.unread.advance_to(self.index);
     }
 
     /// Returns `None` at the end of the file, or at an entry that is being written.

@@ -45,7 +45,7 @@ pub(in crate::scenarios) fn sessions(world: &World) -> Result<Vec<Vec<PathBuf>>>
         .collect())
 }
 
-/// A short outage loses nothing. In a long one Qdrant deletes log files that were not shipped, so a backup follows.
+/// An outage loses nothing and needs no backup, although Qdrant deletes log files that were not shipped.
 pub(super) async fn store_hangs(world: &World) -> Result<(), Failure> {
     const BULK: &str = "bulk";
     let (ledger, direct) = (begin(world, 3).await?, Direct::new()?);
@@ -72,9 +72,13 @@ pub(super) async fn store_hangs(world: &World) -> Result<(), Failure> {
         direct.fill(&hosts, BULK, 2000..6000, weight).await?;
         pass(WINDOW * 2).await;
         world.efs.set(Fault::None);
-        super::until_new_base(world).await
+        pass(WINDOW * 2).await;
+        Ok::<_, Failure>(())
     };
+    let backups = || crate::world::backups::all(world).map(|all| all.len());
+    let before = backups()?;
     ledger.during(world, outage).await?;
+    expect("no backup has closed a gap", backups()? == before, before)?;
     lose(world, &ledger).await?;
     let ids = direct.ids(&host(world)?, BULK).await?;
     expect("the bulk load is back", ids.len() == 6000, ids.len())
