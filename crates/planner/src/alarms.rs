@@ -218,8 +218,8 @@ alarms! {
         "The alarm message states what is at risk.",
         "Follow the instructions in the alarm message.";
     VerificationFails = "verification_fails", Critical,
-        "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result.",
-        "The corrupt collections are not restored from that backup. Older backups remain usable.",
+        "The most recently verified backup or an object of the write log is corrupt, or replaying the log on an earlier backup gives a different result.",
+        "The corrupt collections are not restored from that backup. Older backups remain usable. A replay ends at a corrupt object unless another replica's log covers it.",
         "Check the store. The next backup writes all data again.";
     StoreFails = "store_fails", Warning,
         "The store cannot be read or written.",

@@ -18,7 +18,7 @@ const WAIT: Duration = Duration::from_secs(600);
 const MISSING: &str = "the file is missing";
 
 /// The result of checking all files of a backup.
-#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct FileCheckSummary {
     #[serde(rename = "good")]
     pub intact_count: usize,

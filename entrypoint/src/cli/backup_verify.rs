@@ -2,6 +2,7 @@
 //! results.
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +15,22 @@ use serde_json::json;
 use super::control_port::{
     CATALOG_TIMEOUT, ControlPort, MAX_RESPONSE_BYTES, with_operator_name_query,
 };
-use super::output::{outln, print_json};
+use super::output::{errln, outln, print_json};
 use super::progress::Progress;
 use super::{EX_UNAVAILABLE, FAILURE};
 use crate::backup::BackupStore;
+use crate::backup::check_files::FileCheckSummary;
 use crate::backup::inventory::{Inventory, Verdict, VerificationStreamLine, Verified};
 use crate::store::{self, DirectoryStore, Store};
 
 /// A task reports every second, so a stream that is idle for this long is broken.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const WRITE_LOG: &str = "write log";
 const CUT_OFF: &str =
     "the verification was cut off before its end, so it has no result; run the command again";
 
-/// Verifies one backup or all backups, either in the cluster's store or in the copy of a store at `copy`. Returns the
-/// exit code.
+/// Verifies one backup, or all and the write log, either in the cluster's store or in the copy of a store at `copy`.
+/// Returns the exit code.
 pub(super) async fn run(
     port: &ControlPort,
     copy: Option<PathBuf>,
@@ -43,7 +46,11 @@ pub(super) async fn run(
         }
         VerificationStreamLine::Verified(one) if json => all.borrow_mut().push(one),
         VerificationStreamLine::Verified(one) => progress.with_bar_hidden(|| print_verified(&one)),
-        VerificationStreamLine::End { result, line } => *end.borrow_mut() = Some((result, line)),
+        VerificationStreamLine::End {
+            result,
+            line,
+            write_log,
+        } => *end.borrow_mut() = Some((result, line, write_log)),
     };
     match port {
         ControlPort::Local(config) => {
@@ -57,9 +64,16 @@ pub(super) async fn run(
         ControlPort::Remote(_) => follow(port, only, show).await?,
     }
     drop(progress);
-    let (result, line) = end.into_inner().context(CUT_OFF)?;
+    let (result, line, write_log) = end.into_inner().context(CUT_OFF)?;
+    let write_log = write_log.unwrap_or_default();
     if json {
         print_json(&json!(all.into_inner()));
+        // The list has no place for the log.
+        for why in write_log.corrupt.iter().chain(&write_log.unreadable) {
+            errln!("{WRITE_LOG}: {why}");
+        }
+    } else if write_log != FileCheckSummary::default() {
+        print_files(WRITE_LOG, &write_log);
     }
     match result {
         Verdict::Intact => Ok(0),
@@ -110,21 +124,25 @@ async fn follow(
 }
 
 fn print_verified(one: &Verified) {
-    let (backup, found) = (one.backup, &one.file_checks);
+    let backup = one.backup;
     if let Some(why) = &one.skip_reason {
         return outln!("{backup}  skipped: the backup {why}");
     }
     for name in &one.incomplete_collections {
         outln!("{backup}  collection {name} is incomplete");
     }
+    print_files(backup, &one.file_checks);
+}
+
+fn print_files(of: impl Display, found: &FileCheckSummary) {
     for why in &found.corrupt {
-        outln!("{backup}  FAILED: {why}");
+        outln!("{of}  FAILED: {why}");
     }
     for why in &found.unreadable {
-        outln!("{backup}  unreadable: {why}");
+        outln!("{of}  unreadable: {why}");
     }
     outln!(
-        "{backup}  {} files verified, {} bytes",
+        "{of}  {} files verified, {} bytes",
         found.intact_count,
         found.intact_bytes
     );

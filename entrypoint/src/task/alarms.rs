@@ -26,7 +26,7 @@ pub(crate) fn resource_alarms(status: &Status, replicas: Option<usize>) -> Vec<A
     alarms
 }
 
-/// How long a failed test restore from the write log keeps its alarm, if this task makes no other.
+/// How long a damaged object of the write log keeps its alarm, and a failed test restore if this task makes no other.
 const FAILED_TEST_ALARM: Duration = Duration::from_secs(6 * 3600);
 
 /// Returns the other active alarms. `backups` is their interval and whether there is a write log, or `None` if they are
@@ -61,10 +61,15 @@ pub(crate) fn non_resource_alarms(
                 .or_else(|| recovery_point_missed(backups, filled.elapsed(), recoverable)),
         );
     }
-    if let Some((at, why)) = &status.write_log.failed_test
-        && at.elapsed() < FAILED_TEST_ALARM
+    for (at, why) in status
+        .write_log
+        .failed_test
+        .iter()
+        .chain(&status.write_log.damage)
     {
-        alarms.push(ActiveAlarm::new(AlarmName::VerificationFails, why.clone()));
+        if at.elapsed() < FAILED_TEST_ALARM {
+            alarms.push(ActiveAlarm::new(AlarmName::VerificationFails, why));
+        }
     }
     if let Some(canary) = status.latest_canary() {
         let steps = canary.steps.iter().filter(|step| !step.problems.is_empty());

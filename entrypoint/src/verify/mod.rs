@@ -12,6 +12,7 @@
 //! | [`restore`] | level 2: one file is restored and compared |
 //! | [`feed`], [`load`] | it is read, in parts if it is large, and loaded |
 //! | [`write_log`] | with level 2: the file and the write log are compared with the next backup's samples |
+//! | [`log_objects`] | on the leader: reads the new objects of the write log back |
 //! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its directory on the local disk |
 //! | [`capacity`] | how much disk and memory is available to it |
@@ -29,6 +30,7 @@ mod before_restore;
 mod capacity;
 mod feed;
 mod load;
+mod log_objects;
 mod read;
 mod restore;
 pub(crate) mod scheduler;
@@ -46,6 +48,7 @@ use qdrant_api::Client;
 use tokio::sync::watch as channel;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::log_objects::LogObjectCheck;
 use self::scheduler::VerificationScheduler;
 use self::scratch::ScratchQdrantCommand;
 use self::scratch_folder::ScratchFolder;
@@ -58,10 +61,11 @@ use crate::log::error_chain;
 use crate::runtime::leader::{JobDriver, Leadership};
 use crate::runtime::status::SharedState;
 
-/// Owns the verification scheduler and worker. Dropping it stops both.
+/// Owns the verification jobs. Dropping it stops them.
 pub(crate) struct VerificationHandle {
     _scheduler: AbortOnDropHandle<()>,
     _verifier: AbortOnDropHandle<()>,
+    _log_objects: AbortOnDropHandle<()>,
 }
 
 /// The parts of the running task that verification depends on.
@@ -116,10 +120,22 @@ pub(crate) fn start(
             leadership.clone(),
         )
     });
+    let store = parts.backup_store.clone();
+    let shared_state = parts.shared_state.clone();
+    let running_backup = parts.running_backup.clone();
+    let log_objects = driver.spawn("write log verification", move || {
+        LogObjectCheck::new(
+            between,
+            store.clone(),
+            shared_state.clone(),
+            running_backup.clone(),
+        )
+    });
     let verifier =
         VerificationWorker::new(parts, scratch_folder, program, pace.chunk_reread_interval());
     Some(VerificationHandle {
         _scheduler: scheduler,
+        _log_objects: log_objects,
         _verifier: AbortOnDropHandle::new(tokio::spawn(verifier.run(orders))),
     })
 }

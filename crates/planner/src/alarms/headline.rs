@@ -77,7 +77,7 @@ impl AlarmName {
             Self::RepairStuck => "A repair is stuck",
             Self::BackupOverdue => "Recent writes are not backed up",
             Self::BackupsNeedAttention => "Backups are failing or degraded",
-            Self::VerificationFails => "A backup has failed its verification",
+            Self::VerificationFails => "A backup or the write log has failed its verification",
             Self::StoreFails => "The store cannot be read or written",
             Self::StoreUnrecorded => "The store's records conflict with the running cluster",
             Self::CanaryFails => "Test requests to the cluster fail",

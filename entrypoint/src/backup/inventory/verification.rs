@@ -17,6 +17,7 @@ use crate::backup::BackupStore;
 use crate::backup::check_files::{FileCheckSummary, check_throttled};
 use crate::backup::error::RequestRejection;
 use crate::backup::throttle::ReadThrottle;
+use crate::backup::write_log::check::check_log;
 
 /// Progress is reported at this interval, which also keeps a load balancer from closing the connection as idle.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +35,9 @@ pub(crate) enum VerificationStreamLine {
     End {
         result: Verdict,
         line: String,
+        /// The objects of the write log, unless only one backup was verified.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        write_log: Option<FileCheckSummary>,
     },
 }
 
@@ -64,11 +68,12 @@ pub(crate) struct Verified {
 pub(crate) struct PreparedVerification {
     store: BackupStore,
     backups: Vec<BackupId>,
+    includes_write_log: bool,
     _exclusive: OwnedMutexGuard<()>,
 }
 
 impl Inventory {
-    /// Prepares the verification of one backup, or of all.
+    /// Prepares the verification of one backup, or of all and the write log.
     pub(crate) async fn prepare_verification(
         &self,
         only: Option<BackupId>,
@@ -91,6 +96,7 @@ impl Inventory {
         Ok(PreparedVerification {
             store: self.store.clone(),
             backups,
+            includes_write_log: only.is_none(),
             _exclusive: exclusive,
         })
     }
@@ -110,7 +116,7 @@ impl PreparedVerification {
         });
         let mut ticks = tokio::time::interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let result = loop {
+        let (result, write_log) = loop {
             tokio::select! {
                 result = &mut work => break result,
                 _ = ticks.tick() => report(VerificationStreamLine::Progress {
@@ -128,7 +134,11 @@ impl PreparedVerification {
                 self.store.describe_location()
             ),
         };
-        report(VerificationStreamLine::End { result, line });
+        report(VerificationStreamLine::End {
+            result,
+            line,
+            write_log,
+        });
     }
 
     /// An estimate for the progress. An unreadable manifest is reported when its backup is verified.
@@ -147,7 +157,7 @@ impl PreparedVerification {
         &self,
         mut throttle: ReadThrottle,
         report: &impl Fn(VerificationStreamLine),
-    ) -> Verdict {
+    ) -> (Verdict, Option<FileCheckSummary>) {
         let (mut checked, mut wrong, mut unreadable) = (false, false, false);
         for backup in &self.backups {
             let one = verified(&self.store, *backup, &mut throttle).await;
@@ -156,13 +166,22 @@ impl PreparedVerification {
             unreadable |= !one.file_checks.unreadable.is_empty();
             report(VerificationStreamLine::Verified(one));
         }
-        match (checked, wrong, unreadable) {
+        let mut write_log = None;
+        if self.includes_write_log {
+            // The progress counts only the backups, because the log's size is not known ahead.
+            let found = check_log(&self.store, None, &mut ReadThrottle::unlimited()).await;
+            wrong |= !found.corrupt.is_empty();
+            unreadable |= !found.unreadable.is_empty();
+            write_log = Some(found);
+        }
+        let verdict = match (checked, wrong, unreadable) {
             // A missing or empty directory must not count as a successful verification.
             (false, ..) => Verdict::NothingChecked,
             (true, true, _) => Verdict::Corrupt,
             (true, false, true) => Verdict::Unreadable,
             (true, false, false) => Verdict::Intact,
-        }
+        };
+        (verdict, write_log)
     }
 }
 

@@ -11,6 +11,7 @@
 //! | [`shipper`] | the thread that polls, and writes objects |
 //! | `object` | the names and the layout of the objects |
 //! | `read` | reads the objects' headers and blocks |
+//! | [`check`] | reads whole objects, to find damage |
 //! | [`end`] | finds how far the log goes in Raft's log, for the survivors of a quorum loss |
 //! | [`fold`] | writes a folded backup |
 //! | `fold_lost` | writes one that has only the lost shards of a collection |
@@ -22,6 +23,7 @@
 //! | [`watch`] | on the leader: how far a fold would get, and deletes old objects |
 
 mod changed_indexes;
+pub(crate) mod check;
 pub(crate) mod deletions;
 pub(crate) mod end;
 mod entry;

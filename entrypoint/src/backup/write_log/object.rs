@@ -3,12 +3,15 @@
 //! `log/QUARTER/SESSION-NUMBER` holds the length of its header, the header, and the blocks. The header and each block
 //! are compressed and sealed by themselves, so that a fold reads only what it needs.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use planner::backup::write_log::upkeep::quarter;
 use planner::records::backup::ids::BackupId;
-use planner::records::write_log::{Block, FOLDER, FORMAT, Millis, ObjectHeader, Poll, second};
+use planner::records::write_log::{
+    Block, Event, FOLDER, FORMAT, Millis, ObjectHeader, Poll, second,
+};
 use planner::time::Utc;
 use repository::Repository;
+use serde::Deserialize;
 
 use crate::events;
 use crate::store::restic::FOLDER as REPOSITORY;
@@ -147,6 +150,36 @@ pub(super) fn read_block(
         body + u64::from(block.offset),
         block.length as usize,
     )?;
-    let content = sealed.and_then(|it| unpack(repository, &it));
-    Ok(content.filter(|it| crc32c::crc32c(it) == block.sum))
+    Ok(sealed.and_then(|sealed| unpack_block(repository, &sealed, block)))
+}
+
+fn unpack_block(repository: &Repository, sealed: &[u8], block: Block) -> Option<Vec<u8>> {
+    unpack(repository, sealed).filter(|content| crc32c::crc32c(content) == block.sum)
+}
+
+/// Checks the header and every block of a whole object. Of a later format, only the header's seal can be checked.
+pub(super) fn check(repository: &Repository, key: &Key, bytes: &[u8]) -> Result<()> {
+    #[derive(Deserialize)]
+    struct AnyHeader {
+        format: u32,
+    }
+    let parts = bytes
+        .split_first_chunk()
+        .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
+    let (header, body) = parts.context("it ends within its header")?;
+    let header = unpack(repository, header).context("its header is damaged")?;
+    if serde_json::from_slice::<AnyHeader>(&header)?.format > FORMAT {
+        return Ok(());
+    }
+    let header: ObjectHeader = serde_json::from_slice(&header)?;
+    ensure!(header.path == key.as_str(), "it belongs at {}", header.path);
+    for event in header.polls.iter().flat_map(|poll| &poll.events) {
+        if let Event::Listed { block, .. } | Event::Entries { block, .. } = event {
+            let start = block.offset as usize;
+            body.get(start..start + block.length as usize)
+                .and_then(|sealed| unpack_block(repository, sealed, *block))
+                .context("one of its blocks is damaged")?;
+        }
+    }
+    Ok(())
 }

@@ -129,6 +129,9 @@ pub struct WriteLogStatus {
     /// When and how this task's last test restore from the write log failed, if it did.
     #[serde(skip)]
     pub failed_test: Option<(Instant, String)>,
+    /// When this task last found a damaged object in the log, and which.
+    #[serde(skip)]
+    pub damage: Option<(Instant, String)>,
 }
 
 /// The part of the status that the restore job writes.

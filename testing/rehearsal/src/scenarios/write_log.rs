@@ -15,8 +15,8 @@ use std::time::Instant;
 use planner::alarms::AlarmName;
 
 use self::changes::{bulk, catalog, exact, recovered, uploaded};
+use self::damage::{bit_flipped, damaged, poisoned, poisoned_in_election, refused, store_hangs};
 pub(super) use self::damage::{corrupt, sessions};
-use self::damage::{damaged, poisoned, poisoned_in_election, store_hangs};
 use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
 pub(super) use self::endings::stop_and_start;
 use self::endings::{
@@ -51,7 +51,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("s3", bucket, once),
         case!("cut-off", partitions, cut_off),
         case!("store-hangs", breakable_store, store_hangs),
+        case!("refused", refusing, refused),
         case!("damaged", setup, damaged),
+        case!("bit-flipped", failing_verification, bit_flipped),
         case!("poisoned", with_poison, poisoned),
         case!("poisoned-in-election", real_poison, poisoned_in_election),
         case!("fatal", fatal_replays, fatal),
@@ -242,6 +244,20 @@ fn with_release_before_the_log(release: &mut Setup) {
 fn verifying(verifying: &mut Setup) {
     rolling(verifying);
     verifying.env = vec![("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned())];
+}
+
+fn failing_verification(failing: &mut Setup) {
+    single(failing);
+    failing.env = vec![
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
+        ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
+    ];
+    failing.allowed.alarms.push(AlarmName::VerificationFails);
+}
+
+fn refusing(refusing: &mut Setup) {
+    single(refusing);
+    refusing.allowed.events.push("store.lost");
 }
 
 fn many_losses(many: &mut Setup) {

@@ -1,5 +1,6 @@
 //! Ships from files like Qdrant's into a directory, with a clock that the test sets, and reads the result back.
 
+mod check;
 mod deletions;
 mod end;
 mod reading;

@@ -1,4 +1,4 @@
-//! The store hangs, objects are lost or spoilt, and the log holds an entry that Qdrant cannot read.
+//! The store hangs or refuses the log, objects are lost or spoilt, and the log holds an entry that Qdrant cannot read.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,6 +12,7 @@ use super::{RESTORED, begin, check, expect, has_logged, host, kill, lose, pass, 
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
+use crate::scenarios::rescue::command;
 
 /// What Qdrant logs for an entry that it cannot read.
 const REJECTED: &str = "Failed to read WAL";
@@ -82,6 +83,73 @@ pub(super) async fn store_hangs(world: &World) -> Result<(), Failure> {
     lose(world, &ledger).await?;
     let ids = direct.ids(&host(world)?, BULK).await?;
     expect("the bulk load is back", ids.len() == 6000, ids.len())
+}
+
+/// Waits until the verdict has this headline, or no longer has it.
+async fn until_shown(world: &World, headline: &str, is_expected: bool) -> Result<(), Failure> {
+    let task = world.leader()?;
+    let shown = async || {
+        let status = command(&task, &["status"]).await?;
+        ensure!(status.contains(headline) == is_expected, "{status}");
+        Ok(())
+    };
+    Ok(world.attempts(Duration::from_secs(30), shown).await??)
+}
+
+/// Heartbeats and backups still succeed, as under a bucket policy that denies only the log's prefix.
+pub(super) async fn refused(world: &World) -> Result<(), Failure> {
+    const HEADLINE: &str = "The store cannot be read or written";
+    let ledger = begin(world, 1).await?;
+    let log = world.efs.records().join("log");
+    let aside = log.with_extension("aside");
+    let outage = async {
+        fs::rename(&log, &aside).context("move the log")?;
+        fs::write(&log, "not a directory").context("block the log")?;
+        until_shown(world, HEADLINE, true).await?;
+        fs::remove_file(&log).context("unblock the log")?;
+        move_files(&aside, &log)?;
+        until_shown(world, HEADLINE, false).await
+    };
+    ledger.during(world, outage).await?;
+    lose(world, &ledger).await
+}
+
+/// The shipper may have created the directories again.
+fn move_files(from: &Path, to: &Path) -> Result<()> {
+    for quarter in fs::read_dir(from)? {
+        let quarter = quarter?;
+        let target = to.join(quarter.file_name());
+        fs::create_dir_all(&target)?;
+        for object in fs::read_dir(quarter.path())? {
+            let object = object?;
+            fs::rename(object.path(), target.join(object.file_name()))?;
+        }
+    }
+    Ok(fs::remove_dir_all(from)?)
+}
+
+/// Damage that no restore has met yet raises an alarm, and fails `backup verify`.
+pub(super) async fn bit_flipped(world: &World) -> Result<(), Failure> {
+    let ledger = begin(world, 1).await?;
+    ledger.during(world, pass(WINDOW)).await;
+    let task = world.leader()?;
+    let verified = command(&task, &["backup", "verify"]).await?;
+    expect(
+        "the log is verified",
+        verified.contains("write log"),
+        verified,
+    )?;
+    let objects = sessions(world)?.concat();
+    corrupt(
+        objects
+            .iter()
+            .nth_back(1)
+            .context("there are too few objects")?,
+    )?;
+    let verified = command(&task, &["backup", "verify", "--json"]).await;
+    let is_found = (verified.as_ref()).is_err_and(|why| why.to_string().contains("is corrupt"));
+    expect("the verification fails", is_found, verified)?;
+    until_shown(world, "the write log has failed its verification", true).await
 }
 
 /// One intact replica is enough. Without any, the recovery goes up to the gap and has nothing from after it.
