@@ -5,6 +5,7 @@
 
 pub mod conditions;
 pub(crate) mod headline;
+pub mod optimizers;
 pub mod stalls;
 
 use core::fmt;
@@ -251,6 +252,10 @@ alarms! {
         "At the disk rate of these tasks, a rolling update would take 80 % of CloudFormation's three hours or more.",
         "An update that takes longer is rolled back, and the rollback takes as long.",
         "Choose a larger `Size` now, while the update to it still ends in time.";
+    OptimizerFails = "optimizer_fails", Warning,
+        "A collection is red on this node, or its optimization does not end.",
+        "New points are not indexed, so searches get slower. With `prevent_unoptimized`, clients do not see them.",
+        "Remove the cause that the alarm message gives, then restart the collection's optimizers.";
 }
 
 impl AlarmName {
@@ -268,6 +273,7 @@ impl AlarmName {
                 | Self::KeyRefused
                 | Self::QdrantRestarts
                 | Self::OutOfMemory
+                | Self::OptimizerFails
                 | Self::NotProtected
         ) || self.is_about_capacity()
     }

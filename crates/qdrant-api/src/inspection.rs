@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::request::Request;
 use crate::{Client, Error};
@@ -86,7 +87,7 @@ impl Client {
     /// # Errors
     /// [`Error`], also while a replica is being loaded.
     pub async fn inspect(&self) -> Result<NodeInspection, Error> {
-        Ok(self.own_telemetry(3).await?.into())
+        Ok(self.own_telemetry::<Telemetry>(3).await?.into())
     }
 
     /// The number of snapshot recoveries running on this node, by collection; collections without any are omitted. An
@@ -96,7 +97,7 @@ impl Client {
     /// [`Error`].
     pub async fn snapshot_recoveries(&self) -> Result<BTreeMap<String, usize>, Error> {
         let all = self
-            .own_telemetry(2)
+            .own_telemetry::<Telemetry>(2)
             .await?
             .collections
             .snapshots
@@ -110,12 +111,12 @@ impl Client {
     /// # Errors
     /// [`Error`].
     pub async fn free_collections(&self) -> Result<Option<usize>, Error> {
-        let all = self.own_telemetry(0).await?.collections;
+        let all = self.own_telemetry::<Telemetry>(0).await?.collections;
         let free = |limit: usize| limit.saturating_sub(all.number_of_collections);
         Ok(all.max_collections.map(free))
     }
 
-    async fn own_telemetry(&self, level: u8) -> Result<Telemetry, Error> {
+    pub(crate) async fn own_telemetry<T: DeserializeOwned>(&self, level: u8) -> Result<T, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", level);
         // Without `timeout`, Qdrant keeps working for a minute after the client times out, blocking other telemetry.
         let request = request.query("timeout", WAIT_SECS);

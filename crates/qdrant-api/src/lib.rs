@@ -21,6 +21,7 @@ mod inspection;
 mod key;
 mod lenient;
 mod metadata;
+mod optimizers;
 mod points;
 mod quotas;
 mod read_lease;
@@ -55,6 +56,7 @@ pub use error::{Error, ErrorKind};
 pub use identity::CollectionIdentity;
 pub use inspection::{NodeInspection, ReplicaStates};
 pub use key::{ApiKey, InvalidApiKey};
+pub use optimizers::{ReplicaOptimizers, RunningOptimization};
 pub use points::{
     Page, Payload, Point, PointId, ReadConsistency, Record, UpdateResult, UpdateStatus,
     WriteOrdering,

@@ -37,7 +37,7 @@ pub(crate) fn non_resource_alarms(
     now: Timestamp,
 ) -> Vec<ActiveAlarm> {
     let seen = &status.observations;
-    let mut alarms = Vec::new();
+    let mut alarms = Vec::from_iter(seen.optimizer_alarm.clone());
     let peers = seen.peers.iter().flat_map(|peers| peers.iter());
     alarms.extend(peers.filter_map(|(id, peer)| node_unreachable(*id, peer)));
     alarms.extend(

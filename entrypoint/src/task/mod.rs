@@ -6,6 +6,7 @@ mod dispatch;
 mod log_end;
 mod node_orders;
 mod observe;
+mod optimizers;
 mod planner_settings;
 mod publish;
 mod rescue;

@@ -30,6 +30,7 @@ use crate::task::decision_log;
 use crate::verify;
 
 use super::log_end::LogEndReader;
+use super::optimizers::watch_optimizers;
 use super::planner_settings::{controller_settings, membership_settings};
 use super::silent_peers::SilentPeers;
 use super::{BackupHandles, Task, TaskDependencies};
@@ -219,8 +220,9 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
         let reserve = crate::platform::disk::reserve::maintain_reserved_space(
             config.qdrant.storage_path.clone(),
         );
+        let optimizers = watch_optimizers(qdrant.client().clone(), shared_state.clone());
         let vitals = AbortOnDropHandle::new(tokio::spawn(async {
-            tokio::join!(sampling, reserve);
+            tokio::join!(sampling, reserve, optimizers);
         }));
         let canary = Canary::new(
             qdrant.client().clone(),

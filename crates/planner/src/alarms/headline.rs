@@ -85,6 +85,7 @@ impl AlarmName {
             Self::NoTaskWanted => "The ECS service is scaled to zero",
             Self::JobStalled => "A background job of the leader has stalled",
             Self::UpdateTooSlow => "A rolling update would take too long",
+            Self::OptimizerFails => "Qdrant cannot optimize a collection",
         }
     }
 }

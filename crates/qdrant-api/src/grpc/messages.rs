@@ -33,6 +33,20 @@ pub(crate) struct GetShardRecoveryPointResponse {
 }
 
 #[derive(Message)]
+pub(crate) struct GetShardOptimizationsRequest {
+    #[prost(string, tag = "1")]
+    pub collection_name: String,
+    #[prost(uint32, tag = "2")]
+    pub shard_id: u32,
+}
+
+#[derive(Message)]
+pub(crate) struct GetShardOptimizationsResponse {
+    #[prost(bytes, tag = "1")]
+    pub optimizations_json: Vec<u8>,
+}
+
+#[derive(Message)]
 pub(crate) struct UpdateShardCutoffPointRequest {
     #[prost(string, tag = "1")]
     pub collection_name: String,

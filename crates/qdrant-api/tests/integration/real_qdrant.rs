@@ -196,6 +196,21 @@ async fn metadata(client: &Client) {
     }
 }
 
+/// The collection has two shards with five points, which is too few to index.
+async fn optimizers(qdrant: &Qdrant, client: &Client, name: &str, peer_id: u64) {
+    let replicas = client.optimizers(peer_id).await.unwrap();
+    assert_eq!(replicas.len(), 2);
+    let points: u64 = replicas.iter().map(|replica| replica.points).sum();
+    assert_eq!(points, 5);
+    let internal = client.at(qdrant.uri.parse().unwrap());
+    for replica in replicas {
+        assert_eq!(replica.error, None);
+        assert!(replica.last_write.is_some());
+        let running = internal.running_optimizations(name, replica.shard).await;
+        assert_eq!(running.unwrap(), []);
+    }
+}
+
 async fn collection(qdrant: &mut Qdrant, client: &Client, name: &str, peer_id: u64) {
     let missing = client.collection_info(name).await.unwrap_err();
     assert!(missing.is_not_found(), "{missing:?}");
@@ -259,6 +274,7 @@ async fn collection(qdrant: &mut Qdrant, client: &Client, name: &str, peer_id: u
         .upsert_points(name, &points, false, Some(WriteOrdering::Medium))
         .await;
     assert_eq!(done.unwrap().status, UpdateStatus::Acknowledged);
+    optimizers(qdrant, client, name, peer_id).await;
 
     let three = NonZeroU32::new(3).unwrap();
     for consistency in [

@@ -246,6 +246,7 @@ pub struct Observations {
     pub makes_backups: bool,
     /// Alarms about this task's resources, such as disk and memory.
     pub resource_alarms: Vec<ActiveAlarm>,
+    pub optimizer_alarm: Option<ActiveAlarm>,
     pub load: LoadHistory,
     /// Clients are competing for the task's CPU.
     pub is_busy_with_clients: bool,

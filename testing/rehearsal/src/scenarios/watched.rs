@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use planner::alarms::AlarmName;
 use serde_json::json;
 
 use super::prelude::*;
@@ -36,6 +37,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             },
             run: |world| Box::pin(store(world)),
         },
+        case!("optimizer", failing_optimizer, optimizer),
     ],
 };
 
@@ -169,6 +171,55 @@ async fn store(world: &World) -> Result<(), Failure> {
     world.fault(&[], "the store recovers");
     raised?;
     world.rest(world.size()).await.map(drop)
+}
+
+/// The stand-in has no optimizers.
+fn failing_optimizer(setup: &mut Setup) {
+    setup.real = true;
+    setup.size = 3;
+    setup.at_least = 3;
+    setup.allowed.alarms.push(AlarmName::OptimizerFails);
+}
+
+/// An infinite vector makes a quantized collection red. The alarm follows it on each node that has a replica.
+async fn optimizer(world: &World) -> Result<(), Failure> {
+    const NAME: &str = "quantized";
+    const ALARM: &str = "entrypoint_alarm{name=\"optimizer_fails\"}";
+    form(world).await?;
+    world.repairing.unpromised(NAME);
+    let direct = Direct::new()?;
+    let host = world.leader()?.address.to_string();
+    let path = format!("/collections/{NAME}");
+    let settings = json!({
+        "vectors": {"size": 32, "distance": "Dot"}, "shard_number": 1, "replication_factor": 3,
+        "quantization_config": {"binary": {"encoding": "two_bits"}},
+        "optimizers_config": {"indexing_threshold": 20, "default_segment_number": 1},
+    });
+    direct.put(&host, &path, &settings).await?;
+    let points = json!({"points": [{"id": 0, "vector": vec![1e39; 32]}]});
+    direct
+        .put(&host, &format!("{path}/points?wait=true"), &points)
+        .await?;
+    let weight = Weight {
+        dimensions: 32,
+        payload: 0,
+    };
+    direct
+        .upsert(&host, NAME, 1..400, weight, "wait=true")
+        .await?;
+    direct.until_status(&host, NAME, "red").await?;
+    let all = world.ecs.running();
+    alarm(world, &all, ALARM).await?;
+
+    let deletion = json!({"points": [0]});
+    direct
+        .post(&host, &format!("{path}/points/delete?wait=true"), &deletion)
+        .await?;
+    direct
+        .change(&host, NAME, &json!({"optimizers_config": {}}))
+        .await?;
+    direct.until_status(&host, NAME, "green").await?;
+    wait_for_metric(world, &all, ALARM, |on| on == 0.0).await
 }
 
 /// Waits until each of these tasks has raised this alarm.
