@@ -196,8 +196,9 @@ variables! {
         "How long a missing replica waits for the replacement task before it is placed on another task. There is no \
         wait if only one replica is left.");
     release_timeout: Duration = RELEASE_TIMEOUT var("ENTRYPOINT_RELEASE_TIMEOUT", DocsSection::Common, || ms(600_000),
-        "How long a drained task waits for ECS to stop it before it accepts replicas again. Must exceed the load \
-        balancer's deregistration delay plus the stop timeout.");
+        "How long a drained task waits for ECS to stop it before it accepts replicas again. After a quarter of \
+        it, the task calls `StopTask` itself. The rest must exceed the load balancer's deregistration delay plus the stop \
+        timeout.");
     divergence_interval: Duration = DIVERGENCE_INTERVAL var("ENTRYPOINT_DIVERGENCE_INTERVAL", DocsSection::Advanced,
         || ms(300_000),
         "The interval between comparisons of a shard's replicas, by logical clocks, counts and content; at most 30s while \

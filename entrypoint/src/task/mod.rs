@@ -3,6 +3,7 @@
 mod alarms;
 mod decision_log;
 mod dispatch;
+mod drained;
 mod log_end;
 mod node_orders;
 mod observe;
@@ -135,6 +136,8 @@ pub(crate) struct Task {
     pub(crate) ecs: Option<EcsApi>,
     /// This task has asked ECS to stop it.
     pub(crate) is_stop_requested: bool,
+    /// While the task is drained: when it next considers asking for that.
+    pub(crate) stop_due: Option<Instant>,
     pub(crate) generation: Option<GenerationId>,
     pub(crate) claim_lease_counter: u64,
     pub(crate) should_probe_commit: bool,
@@ -329,6 +332,7 @@ impl Task {
         if self.must_exit_for_replacement(observation).await {
             return Ok(Iteration::Replace(node_orders::REPLACED));
         }
+        self.stop_if_left_running(observation).await;
         self.renew(observation, decision.renew_claim_lease).await;
         // The decision is outdated once an order has changed the disk or stopped Qdrant.
         let is_rescued = match order {

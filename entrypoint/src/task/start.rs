@@ -268,6 +268,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
             is_stopping: false,
             ecs,
             is_stop_requested: false,
+            stop_due: None,
             generation: None,
             claim_lease_counter: 0,
             should_probe_commit: false,

@@ -132,6 +132,7 @@ const POLICY: Policy = Policy {
     rebalancing: false,
     grace: timing::GRACE,
     stop: timing::STOP,
+    leaves_tasks_running: false,
     rollback: Rollback {
         failures: None,
         unready: None,

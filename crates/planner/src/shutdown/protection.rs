@@ -5,7 +5,7 @@ use core::fmt;
 use crate::ids::TaskId;
 use crate::observation::{Observation, Probe, QdrantProcess};
 use crate::observed::Observed;
-use crate::records::{DesiredServiceState, Stage};
+use crate::records::{DesiredServiceState, DrainOrder, Stage};
 
 /// The protection state that this task should request from ECS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,6 +102,13 @@ fn none_desired(
 /// Whether the controller has marked this task as drained. Reads the local cluster metadata, or that of a verified
 /// leader while the local Qdrant is not responding.
 pub fn is_drained(task: &TaskId, observation: &Observation) -> bool {
+    finished_drain(task, observation).is_some()
+}
+
+pub(super) fn finished_drain<'a>(
+    task: &TaskId,
+    observation: &'a Observation,
+) -> Option<&'a DrainOrder> {
     let own = match &observation.qdrant_process {
         QdrantProcess::Running(Observed::Known(qdrant)) => qdrant.admission_and_drain.known(),
         _ => None,
@@ -119,7 +126,7 @@ pub fn is_drained(task: &TaskId, observation: &Observation) -> bool {
         None => others.filter_map(|orders| orders.drain.as_ref()).collect(),
     }
     .into_iter();
-    leaving.any(|leaving| {
+    leaving.find(|leaving| {
         // The disk no longer has a peer id if its remaining files were quarantined after the drain.
         let ours = observation.disk.peer_id.is_none_or(|us| us == leaving.peer);
         leaving.is_drained && leaving.task == *task && ours

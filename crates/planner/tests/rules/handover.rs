@@ -24,7 +24,7 @@ use planner::shutdown::hand_over::{
 const STEP: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
-fn settings() -> Settings {
+pub fn settings() -> Settings {
     Settings {
         task: "us".into(),
         address: address(1),

@@ -1,4 +1,4 @@
-//! Tests when a task requests ECS scale-in protection and when it releases it.
+//! Tests when a task requests ECS scale-in protection and when it releases it, and when it has itself stopped.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,6 +10,7 @@ use planner::records::{
     AdmissionAndDrain, DataLabel, DesiredServiceState, DrainOrder, DrainReason, FORMAT,
     NodeDetails, NodeReport, NodeState, RejoinAfterQuorumRecovery, Stage,
 };
+use planner::shutdown::drained_task::{StopRefusal, may_stop_drained_task};
 use planner::shutdown::protection::{
     DesiredProtection, NoProtectionReason, ProtectionReason, desired_protection,
 };
@@ -183,4 +184,113 @@ fn a_desired_count_of_zero_ends_protection_unless_a_task_disagrees() {
     };
     report.service = "another".to_owned();
     assert_eq!(told(&seen, 0), NONE_WANTED, "another service is ignored");
+}
+
+/// What a drained task knows when it would ask ECS to stop it.
+struct Drained {
+    seen: Observation,
+    service: Option<DesiredServiceState>,
+    replicas: Observed<usize>,
+}
+
+impl Drained {
+    /// Three tasks are desired, and three others are ready.
+    fn new(why: DrainReason) -> Self {
+        let mut orders = leaving("us", 7, true).unwrap();
+        orders.drain.as_mut().unwrap().why = why;
+        let mut drained = Self {
+            seen: member(),
+            service: Some(wants(3)),
+            replicas: Observed::Known(0),
+        };
+        let generation = drained.seen.disk.label.clone().unwrap().generation;
+        for at in 1..=3 {
+            report_from(
+                &mut drained.seen,
+                at,
+                None,
+                (at == 1).then(|| orders.clone()),
+            );
+            drained.other(at).generation = Some(generation.clone());
+            drained.other(at).details.is_admitted_to_serve = true;
+        }
+        drained
+    }
+
+    fn other(&mut self, at: u8) -> &mut NodeReport {
+        match self.seen.probes.get_mut(&IpAddr::from([10, 0, 0, at])) {
+            Some(Probe::Reported { report, .. }) => report,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn may_stop(&self) -> Result<(), StopRefusal> {
+        let settings = crate::handover::settings();
+        may_stop_drained_task(&settings, &self.seen, self.service.as_ref(), &self.replicas)
+    }
+}
+
+#[test]
+fn a_task_has_itself_stopped_only_if_it_is_drained_empty_and_not_needed() {
+    let after = |change: fn(&mut Drained)| {
+        let mut drained = Drained::new(DrainReason::OutdatedDeployment);
+        change(&mut drained);
+        drained.may_stop()
+    };
+    assert_eq!(after(|_| {}), Ok(()));
+    let not_drained: [fn(&mut Drained); 4] = [
+        |task| report_from(&mut task.seen, 1, None, None),
+        |task| report_from(&mut task.seen, 1, None, leaving("us", 7, false)),
+        |task| report_from(&mut task.seen, 1, None, leaving("other", 8, true)),
+        |task| task.other(1).is_membership_verified = false,
+    ];
+    for change in not_drained {
+        assert_eq!(after(change), Err(StopRefusal::NotDrained));
+    }
+    assert_eq!(
+        after(|task| task.seen.disk.has_quarantined_data = true),
+        Err(StopRefusal::QuarantinedData)
+    );
+    assert_eq!(
+        after(|task| task.replicas = Observed::Known(1)),
+        Err(StopRefusal::HoldsReplicas(1))
+    );
+    assert_eq!(
+        after(|task| task.replicas = Observed::Unknown("timeout".to_owned())),
+        Err(StopRefusal::ReplicasUnknown("timeout".to_owned()))
+    );
+    assert_eq!(
+        after(|task| task.service = None),
+        Err(StopRefusal::DesiredCountUnknown)
+    );
+    let one_short: [fn(&mut Drained); 5] = [
+        |task| task.other(3).details.is_admitted_to_serve = false,
+        |task| task.other(3).details.is_stopping = true,
+        |task| task.other(3).is_serving = false,
+        |task| task.other(3).generation = None,
+        |task| drop(task.seen.probes.pop_last()),
+    ];
+    for change in one_short {
+        assert_eq!(
+            after(change),
+            Err(StopRefusal::TooFewReadyTasks {
+                ready: 2,
+                required: 3
+            })
+        );
+    }
+}
+
+#[test]
+fn only_a_task_that_makes_room_for_its_replacement_leaves_the_service_one_short() {
+    for (why, desired, may_stop) in [
+        (DrainReason::StopsBeforeReplacement, 4, true),
+        (DrainReason::StopsBeforeReplacement, 5, false),
+        (DrainReason::SurplusTask, 3, true),
+        (DrainReason::SurplusTask, 4, false),
+    ] {
+        let mut drained = Drained::new(why);
+        drained.service = Some(wants(desired));
+        assert_eq!(drained.may_stop().is_ok(), may_stop, "{why} {desired}");
+    }
 }

@@ -64,6 +64,8 @@ pub(crate) struct Policy {
     pub grace: Duration,
     /// `stopTimeout` of the container.
     pub stop: Duration,
+    /// The scheduler never gets around to stopping an old or a surplus task. AWS names no time for that.
+    pub leaves_tasks_running: bool,
     /// The conditions that trigger a deployment rollback.
     pub rollback: rollback::Rollback,
     /// Initial mode of the agent endpoint.
@@ -295,8 +297,10 @@ impl Ecs {
             let tasks = lock(&shared.state).tasks.clone();
             let task = tasks.iter().find(|task| task.id == id)?;
             if task.ended().is_none() {
-                shared.failed(task);
-                shared.stop(task, "another task called StopTask");
+                if !shared.is_due_to_stop(task) {
+                    shared.failed(task);
+                }
+                shared.stop(task, "a task called StopTask");
             }
             Some(())
         }));

@@ -80,7 +80,24 @@ impl Shared {
             return None;
         }
         let (service, snapshot) = self.look();
-        deployment::next(&service, &snapshot)
+        let is_slow = self.definition.policy.leaves_tasks_running;
+        deployment::next(&service, &snapshot).filter(|step| {
+            !(is_slow
+                && matches!(
+                    step,
+                    Step::Stop {
+                        why: Why::Deployment | Why::Surplus,
+                        ..
+                    }
+                ))
+        })
+    }
+
+    /// Whether the scheduler has decided to do without the task, and so will not replace it.
+    pub(super) fn is_due_to_stop(&self, task: &Task) -> bool {
+        let (service, snapshot) = self.look();
+        let step = deployment::next(&service, &snapshot);
+        matches!(step, Some(Step::Stop { candidates, why: Why::Deployment }) if candidates.contains(&task.number))
     }
 
     async fn take(self: &Arc<Self>, step: Step) -> anyhow::Result<()> {

@@ -20,6 +20,7 @@ pub(super) const ROLLOUT: Scenario = Scenario {
         case!("100-117", |it| setup(it, 100, 117), rollout).in_the_gate(),
         case!("100-200", |it| setup(it, 100, 200), rollout),
         case!("83-100", |it| setup(it, 83, 100), rollout),
+        case!("slow-scheduler", with_slow_scheduler, stopped_by_themselves),
         case!(
             "many-collections",
             |it| setup(it, 100, 200),
@@ -47,6 +48,28 @@ pub(super) const ROLLOUT_WITHOUT_PROTECTION: Scenario = Scenario {
         case!("83-100", |it| setup_without_ecs_apis(it, 83, 100), rollout),
     ],
 };
+
+fn with_slow_scheduler(slow: &mut Setup) {
+    setup(slow, 100, 125);
+    slow.size = 4;
+    slow.policy.leaves_tasks_running = true;
+    slow.env
+        .push(("ENTRYPOINT_RELEASE_TIMEOUT", "32s".to_owned()));
+}
+
+/// Each drained task calls `StopTask`, so no task is drained or started in vain.
+async fn stopped_by_themselves(world: &World) -> Result<(), Failure> {
+    world.ecs.permit_stop_task();
+    rollout(world).await?;
+    let started = world.ecs.tasks().len();
+    if started != 2 * world.size() {
+        return Err(Failure::new(
+            "each task is replaced once",
+            format!("{started} tasks have run"),
+        ));
+    }
+    Ok(())
+}
 
 async fn rollout(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
