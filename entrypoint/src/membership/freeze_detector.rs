@@ -50,7 +50,7 @@ impl FreezeDetector {
             })?;
         let watch = tokio::spawn(async move {
             loop {
-                let began = Instant::now();
+                let began = tokio::time::Instant::now();
                 tokio::time::sleep(TICK).await;
                 note(&seen, began.elapsed().saturating_sub(TICK));
             }
@@ -84,22 +84,13 @@ fn note(longest: &AtomicU64, late: Duration) {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_blocked_runtime_counts_as_a_freeze_and_waiting_does_not() {
         let watch = FreezeDetector::watch(Duration::from_secs(600), || {}).unwrap();
-        // On a busy machine any single sleep can overrun, so retry until one does not.
-        let mut waited = Duration::MAX;
-        for _ in 0..20 {
-            tokio::time::sleep(TICK * 3).await;
-            waited = watch.take_longest_freeze();
-            if waited < TICK {
-                break;
-            }
-        }
-        assert!(waited < TICK, "{waited:?}");
-        std::thread::sleep(TICK * 4);
-        tokio::time::sleep(TICK * 2).await;
-        let slept = watch.take_longest_freeze();
-        assert!(slept >= TICK * 2, "{slept:?}");
+        tokio::time::sleep(TICK * 7 / 2).await;
+        assert_eq!(watch.take_longest_freeze(), Duration::ZERO);
+        tokio::time::advance(TICK * 9 / 2).await;
+        tokio::time::sleep(TICK / 2).await;
+        assert_eq!(watch.take_longest_freeze(), TICK * 4);
     }
 }

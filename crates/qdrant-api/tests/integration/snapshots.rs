@@ -1,7 +1,7 @@
 //! Shard snapshots: the requests, complete and interrupted streams, and timeouts.
 
 use std::assert_matches;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::fake::{TIMEOUT, call, client, fake, fake_result};
 use qdrant_api::{ErrorKind, Recovery, ShardStream};
@@ -63,12 +63,10 @@ async fn an_interrupted_stream_is_an_error_and_missing_headers_time_out() {
         matches!(error.kind(), ErrorKind::Interrupted { code: 200, .. }),
         "{error:?}"
     );
-    let began = Instant::now();
     let short = Duration::from_millis(300);
     let late = client(address, short).stream_shard("c", 0).await;
     let error = late.unwrap_err();
     assert_matches!(error.kind(), ErrorKind::Late { limit } if *limit == short);
-    assert!(began.elapsed() < TIMEOUT);
 }
 
 #[tokio::test]

@@ -360,15 +360,21 @@ async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
 }
 
 #[test]
-fn a_scrape_of_a_thousand_shards_is_fast() {
+#[ignore = "a benchmark, which needs an idle machine"]
+fn bench_a_scrape_of_a_thousand_shards() {
     let status = controller(1000);
     text(&status);
     let limit = Duration::from_millis(5);
-    // On a busy machine most attempts are preempted, so the test passes if any one attempt is fast.
     let mut tries = (0..1000).map(|_| {
         let began = Instant::now();
         text(&status);
         began.elapsed()
     });
     assert!(tries.any(|took| took < limit), "no scrape within {limit:?}");
+}
+
+#[test]
+fn a_scrape_does_not_grow_with_the_shards() {
+    let lines = |shards| text(&controller(shards)).lines().count();
+    assert_eq!(lines(1000), lines(10));
 }

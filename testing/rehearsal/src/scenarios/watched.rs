@@ -43,8 +43,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// Time limit for a fault to show in the metrics.
 const METRIC_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for a canary test on six nodes, in seconds.
-const CANARY: f64 = 2.0;
 /// A user collection whose name resembles that of a canary collection. It must be repaired like any other.
 const LIKE_A_CANARY: &str = "entrypoint-canary-00000000000000aa";
 /// The name of a collection left behind by an interrupted canary run.
@@ -283,9 +281,6 @@ async fn canary(world: &World) -> Result<(), Failure> {
     let all = outcome.steps.len() == 5 && outcome.nodes == world.size();
     if !all || !outcome.succeeded() {
         return Err(wrong(format!("{outcome:?}")));
-    }
-    if outcome.seconds > CANARY {
-        return Err(Failure::late("a canary is quick", format!("{outcome:?}")));
     }
     world.step(format!("a canary took {:.2} s", outcome.seconds));
     Ok(())

@@ -1,4 +1,4 @@
-//! Guards in CI against slow planning on a large cluster.
+//! Plans on a large cluster. The tests check the plans, and the benchmark times the same ones.
 
 use std::time::{Duration, Instant};
 
@@ -9,28 +9,46 @@ use planner::repair::{RepairPlan, plan_repairs};
 
 use super::large::{at_rest, kill, large, scaled_out, starve, unbalance};
 
-fn timed(what: &str, view: &ClusterView) -> RepairPlan {
-    let (settings, memory) = (ControllerSettings::default(), ControllerMemory::default());
-    let mut fastest = Duration::MAX;
-    let mut made = None;
-    for _ in 0..3 {
-        let began = Instant::now();
-        made = Some(plan_repairs(&settings, &memory, view));
-        fastest = fastest.min(began.elapsed());
-    }
-    let plan = made.unwrap();
-    let action = plan.actions.first().map(ToString::to_string);
-    println!(
-        "{what}: {fastest:.1?}, {}",
-        action.as_deref().unwrap_or("nothing to do")
+type Planner = fn(&str, &ClusterView) -> RepairPlan;
+
+fn planned(what: &str, view: &ClusterView) -> RepairPlan {
+    let plan = plan_repairs(
+        &ControllerSettings::default(),
+        &ControllerMemory::default(),
+        view,
     );
-    // The target is 100 ms. The limit allows for a slow machine that runs other tests at the same time.
-    assert!(fastest < Duration::from_secs(1), "{what} took {fastest:?}");
+    println!("{what}: {} actions", plan.actions.len());
+    plan
+}
+
+/// The target is 100 ms.
+fn timed(what: &str, view: &ClusterView) -> RepairPlan {
+    let began = Instant::now();
+    let plan = planned(what, view);
+    let took = began.elapsed();
+    println!("  in {took:.1?}");
+    assert!(took < Duration::from_secs(1), "{what} took {took:?}");
     plan
 }
 
 #[test]
+#[ignore = "a benchmark, which needs an idle machine"]
+fn bench_plans_for_large_clusters() {
+    with_a_thousand_nodes(timed);
+    with_many_moves(timed);
+}
+
+#[test]
 fn a_plan_for_a_thousand_nodes() {
+    with_a_thousand_nodes(planned);
+}
+
+#[test]
+fn plans_with_many_moves_fill_every_slot() {
+    with_many_moves(planned);
+}
+
+fn with_a_thousand_nodes(plan: Planner) {
     let mut view = large();
     let copies: usize = view
         .readable_collections()
@@ -38,31 +56,30 @@ fn a_plan_for_a_thousand_nodes() {
         .map(|s| s.replicas.len())
         .sum();
     assert!(copies >= 10_000, "{copies}");
-    timed("one node empty, the rest even", &view);
+    plan("one node empty, the rest even", &view);
 
-    assert_eq!(timed("converged", &at_rest()).actions, []);
+    assert_eq!(plan("converged", &at_rest()).actions, []);
 
     let mut crowded = view.clone();
     unbalance(&mut crowded);
-    assert_ne!(timed("unbalanced", &crowded).actions, []);
+    assert_ne!(plan("unbalanced", &crowded).actions, []);
 
     kill(&mut view, 1);
-    timed("one node dead", &view);
+    plan("one node dead", &view);
     kill(&mut view, 100);
-    timed("a hundred nodes dead", &view);
+    plan("a hundred nodes dead", &view);
 
     starve(&mut view);
-    let plan = timed("every shard under-replicated, all disks full", &view);
+    let plan = plan("every shard under-replicated, all disks full", &view);
     assert_eq!(plan.actions, []);
 }
 
-#[test]
-fn plans_with_many_moves_fill_every_slot_in_time() {
+fn with_many_moves(plan: Planner) {
     for collections in [1000, 4000] {
         let mut view = scaled_out(collections);
         let mut moves = 0;
         loop {
-            let plan = timed(&format!("{collections} collections, {moves} moves"), &view);
+            let plan = plan(&format!("{collections} collections, {moves} moves"), &view);
             if plan.actions.is_empty() {
                 break;
             }
