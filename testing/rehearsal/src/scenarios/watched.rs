@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use planner::alarms::AlarmName;
 use serde_json::json;
@@ -182,7 +183,6 @@ fn failing_optimizer(setup: &mut Setup) {
 /// An infinite vector makes a quantized collection red. The alarm follows it on each node that has a replica.
 async fn optimizer(world: &World) -> Result<(), Failure> {
     const NAME: &str = "quantized";
-    const ALARM: &str = "entrypoint_alarm{name=\"optimizer_fails\"}";
     form(world).await?;
     world.repairing.unpromised(NAME);
     let direct = Direct::new()?;
@@ -206,8 +206,7 @@ async fn optimizer(world: &World) -> Result<(), Failure> {
         .upsert(&host, NAME, 1..400, weight, "wait=true")
         .await?;
     direct.until_status(&host, NAME, "red").await?;
-    let all = world.ecs.running();
-    alarm(world, &all, ALARM).await?;
+    until_alarm(world, AlarmName::OptimizerFails, true).await?;
 
     let deletion = json!({"points": [0]});
     direct
@@ -217,7 +216,30 @@ async fn optimizer(world: &World) -> Result<(), Failure> {
         .change(&host, NAME, &json!({"optimizers_config": {}}))
         .await?;
     direct.until_status(&host, NAME, "green").await?;
-    wait_for_metric(world, &all, ALARM, |on| on == 0.0).await
+    until_alarm(world, AlarmName::OptimizerFails, false).await
+}
+
+/// Waits until every task has raised this alarm, or has cleared it.
+pub(super) async fn until_alarm(
+    world: &World,
+    name: AlarmName,
+    is_raised: bool,
+) -> Result<(), Failure> {
+    let client = ask::client().map_err(anyhow::Error::from)?;
+    let line = format!("entrypoint_alarm{{name=\"{name}\"}} 1");
+    let shown = async || {
+        for task in world.ecs.running() {
+            let metrics = ask::metrics(&client, &task).await.context("no metrics")?;
+            let is_shown = metrics.contains(&line);
+            ensure!(
+                is_shown == is_raised,
+                "{name} on {}: {is_shown}",
+                task.name()
+            );
+        }
+        Ok(())
+    };
+    Ok(world.attempts(Duration::from_secs(30), shown).await??)
 }
 
 /// Waits until each of these tasks has raised this alarm.

@@ -1,11 +1,13 @@
 //! The store hangs or refuses the log, objects are lost or spoilt, and the log holds an entry that Qdrant cannot read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use planner::alarms::AlarmName;
+use planner::records::backup::ids::BackupId;
 
 use super::ledger::WINDOW;
 use super::{RESTORED, begin, check, expect, has_logged, host, kill, lose, pass, recover};
@@ -13,6 +15,7 @@ use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
+use crate::scenarios::watched::until_alarm;
 
 /// What Qdrant logs for an entry that it cannot read.
 const REJECTED: &str = "Failed to read WAL";
@@ -46,6 +49,13 @@ pub(in crate::scenarios) fn sessions(world: &World) -> Result<Vec<Vec<PathBuf>>>
         .collect())
 }
 
+fn backups_of_the_first_generation(world: &World) -> Result<BTreeSet<BackupId>> {
+    let all = crate::world::backups::all(world)?;
+    let plans = all.into_iter().filter_map(|backup| backup.plan);
+    let first = plans.filter(|plan| plan.provenance.generation.number == 1);
+    Ok(first.map(|plan| plan.backup).collect())
+}
+
 /// An outage loses nothing and needs no backup, although Qdrant deletes log files that were not shipped.
 pub(super) async fn store_hangs(world: &World) -> Result<(), Failure> {
     const BULK: &str = "bulk";
@@ -76,39 +86,31 @@ pub(super) async fn store_hangs(world: &World) -> Result<(), Failure> {
         pass(WINDOW * 2).await;
         Ok::<_, Failure>(())
     };
-    let backups = || crate::world::backups::all(world).map(|all| all.len());
-    let before = backups()?;
+    let before = backups_of_the_first_generation(world)?;
     ledger.during(world, outage).await?;
-    expect("no backup has closed a gap", backups()? == before, before)?;
     lose(world, &ledger).await?;
+    let after = backups_of_the_first_generation(world)?;
+    expect(
+        "no backup has closed a gap",
+        after.is_subset(&before),
+        after,
+    )?;
     let ids = direct.ids(&host(world)?, BULK).await?;
     expect("the bulk load is back", ids.len() == 6000, ids.len())
 }
 
-/// Waits until the verdict has this headline, or no longer has it.
-async fn until_shown(world: &World, headline: &str, is_expected: bool) -> Result<(), Failure> {
-    let task = world.leader()?;
-    let shown = async || {
-        let status = command(&task, &["status"]).await?;
-        ensure!(status.contains(headline) == is_expected, "{status}");
-        Ok(())
-    };
-    Ok(world.attempts(Duration::from_secs(30), shown).await??)
-}
-
 /// Heartbeats and backups still succeed, as under a bucket policy that denies only the log's prefix.
 pub(super) async fn refused(world: &World) -> Result<(), Failure> {
-    const HEADLINE: &str = "The store cannot be read or written";
     let ledger = begin(world, 1).await?;
     let log = world.efs.records().join("log");
     let aside = log.with_extension("aside");
     let outage = async {
         fs::rename(&log, &aside).context("move the log")?;
         fs::write(&log, "not a directory").context("block the log")?;
-        until_shown(world, HEADLINE, true).await?;
+        until_alarm(world, AlarmName::StoreFails, true).await?;
         fs::remove_file(&log).context("unblock the log")?;
         move_files(&aside, &log)?;
-        until_shown(world, HEADLINE, false).await
+        until_alarm(world, AlarmName::StoreFails, false).await
     };
     ledger.during(world, outage).await?;
     lose(world, &ledger).await
@@ -149,7 +151,7 @@ pub(super) async fn bit_flipped(world: &World) -> Result<(), Failure> {
     let verified = command(&task, &["backup", "verify", "--json"]).await;
     let is_found = (verified.as_ref()).is_err_and(|why| why.to_string().contains("is corrupt"));
     expect("the verification fails", is_found, verified)?;
-    until_shown(world, "the write log has failed its verification", true).await
+    until_alarm(world, AlarmName::VerificationFails, true).await
 }
 
 /// One intact replica is enough. Without any, the recovery goes up to the gap and has nothing from after it.
