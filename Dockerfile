@@ -165,6 +165,9 @@ RUN useradd --uid 1000 --user-group --home-dir /qdrant --no-create-home --shell 
     && install --directory --owner 1000 --group 1000 --mode 0750 \
         /qdrant/storage /qdrant/storage.proof /qdrant/snapshots
 COPY --from=qdrant / /qdrant/
+# Turns Qdrant's telemetry off even if it runs without the entrypoint. Every other file and the variable override this file.
+RUN mkdir -p /qdrant/config && cd /qdrant/config && touch config.yaml \
+    && sed -i '/^telemetry_disabled:/d' config.yaml && printf '\ntelemetry_disabled: true\n' >>config.yaml
 COPY --from=entrypoint --chmod=0755 /entrypoint /qdrant/
 COPY --from=entrypoint /license[s] /qdrant/licenses
 COPY LICENSE /qdrant/

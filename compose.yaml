@@ -32,7 +32,6 @@ services:
       ENTRYPOINT_LOG: ${ENTRYPOINT_LOG:-text}
       # Shorter than stop_grace_period, so that Docker never kills a task that is still shutting down.
       ENTRYPOINT_STOP_TIMEOUT: 30s
-      QDRANT__TELEMETRY_DISABLED: ${QDRANT_TELEMETRY_DISABLED:-false}
       # For a trial on your own machine only.
       QDRANT__SERVICE__API_KEY: ${QDRANT_API_KEY:-only-for-a-trial}
     deploy:

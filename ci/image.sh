@@ -15,7 +15,7 @@ choose_image "$1" "$2"
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 is_finished_image || find_docker
-export QDRANT_ECS_IMAGE="$image" QDRANT_CLUSTER_SIZE=3 QDRANT_TELEMETRY_DISABLED=true COMPOSE_PROJECT_NAME="$name"
+export QDRANT_ECS_IMAGE="$image" QDRANT_CLUSTER_SIZE=3 COMPOSE_PROJECT_NAME="$name"
 compose=("$docker" compose)
 "${compose[@]}" version >/dev/null 2>&1 || compose=(docker-compose)
 if ! "${compose[@]}" version >/dev/null 2>&1; then
@@ -45,6 +45,16 @@ label="$("$docker" image inspect --format '{{index .Config.Labels "org.openconta
 # A release's label starts with Qdrant's version.
 [ "$label" = "$version" ] || [ "${label#*-}" = "$version" ] ||
     refuse "the image's version label is '$label', but Cargo.toml has $version: update VERSION in the Dockerfile"
+
+has_real_qdrant() { is_finished_image || [ -n "${QDRANT_BIN:-}" ]; }
+
+export PYTHONDONTWRITEBYTECODE=1
+# This comes before any container has a network.
+if has_real_qdrant; then
+    IMAGE="$image" python3 deploy/tests/without_network.py
+else
+    echo "the test that telemetry is off: skipped: QDRANT_BIN is not set"
+fi
 
 # tasks: prints the container ids, one per line.
 tasks() { "${compose[@]}" ps --quiet qdrant; }
@@ -94,8 +104,7 @@ for task in $(tasks); do
 done
 echo "all containers exited with code 0"
 
-export PYTHONDONTWRITEBYTECODE=1
-if is_finished_image || [ -n "${QDRANT_BIN:-}" ]; then
+if has_real_qdrant; then
     IMAGE="$image" python3 deploy/tests/as_people_run_it.py
 else
     echo "tests with typical user volumes, networks and settings: skipped: QDRANT_BIN is not set"

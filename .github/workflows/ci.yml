@@ -93,8 +93,6 @@ jobs:
         with:
           persist-credentials: false
       - name: Start six containers and create a collection
-        env:
-          QDRANT_TELEMETRY_DISABLED: "true"
         run: |
           docker compose up --build --detach --scale qdrant=6
           for index in 1 2 3 4 5 6; do

@@ -3,7 +3,7 @@
 IMAGE=NAME python3 deploy/tests/as_people_run_it.py
 """
 
-# ruff: noqa: D102, S603, S607 - test names are self-explanatory
+# ruff: noqa: D102, S603 - test names are self-explanatory
 
 import http.client
 import itertools
@@ -18,7 +18,7 @@ import unittest
 from contextlib import closing
 from pathlib import Path
 
-from containers import KEY, NAME, address_of, ask_once, docker, until
+from containers import KEY, NAME, address_of, ask_once, docker, log, until
 
 NUMBERS = itertools.count()
 QUICK = [
@@ -65,10 +65,6 @@ def has_the_point(task: str) -> bool:
     return "kept" in get(ready(task), "/collections/c/points/7")
 
 
-def log(task: str) -> str:
-    return subprocess.check_output(["docker", "logs", task], stderr=subprocess.STDOUT, text=True)
-
-
 def status_of(task: str, method: str, path: str, headers: dict[str, str], body: object = None) -> int:
     with closing(http.client.HTTPConnection(address_of(task), 6333, timeout=60)) as connection:
         connection.request(method, path, json.dumps(body), headers | {"content-type": "application/json"})
@@ -101,8 +97,7 @@ class Image(unittest.TestCase):
         return name
 
     def start(self, *options: str, command: tuple[str, ...] = (), also_in: str | None = None) -> str:
-        usual = [f"--network={NAME}", "-eQDRANT__TELEMETRY_DISABLED=true"]
-        task = docker("create", *usual, *options, os.environ["IMAGE"], *command)
+        task = docker("create", f"--network={NAME}", *options, os.environ["IMAGE"], *command)
         self.addCleanup(docker, "rm", "--force", "--volumes", task)
         if also_in:
             docker("network", "connect", also_in, task)

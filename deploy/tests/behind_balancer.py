@@ -30,7 +30,7 @@ def run_arguments(container: dict[str, Any]) -> list[str]:
     """Translates an ECS container definition into `docker run` arguments."""
     variables = {one["Name"]: one["Value"] for one in container["Environment"]}
     variables |= {one["Name"]: one.get("Value", KEY) for one in container["Secrets"]}
-    variables |= {"ENTRYPOINT_DNS_NAME": "qdrant", "QDRANT__TELEMETRY_DISABLED": "true"}
+    variables["ENTRYPOINT_DNS_NAME"] = "qdrant"
     # The container engine cannot grant more than its own hard limit.
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     shared = {"snapshots": f"{NAME}:"}

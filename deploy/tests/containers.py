@@ -20,6 +20,10 @@ def docker(*arguments: str) -> str:
     return subprocess.run(["docker", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
+def log(task: str) -> str:
+    return subprocess.check_output(["docker", "logs", task], stderr=subprocess.STDOUT, text=True)
+
+
 def until(what: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     last = "the condition is false"

@@ -53,7 +53,6 @@ def paste(tmp_path: Path) -> Iterator[Paste]:
         "COMPOSE_FILE": str(ROOT / "compose.yaml"),
         "COMPOSE_PROJECT_NAME": f"manual{os.getpid()}",
         "QDRANT_ECS_IMAGE": os.environ["IMAGE"],
-        "QDRANT_TELEMETRY_DISABLED": "true",
     }
 
     def run(*script: str) -> str:

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ::config::{Config, File, Value, ValueKind};
+use ::config::{Config, File, FileFormat, Value, ValueKind};
 
 use super::error::{ConfigError, LogSafeText};
 
@@ -30,10 +30,13 @@ impl QdrantConfigFiles {
         config_path: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let folder = directory.join("config");
-        let mut all = Config::builder();
-        for name in ["config", mode, "local"] {
-            all = all.add_source(File::from(folder.join(name)).required(false));
-        }
+        let optional = |name| File::from(folder.join(name)).required(false);
+        let mut all = Config::builder()
+            .add_source(optional("config"))
+            // Qdrant's stock file turns telemetry on, so only a later file shows that the user wants it.
+            .add_source(File::from_str("telemetry_disabled: true", FileFormat::Yaml))
+            .add_source(optional(mode))
+            .add_source(optional("local"));
         // Qdrant would start without a missing file, and so perhaps without its API key.
         if let Some(path) = config_path {
             all = all.add_source(File::from(directory.join(path)));

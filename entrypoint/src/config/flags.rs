@@ -39,6 +39,15 @@ impl QdrantFlags {
         Some(flags)
     }
 
+    /// Picks `--config-path` out of a command line that may have any other flags of Qdrant.
+    pub(crate) fn with_config_path_of(args: &[OsString]) -> Self {
+        let mut candidates = args.chunks(1).chain(args.windows(2));
+        Self {
+            config_path: candidates.find_map(|flag| Self::parse(flag)?.config_path),
+            ..Self::default()
+        }
+    }
+
     /// The arguments for Qdrant.
     pub fn to_args(&self) -> Vec<OsString> {
         let config_path = self.config_path.iter().map(|path| {

@@ -40,6 +40,7 @@ pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, LogSafeText};
 pub use self::flags::QdrantFlags;
 pub(crate) use self::parse::parse_duration;
+pub(crate) use self::qdrant::TELEMETRY_DISABLED;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
     AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
@@ -60,6 +61,11 @@ pub(crate) fn asks_for_cluster(env_get: impl Fn(&str) -> Option<OsString>) -> bo
     value(vars::CLUSTER_SIZE.name).is_some_and(|size| !is_one(size))
         || value(vars::DNS_NAME.name).is_some()
         || value(vars::STORE.name).is_some()
+}
+
+/// Whether the user has turned Qdrant's telemetry on or off, with the variable or in a configuration file.
+pub(crate) fn has_telemetry_setting(env: &impl Env) -> bool {
+    reader::Reader::new(env, &vars::ALL).is_set(TELEMETRY_DISABLED)
 }
 
 /// A variable and its effective value.

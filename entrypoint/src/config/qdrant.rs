@@ -115,6 +115,9 @@ impl QdrantDefault {
     }
 }
 
+/// Turns off the usage reports and panic messages that Qdrant sends to its makers.
+pub(crate) const TELEMETRY_DISABLED: &str = "QDRANT__TELEMETRY_DISABLED";
+
 /// All our defaults for Qdrant. Sources: Qdrant 1.19 `src/settings.rs:66-74` (internal authentication),
 /// `lib/api/src/grpc/transport_channel_pool.rs:171-182` (one lock held across a connect),
 /// `lib/segment/src/data_types/collection_defaults.rs` (defaults of collections),
@@ -210,6 +213,14 @@ pub(super) static QDRANT_DEFAULTS: &[QdrantDefault] = &[
         value: DefaultValue::Text("INFO,actix_web::middleware::logger=WARN"),
         condition: DefaultCondition::Always,
         stock_value: Some("INFO"),
+    },
+    // The reports contain the collections' settings, the cluster metadata and error texts.
+    QdrantDefault {
+        name: TELEMETRY_DISABLED,
+        value: DefaultValue::Text("true"),
+        condition: DefaultCondition::Always,
+        // As in the image's `config/config.yaml`, and as `QdrantConfigFiles` reads any other version of that file.
+        stock_value: Some("true"),
     },
 ];
 

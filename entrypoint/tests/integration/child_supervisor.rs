@@ -283,6 +283,28 @@ fn passthrough_allows_bootstrapping_unless_it_is_disabled() {
 }
 
 #[test]
+fn passthrough_turns_telemetry_off_unless_the_user_turns_it_on() {
+    const VARIABLE: &str = "QDRANT__TELEMETRY_DISABLED";
+    for (file, variable, arrives) in [
+        ("config/config.yaml", None, "true"),
+        ("config/config.yaml", Some("false"), "false"),
+        ("config/local.yaml", None, "unset"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("config")).unwrap();
+        fs::write(dir.path().join(file), "telemetry_disabled: false").unwrap();
+        let script = r#"printf '\ndisabled %s\n' "${QDRANT__TELEMETRY_DISABLED-unset}""#;
+        let mut passing = Supervisor::start("pass through", |command| {
+            command.env(SCRIPT, script).current_dir(dir.path());
+            command.env_remove(VARIABLE);
+            command.envs(variable.map(|value| (VARIABLE, value)));
+        });
+        assert_eq!(passing.line("disabled "), arrives.as_bytes(), "{file}");
+        assert_eq!(passing.exit_code(), Some(0));
+    }
+}
+
+#[test]
 fn passthrough_forwards_signals_and_waits_for_the_exit() {
     let dir = tempfile::tempdir().unwrap();
     let script = "for s in HUP INT QUIT USR1 USR2; do trap \"echo got $s\" $s; done

@@ -515,6 +515,22 @@ fn a_setting_that_qdrant_ignores_in_its_files_is_a_warning() {
 }
 
 #[test]
+fn only_the_users_own_file_turns_telemetry_on() {
+    for (file, expected) in [
+        ("config/config.yaml", Some("true")),
+        ("config/local.yaml", None),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("config")).unwrap();
+        std::fs::write(dir.path().join(file), "telemetry_disabled: false").unwrap();
+        let config = Config::from_env(&EnvWithFiles(Map::new(), dir.path().to_owned())).unwrap();
+        let overrides = BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned());
+        let disabled = overrides.get("QDRANT__TELEMETRY_DISABLED");
+        assert_eq!(disabled.map(String::as_str), expected, "{file}");
+    }
+}
+
+#[test]
 fn qdrants_files_are_read_in_its_order() {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
@@ -682,7 +698,7 @@ fn qdrant_defaults_apply_only_to_unset_variables() {
     expected.extend(CONSENSUS);
     expected.extend(["CLUSTER__ENABLED", "LOG_LEVEL"]);
     expected.extend(COLLECTION);
-    expected.push("STORAGE__TEMP_PATH");
+    expected.extend(["STORAGE__TEMP_PATH", "TELEMETRY_DISABLED"]);
     assert_eq!(names(&[]), expected);
     let mut expected = CONSENSUS.to_vec();
     expected.extend([
@@ -691,7 +707,7 @@ fn qdrant_defaults_apply_only_to_unset_variables() {
         "SERVICE__ENFORCE_INTERNAL_AUTH",
     ]);
     expected.extend(COLLECTION);
-    expected.push("STORAGE__TEMP_PATH");
+    expected.extend(["STORAGE__TEMP_PATH", "TELEMETRY_DISABLED"]);
     assert_eq!(
         names(&[
             ("QDRANT__SERVICE__API_KEY", "k"),
@@ -713,6 +729,7 @@ fn qdrant_defaults_apply_only_to_unset_variables() {
             // Our default for SHARD_NUMBER would override this setting, so that default must be omitted.
             ("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE", "1"),
             ("QDRANT__STORAGE__TEMP_PATH", "./storage/mine"),
+            ("QDRANT__TELEMETRY_DISABLED", "false"),
         ]),
         Vec::<&str>::new()
     );

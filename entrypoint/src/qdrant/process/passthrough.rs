@@ -3,7 +3,8 @@
 //! Qdrant after a crash.
 //!
 //! As with the official script, the arguments, environment and standard streams reach Qdrant unchanged, its exit code
-//! is passed on, and recovery mode is supported. Unlike the script, the entrypoint exits only after Qdrant has.
+//! is passed on, and recovery mode is supported. Unlike the script, the entrypoint exits only after Qdrant has, and
+//! turns Qdrant's telemetry off by default.
 
 use super::{
     Child, Environment, Exit, Output, Reaper, SpawnError, SpawnSpec, Stdin,
@@ -11,7 +12,9 @@ use super::{
     spawn,
 };
 use crate::config::patch_variables::ALLOW_BOOTSTRAP;
-use crate::config::{QdrantFlags, asks_for_cluster};
+use crate::config::{
+    ProcessEnv, QdrantFlags, TELEMETRY_DISABLED, asks_for_cluster, has_telemetry_setting,
+};
 use crate::events;
 use nix::sys::signal::Signal;
 use std::{
@@ -109,11 +112,15 @@ pub async fn run(
     if let Some(warning) = passthrough.warning(&env_get) {
         tracing::warn!(event = events::WARNING, "{warning}");
     }
+    let mut defaults = Vec::new();
     // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
-    let bootstrap_env = match env_get(ALLOW_BOOTSTRAP) {
-        Some(_) => Vec::new(),
-        None => vec![(ALLOW_BOOTSTRAP.into(), "true".into())],
-    };
+    if env_get(ALLOW_BOOTSTRAP).is_none() {
+        defaults.push((ALLOW_BOOTSTRAP.into(), "true".into()));
+    }
+    let flags = QdrantFlags::with_config_path_of(&passthrough.args);
+    if !has_telemetry_setting(&ProcessEnv(flags)) {
+        defaults.push((TELEMETRY_DISABLED.into(), "true".into()));
+    }
     let recovery = RecoveryModeSettings::from_env(env_get);
     // Install the handlers before starting the child, so that no signal is lost during its startup.
     let (mut signals, reaper) = match listen() {
@@ -130,7 +137,7 @@ pub async fn run(
         }
     };
     tokio::select! {
-        code = supervise(passthrough.args, program, bootstrap_env, &recovery, &mut signals) => code,
+        code = supervise(passthrough.args, program, defaults, &recovery, &mut signals) => code,
         () = reap => 71,
     }
 }
