@@ -1,7 +1,6 @@
 # Runs the service on one machine: six identical containers of one Compose service form a Qdrant cluster.
 #
-#   docker build --tag qdrant-ecs:local .                or set QDRANT_ECS_IMAGE to an image that you have
-#   docker compose up --detach                           with --build, or without an image, it uses the official Qdrant
+#   docker compose up --detach                           builds the image, unless QDRANT_ECS_IMAGE names one that you have
 #   docker compose port --index 1 qdrant 6333            address of container 1; the dashboard is at /dashboard
 #   docker compose exec --index 2 qdrant /qdrant/entrypoint status
 #
@@ -21,8 +20,8 @@ services:
     build:
       context: .
       args:
-        # `official` compiles only the entrypoint. `source` also compiles Qdrant, with our patches: see docs/development/image.md.
-        QDRANT_FROM: ${QDRANT_FROM:-official}
+        # `source` compiles Qdrant with our patches: see docs/development/image.md.
+        QDRANT_FROM: ${QDRANT_FROM:-source}
         # A trial image is not distributed, so it needs no license notices.
         NOTICES: "0"
     environment:

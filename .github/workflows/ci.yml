@@ -73,28 +73,15 @@ jobs:
           ci/notices.sh check out/licenses/{entrypoint-crates,qdrant-crates,dashboard-packages}
       - name: Start the image
         run: ci/image.sh --image qdrant-ecs
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        with:
-          name: qdrant-${{ matrix.architecture }}
-          path: |
-            out/qdrant
-            out/static/openapi.json
-          if-no-files-found: error
-          retention-days: 3
-
-  # The quick look of docs/getting-started.md, which uses the official image's Qdrant.
-  compose:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    permissions:
-      contents: read
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with:
-          persist-credentials: false
-      - name: Start six containers and create a collection
+      # The override only replaces the stage that compiles our Qdrant with its result from above.
+      - name: Build and start six containers as the README says
+        env:
+          IMAGE: ${{ steps.name.outputs.image }}-${{ matrix.architecture }}
         run: |
-          docker compose up --build --detach --scale qdrant=6
+          echo "services: {qdrant: {build: {additional_contexts: ['qdrant-from-source=docker-image://$IMAGE']}}}" >compose.override.yaml
+          trap 'docker compose logs --tail 50' ERR
+          docker compose up --detach
+          docker compose exec -T --index 1 qdrant cat /qdrant/qdrant | cmp - out/qdrant
           for index in 1 2 3 4 5 6; do
             curl --fail --silent --show-error --max-time 10 --retry 60 --retry-delay 2 --retry-all-errors \
               "http://$(docker compose port --index "$index" qdrant 6336)/readyz"
@@ -103,8 +90,14 @@ jobs:
           curl --fail-with-body --header 'api-key: only-for-a-trial' --header 'content-type: application/json' --request PUT \
             --data '{"vectors": {"size": 4, "distance": "Dot"}}' \
             "http://$(docker compose port --index 1 qdrant 6333)/collections/notes"
-      - if: failure()
-        run: docker compose logs --tail 50
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: qdrant-${{ matrix.architecture }}
+          path: |
+            out/qdrant
+            out/static/openapi.json
+          if-no-files-found: error
+          retention-days: 3
 
   lanes:
     needs: image

@@ -17,7 +17,6 @@ compose=(docker compose)
 command docker compose version >/dev/null 2>&1 || compose=(docker-compose)
 docker() {
     case "$1" in
-    build) ;;
     compose) shift && command "${compose[@]}" "$@" ;;
     run) shift && command docker run --network "${COMPOSE_PROJECT_NAME}_default" "$@" ;;
     *) command docker "$@" ;;
