@@ -106,6 +106,11 @@ echo "all containers exited with code 0"
 
 if has_real_qdrant; then
     IMAGE="$image" python3 deploy/tests/as_people_run_it.py
+    if command -v prometheus >/dev/null; then
+        IMAGE="$image" python3 deploy/tests/with_prometheus.py
+    else
+        echo "the test of the dashboard: skipped: prometheus is not installed"
+    fi
 else
     echo "tests with typical user volumes, networks and settings: skipped: QDRANT_BIN is not set"
 fi

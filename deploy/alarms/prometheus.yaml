@@ -4,7 +4,7 @@ groups:
   - name: qdrant-on-fargate
     rules:
       - alert: QdrantNoTaskAnswers
-        expr: "absent(entrypoint_ready)"
+        expr: "(group by (job) (max_over_time(entrypoint_ready[1d])) unless on (job) entrypoint_ready) or on () absent(entrypoint_ready)"
         for: 2m
         labels:
           severity: critical
@@ -15,7 +15,7 @@ groups:
           action: "Check in ECS whether tasks are running, and why the last ones stopped."
           runbook: docs/runbook.md#no_task_answers
       - alert: QdrantNoTaskReady
-        expr: "max(entrypoint_ready) == 0"
+        expr: "max by (job) (entrypoint_ready) == 0"
         for: 2m
         labels:
           severity: critical
@@ -26,7 +26,7 @@ groups:
           action: "Find the reason on any task's status page, or run `entrypoint status`."
           runbook: docs/runbook.md#no_task_ready
       - alert: QdrantShardLost
-        expr: "max by (name) (entrypoint_alarm{name=\"shard_lost\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"shard_lost\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -37,7 +37,7 @@ groups:
           action: "Check that it is being restored. If not, run `entrypoint restore --collection NAME`, or delete the collection or its shard key."
           runbook: docs/runbook.md#shard_lost
       - alert: QdrantShardUnavailable
-        expr: "max by (name) (entrypoint_alarm{name=\"shard_unavailable\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"shard_unavailable\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -48,7 +48,7 @@ groups:
           action: "Check the tasks that held a replica. Do not stop them: their disks may hold the last replica."
           runbook: docs/runbook.md#shard_unavailable
       - alert: QdrantAddressOccupied
-        expr: "max by (name) (entrypoint_alarm{name=\"address_occupied\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"address_occupied\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -59,7 +59,7 @@ groups:
           action: "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost."
           runbook: docs/runbook.md#address_occupied
       - alert: QdrantQuorumLost
-        expr: "max by (name) (entrypoint_alarm{name=\"quorum_lost\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"quorum_lost\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -70,7 +70,7 @@ groups:
           action: "Bring the missing nodes back if you can. The verdict states when quorum recovery begins, or what blocks it."
           runbook: docs/runbook.md#quorum_lost
       - alert: QdrantQuorumRecovery
-        expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"quorum_recovery\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -81,7 +81,7 @@ groups:
           action: "Check that the collections and aliases match what your applications created."
           runbook: docs/runbook.md#quorum_recovery
       - alert: QdrantQuorumRecoveryStuck
-        expr: "max by (name) (entrypoint_alarm{name=\"quorum_recovery_stuck\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"quorum_recovery_stuck\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -92,7 +92,7 @@ groups:
           action: "Restore access to the store and to the node named in the alarm message."
           runbook: docs/runbook.md#quorum_recovery_stuck
       - alert: QdrantClusterLost
-        expr: "max by (name) (entrypoint_alarm{name=\"cluster_lost\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"cluster_lost\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -103,7 +103,7 @@ groups:
           action: "Follow the restore on the status page, then find out what stopped all tasks at once."
           runbook: docs/runbook.md#cluster_lost
       - alert: QdrantRestoreWaits
-        expr: "max by (name) (entrypoint_alarm{name=\"restore_waits\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"restore_waits\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -114,7 +114,7 @@ groups:
           action: "Choose a backup on the status page or with `entrypoint restore --backup ID`, unless the alarm message names a missing file."
           runbook: docs/runbook.md#restore_waits
       - alert: QdrantRestoreFails
-        expr: "max by (name) (entrypoint_alarm{name=\"restore_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"restore_fails\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -125,7 +125,7 @@ groups:
           action: "Follow the instructions in the alarm message."
           runbook: docs/runbook.md#restore_fails
       - alert: QdrantDataForeign
-        expr: "max by (name) (entrypoint_alarm{name=\"data_foreign\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"data_foreign\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -136,7 +136,7 @@ groups:
           action: "Mount an empty volume, or move the data away."
           runbook: docs/runbook.md#data_foreign
       - alert: QdrantStoreForeign
-        expr: "max by (name) (entrypoint_alarm{name=\"store_foreign\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"store_foreign\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -147,7 +147,7 @@ groups:
           action: "Deploy each stack with its own store: FileSystemId, BucketName or ENTRYPOINT_STORE."
           runbook: docs/runbook.md#store_foreign
       - alert: QdrantClustersContradict
-        expr: "max by (name) (entrypoint_alarm{name=\"clusters_contradict\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"clusters_contradict\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -158,7 +158,7 @@ groups:
           action: "Run `entrypoint rescue list`, and stop the wrong cluster's tasks."
           runbook: docs/runbook.md#clusters_contradict
       - alert: QdrantNodeUnreadable
-        expr: "max by (name) (entrypoint_alarm{name=\"node_unreadable\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"node_unreadable\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -169,7 +169,7 @@ groups:
           action: "Check whether the API key changed, or whether another service now uses the address."
           runbook: docs/runbook.md#node_unreadable
       - alert: QdrantDataFenced
-        expr: "max by (name) (entrypoint_alarm{name=\"data_fenced\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"data_fenced\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -180,7 +180,7 @@ groups:
           action: "Leave the task running while replicas are missing elsewhere. It quarantines its data automatically once the cluster is fully replicated."
           runbook: docs/runbook.md#data_fenced
       - alert: QdrantDataCannotRun
-        expr: "max by (name) (entrypoint_alarm{name=\"data_cannot_run\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"data_cannot_run\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -191,7 +191,7 @@ groups:
           action: "Run `entrypoint rescue list`. If several tasks fail, do not replace them."
           runbook: docs/runbook.md#data_cannot_run
       - alert: QdrantFoundingFails
-        expr: "max by (name) (entrypoint_alarm{name=\"founding_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"founding_fails\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -202,7 +202,7 @@ groups:
           action: "Check Qdrant's log, DNS and the store."
           runbook: docs/runbook.md#founding_fails
       - alert: QdrantNotAMember
-        expr: "max by (name) (entrypoint_alarm{name=\"not_a_member\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"not_a_member\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -213,7 +213,7 @@ groups:
           action: "Check `reason` in `entrypoint status --all`."
           runbook: docs/runbook.md#not_a_member
       - alert: QdrantQuarantineBlocks
-        expr: "max by (name) (entrypoint_alarm{name=\"quarantine_blocks\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"quarantine_blocks\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -224,7 +224,7 @@ groups:
           action: "Run `entrypoint rescue download TASK`, then stop the task."
           runbook: docs/runbook.md#quarantine_blocks
       - alert: QdrantDiskUnreadable
-        expr: "max by (name) (entrypoint_alarm{name=\"disk_unreadable\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"disk_unreadable\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -235,7 +235,7 @@ groups:
           action: "Make sure that the task's shards have replicas elsewhere, then stop the task."
           runbook: docs/runbook.md#disk_unreadable
       - alert: QdrantDiskFull
-        expr: "max by (name) (entrypoint_alarm{name=\"disk_full\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"disk_full\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -246,7 +246,7 @@ groups:
           action: "Delete points or collections, or give the task a larger disk. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_full
       - alert: QdrantDiskHigh
-        expr: "max by (name) (entrypoint_alarm{name=\"disk_high\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"disk_high\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -257,7 +257,7 @@ groups:
           action: "Give the task a larger disk. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_high
       - alert: QdrantDiskFillsSoon
-        expr: "max by (name) (entrypoint_alarm{name=\"disk_fills_soon\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"disk_fills_soon\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -268,7 +268,7 @@ groups:
           action: "Find out what is being written, and enlarge the disk before it fills up. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#disk_fills_soon
       - alert: QdrantMemoryHigh
-        expr: "max by (name) (entrypoint_alarm{name=\"memory_high\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"memory_high\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -279,7 +279,7 @@ groups:
           action: "Give the task more memory, or store vectors on disk. To reduce mappings, use fewer collections or shards. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#memory_high
       - alert: QdrantMemoryFillsSoon
-        expr: "max by (name) (entrypoint_alarm{name=\"memory_fills_soon\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"memory_fills_soon\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -290,7 +290,7 @@ groups:
           action: "Give the task more memory. The alarm message says whether more tasks can help."
           runbook: docs/runbook.md#memory_fills_soon
       - alert: QdrantOutOfMemory
-        expr: "max by (name) (entrypoint_alarm{name=\"out_of_memory\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"out_of_memory\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -301,7 +301,7 @@ groups:
           action: "Give the task more memory."
           runbook: docs/runbook.md#out_of_memory
       - alert: QdrantKeyRefused
-        expr: "max by (name) (entrypoint_alarm{name=\"key_refused\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"key_refused\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -312,7 +312,7 @@ groups:
           action: "Run `entrypoint check-config` and give Qdrant and the entrypoint the same key. If only the new nodes of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md)."
           runbook: docs/runbook.md#key_refused
       - alert: QdrantQdrantRestarts
-        expr: "max by (name) (entrypoint_alarm{name=\"qdrant_restarts\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"qdrant_restarts\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -323,7 +323,7 @@ groups:
           action: "The `qdrant.exited` log event shows how it exited, and Qdrant's own log shows why."
           runbook: docs/runbook.md#qdrant_restarts
       - alert: QdrantNodeSilent
-        expr: "max by (name) (entrypoint_alarm{name=\"node_silent\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"node_silent\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -334,7 +334,7 @@ groups:
           action: "No action is needed: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes."
           runbook: docs/runbook.md#node_silent
       - alert: QdrantCopiesMissing
-        expr: "max by (name) (entrypoint_alarm{name=\"copies_missing\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"copies_missing\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -345,7 +345,7 @@ groups:
           action: "No action is needed while a repair is in progress. `entrypoint plan` shows what the repair is waiting for."
           runbook: docs/runbook.md#copies_missing
       - alert: QdrantCopiesDiverged
-        expr: "max by (name) (entrypoint_alarm{name=\"copies_diverged\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"copies_diverged\"}) == 1"
         for: 0m
         labels:
           severity: warning
@@ -356,7 +356,7 @@ groups:
           action: "No action is needed while the repair is in progress. If the alarm message lists points without a majority, write them again or choose their values with `entrypoint saved-points`."
           runbook: docs/runbook.md#copies_diverged
       - alert: QdrantRepairBlind
-        expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -367,7 +367,7 @@ groups:
           action: "Run `entrypoint plan` to see what cannot be read."
           runbook: docs/runbook.md#repair_blind
       - alert: QdrantRepairFails
-        expr: "max by (name) (entrypoint_alarm{name=\"repair_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"repair_fails\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -378,7 +378,7 @@ groups:
           action: "The `heal.failed` log events contain Qdrant's response."
           runbook: docs/runbook.md#repair_fails
       - alert: QdrantRepairStuck
-        expr: "max by (name) (entrypoint_alarm{name=\"repair_stuck\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"repair_stuck\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -389,7 +389,7 @@ groups:
           action: "Run `entrypoint plan` to see what the repair is waiting for."
           runbook: docs/runbook.md#repair_stuck
       - alert: QdrantBackupOverdue
-        expr: "max by (name) (entrypoint_alarm{name=\"backup_overdue\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"backup_overdue\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -400,7 +400,7 @@ groups:
           action: "Check the status page to see what blocks the backup."
           runbook: docs/runbook.md#backup_overdue
       - alert: QdrantBackupsNeedAttention
-        expr: "max by (name) (entrypoint_alarm{name=\"backups_need_attention\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"backups_need_attention\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -411,7 +411,7 @@ groups:
           action: "Follow the instructions in the alarm message."
           runbook: docs/runbook.md#backups_need_attention
       - alert: QdrantVerificationFails
-        expr: "max by (name) (entrypoint_alarm{name=\"verification_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"verification_fails\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -422,7 +422,7 @@ groups:
           action: "Check the store. The next backup writes all data again."
           runbook: docs/runbook.md#verification_fails
       - alert: QdrantStoreFails
-        expr: "max by (name) (entrypoint_alarm{name=\"store_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"store_fails\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -433,7 +433,7 @@ groups:
           action: "Check the file system or bucket: mount target, permissions and free space."
           runbook: docs/runbook.md#store_fails
       - alert: QdrantStoreUnrecorded
-        expr: "max by (name) (entrypoint_alarm{name=\"store_unrecorded\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"store_unrecorded\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -444,7 +444,7 @@ groups:
           action: "Move `generations` out of the store, on EFS with `deploy/run_in_store.py`. The nodes recreate their records."
           runbook: docs/runbook.md#store_unrecorded
       - alert: QdrantCanaryFails
-        expr: "max by (name) (entrypoint_alarm{name=\"canary_fails\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"canary_fails\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -455,7 +455,7 @@ groups:
           action: "Run `entrypoint canary` to see which step fails on which node."
           runbook: docs/runbook.md#canary_fails
       - alert: QdrantNotProtected
-        expr: "max by (name) (entrypoint_alarm{name=\"not_protected\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"not_protected\"}) == 1"
         for: 2m
         labels:
           severity: warning
@@ -466,7 +466,7 @@ groups:
           action: "Allow ecs:UpdateTaskProtection in the task role, and make sure that the task can reach the ECS API."
           runbook: docs/runbook.md#not_protected
       - alert: QdrantNoTaskWanted
-        expr: "max by (name) (entrypoint_alarm{name=\"no_task_wanted\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"no_task_wanted\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -477,7 +477,7 @@ groups:
           action: "If this is unintended, raise the desired count immediately."
           runbook: docs/runbook.md#no_task_wanted
       - alert: QdrantJobStalled
-        expr: "max by (name) (entrypoint_alarm{name=\"job_stalled\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"job_stalled\"}) == 1"
         for: 0m
         labels:
           severity: critical
@@ -488,7 +488,7 @@ groups:
           action: "Fix the cause that the alarm message gives. If the job hangs or has crashed, replace the leader's task."
           runbook: docs/runbook.md#job_stalled
       - alert: QdrantUpdateTooSlow
-        expr: "max by (name) (entrypoint_alarm{name=\"update_too_slow\"}) == 1"
+        expr: "max by (job, name) (entrypoint_alarm{name=\"update_too_slow\"}) == 1"
         for: 0m
         labels:
           severity: warning

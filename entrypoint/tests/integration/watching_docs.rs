@@ -55,7 +55,15 @@ fn the_cloudformation_alarms_are_up_to_date() {
     );
 }
 
-/// Treats every word with an underscore as a metric name, because no function or label in the queries has one.
+/// `deploy/tests/with_prometheus.py` checks these against a real Qdrant.
+const QDRANT_METRICS: [&str; 4] = [
+    "rest_responses_total",
+    "grpc_responses_total",
+    "rest_responses_duration_seconds_bucket",
+    "grpc_responses_duration_seconds_bucket",
+];
+
+/// Treats every word with an underscore as a metric name, because no label and only one function has one.
 #[test]
 fn the_dashboard_queries_only_existing_metrics() {
     let text = fs::read_to_string(at("deploy/grafana.json")).unwrap();
@@ -71,11 +79,12 @@ fn the_dashboard_queries_only_existing_metrics() {
         let words = query.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
         let names: Vec<_> = words
             .filter(|word| word.contains('_') && !word.starts_with("__"))
+            .filter(|word| *word != "histogram_quantile")
             .collect();
         assert!(!names.is_empty(), "{query}");
         for name in names {
             let known = list::ALL.iter().any(|metric| metric.name == name);
-            assert!(known, "{name} in {query}");
+            assert!(known || QDRANT_METRICS.contains(&name), "{name} in {query}");
         }
     }
 }

@@ -24,14 +24,22 @@ Scrape every task. Each reports its own metrics, and the Raft leader also report
 
 ```yaml
 scrape_configs:
-  - job_name: qdrant
+  - job_name: qdrant               # the cluster's name in alerts and in the dashboard
     authorization: { credentials: READ_ONLY_KEY }
-    dns_sd_configs: [{ names: [qdrant.example.internal], type: A, port: 6336 }]
+    params: { per_collection: ['true'] }
+    dns_sd_configs:
+      - { names: [qdrant.example.internal], type: A, port: 6336 }
+      - { names: [qdrant.example.internal], type: A, port: 6333 }
+  - job_name: qdrant-grpc          # the same name with -grpc; only if clients use gRPC
+    authorization: { credentials: READ_ONLY_KEY }
+    dns_sd_configs: [{ names: [qdrant.example.internal], type: A, port: 6333 }]
+    metric_relabel_configs: [{ source_labels: [__name__], regex: grpc_responses_total, action: keep }]
 rule_files: [prometheus.yaml]      # deploy/alarms/prometheus.yaml: every alarm of the runbook
 ```
 
-`deploy/grafana.json` is a Grafana dashboard. Qdrant serves its own metrics, such as response times, at
-`:6333/metrics`.
+Give each cluster its own jobs. Port 6333 has Qdrant's own metrics, from which the Grafana dashboard
+`deploy/grafana.json` shows requests, errors and latency. With `per_collection`, each task has about 20 series for each
+collection and kind of request. Qdrant then leaves out failed gRPC requests, so the second job counts those.
 
 Metric names are stable, so some use older terms: `copies` are replicas, a `set` is a backup and a `proof` is a
 verification.
@@ -46,7 +54,7 @@ do not exist; use `instance`. The following metrics are not exported:
 | Metrics | Source in Qdrant Cloud | Alternative |
 |---|---|---|
 | `envoy_*` | the proxy | the AWS load balancer's metrics in CloudWatch |
-| `rest_responses_*`, `memory_*`, `collection_hardware_metric_*` | Qdrant | scrape `:6333/metrics` as well |
+| `rest_responses_*`, `memory_*`, `collection_hardware_metric_*` | Qdrant | Qdrant's own metrics on port 6333 |
 | `qdrant_operator_*` | the operator | |
 | `kube_*`, except limits, readiness and restarts | Kubernetes objects | |
 | `qdrant_collection_*` | individual collections | |

@@ -1,5 +1,7 @@
 //! Generates Prometheus rules and CloudWatch alarms from the alarm list. Adds two alarms that tasks cannot raise
 //! themselves: no metrics are reported, and no task is ready.
+//!
+//! Each cluster is a Prometheus job of its own, so the label `job` tells clusters apart.
 
 use std::fmt::Write;
 
@@ -79,7 +81,7 @@ pub fn all() -> Vec<AlarmRules> {
             prometheus: PrometheusRule {
                 alert: title(definition.name),
                 expr: format!(
-                    "max by (name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
+                    "max by (job, name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
                     definition.name
                 ),
                 pending_period: if alarm.is_routine_warning() {
@@ -95,9 +97,18 @@ pub fn all() -> Vec<AlarmRules> {
             definition,
         }
     });
+    let ready = READY.name;
+    // A stopped task leaves DNS and takes even its `up` series along, so only history shows that a cluster is missing.
+    let gone = format!(
+        "(group by (job) (max_over_time({ready}[1d])) unless on (job) {ready}) or on () absent({ready})"
+    );
     let outside = [
-        (NO_METRICS, format!("absent({})", READY.name), "breaching"),
-        (UNREADY, format!("max({}) == 0", READY.name), "notBreaching"),
+        (NO_METRICS, gone, "breaching"),
+        (
+            UNREADY,
+            format!("max by (job) ({ready}) == 0"),
+            "notBreaching",
+        ),
     ];
     let outside = outside
         .into_iter()
