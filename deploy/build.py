@@ -175,7 +175,7 @@ def _text(text: str) -> str:
     if "\n" in text:
         # Only the dashboard's JSON has several lines.
         text = json.dumps(json.loads(text), separators=(",", ":"))
-    plain = re.fullmatch(r"[A-Za-z/][^,\[\]{}?#]*", text) and ": " not in text and yaml.safe_load(text) == text
+    plain = re.fullmatch(r"[A-Za-z/][^,\[\]{}?]*", text) and ": " not in text and yaml.safe_load(text) == text
     return text if plain else "'" + text.replace("'", "''") + "'"
 
 
@@ -193,6 +193,8 @@ def _flow(value: Value) -> str:
 
 def _minified(template: Value) -> str:
     lines = ["# Built by deploy/build.py, which names the sources."]
+    for output in template["Outputs"].values():
+        output.pop("Description", None)
     for section, content in _with_numbered_conditions(_without_unused(template)).items():
         if isinstance(content, dict):
             lines += [f"{section}:", *(f" {key}: {_flow(value)}" for key, value in content.items())]
@@ -229,12 +231,13 @@ def _cluster(full: Value) -> Value:
     # The CDK construct needs these, and it deploys cluster-full.yaml.
     del template["Outputs"]["LoadBalancerSecurityGroup"], template["Outputs"]["LoadBalancerTargetGroup"]
     # Saves space on text that mainly serves the console, where cluster-full.yaml can be used instead.
-    del template["Metadata"]
+    del template["AWSTemplateFormatVersion"], template["Metadata"]
     for parameter in template["Parameters"].values():
         parameter.pop("ConstraintDescription", None)
         parameter["Description"] = parameter["Description"].split(". ")[0].removesuffix(".")
-    for output in template["Outputs"].values():
-        output.pop("Description", None)
+    for resource in template["Resources"].values():
+        if resource["Type"] == "AWS::Events::Rule":
+            resource["Properties"].pop("Description", None)
     return template
 
 

@@ -477,6 +477,8 @@ Resources:
         - Name: qdrant
           Image: !Ref Image
           Essential: true
+          # A container cannot see its task's limit. There is no sidecar, so it gets all of the task's memory.
+          Memory: !FindInMap [Sizes, !Ref Size, Memory]
           # ECS makes an EBS volume writable for this user.
           User: '1000:1000'
           # `env` execs the entrypoint, so the entrypoint is still PID 1.

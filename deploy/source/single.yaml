@@ -122,6 +122,8 @@ Resources:
         - Name: qdrant
           Image: !Ref Image
           Essential: true
+          # A container cannot see its task's limit. There is no sidecar, so it gets all of the task's memory.
+          Memory: !FindInMap [Sizes, !Ref Size, Memory]
           # `env` execs the entrypoint, so the entrypoint is still PID 1.
           EntryPoint: !If [HasVariables, !Split [' ', !Sub '/usr/bin/env ${Variables} /qdrant/entrypoint'], !Ref AWS::NoValue]
           PortMappings:

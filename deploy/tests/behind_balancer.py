@@ -36,6 +36,7 @@ def run_arguments(container: dict[str, Any]) -> list[str]:
     shared = {"snapshots": f"{NAME}:"}
     return [
         f"--read-only={container['ReadonlyRootFilesystem']}",
+        f"--memory={container['Memory']}m",
         f"--stop-timeout={container['StopTimeout']}",
         *(f"--env={name}={value}" for name, value in variables.items()),
         *(f"--cap-drop={name}" for name in container["LinuxParameters"]["Capabilities"]["Drop"]),

@@ -114,6 +114,14 @@ def test_the_load_balancer_uses_the_protocol_of_the_tasks(create: Create, tls: s
     assert _environment(stack).keys() & switches == (switches if tls == "on" else set())
 
 
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_the_container_has_the_memory_limit_of_its_task(template: str) -> None:
+    task = _read(template)["Resources"]["TaskDefinition"]["Properties"]
+    # A sidecar would need a share.
+    (container,) = task["ContainerDefinitions"]
+    assert container.get("Memory") == task["Memory"]
+
+
 @pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
 def test_it_fits_the_inline_size_limit(template: str) -> None:
     assert (DEPLOY / template).stat().st_size <= 51_200
