@@ -192,7 +192,7 @@ def _flow(value: Value) -> str:
 
 
 def _minified(template: Value) -> str:
-    lines = ["# Built by deploy/build.py, which names the sources."]
+    lines = ["# Built by deploy/build.py."]
     for output in template["Outputs"].values():
         output.pop("Description", None)
     for section, content in _with_numbered_conditions(_without_unused(template)).items():

@@ -231,7 +231,7 @@ Parameters:
     AllowedValues: [1, 3, 7, 14, 30, 60, 90, 180, 365]
   AlarmEmail:
     Type: String
-    Description: Email address for alarms. Optional. The SNS topic is created either way.
+    Description: Email address for alarms. Without it, they reach only those whom you subscribe to the SNS topic.
     Default: ''
     AllowedPattern: '|[^@ ]+@[^@ ]+\.[^@ ]+'
     ConstraintDescription: must be empty or an email address
@@ -1343,6 +1343,20 @@ Resources:
         source: [aws.health]
         resources: [{wildcard: !Sub '*${Cluster}*'}]
         detail: {eventTypeCode: [AWS_ECS_TASK_PATCHING_RETIREMENT]}
+      Targets: [{Id: alarms, Arn: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms]}]
+
+  # A copy job takes a recovery point to another vault. The stack starts none, but a user or another plan can.
+  FailedCopyJobs:
+    Type: AWS::Events::Rule
+    Condition: HasVault
+    Properties:
+      Description: AWS Backup failed to back up or copy the store.
+      EventPattern:
+        source: [aws.backup]
+        detail-type: [Backup Job State Change, Copy Job State Change]
+        detail:
+          state: [ABORTED, EXPIRED, FAILED, PARTIAL]
+          resourceArn: [{suffix: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]}]
       Targets: [{Id: alarms, Arn: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms]}]
 
   FinalBackups:

@@ -1,4 +1,4 @@
-# Built by deploy/build.py, which names the sources.
+# Built by deploy/build.py.
 Description: Self-managing Qdrant cluster on ECS Fargate. See deploy/README.md.
 Parameters:
  Image: {Type: String,Description: 'Private ECR image, by digest',AllowedPattern: '[0-9]{12}\.dkr\.ecr\.[a-z0-9-]+\.amazonaws\.com/[a-z0-9._/-]+@sha256:[0-9a-f]{64}'}

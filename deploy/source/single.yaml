@@ -31,7 +31,7 @@ Shared:
   Resources: [Cluster, Logs, ApiKey, ActiveApiKey, ActiveAltApiKey, ActivePreviousPassword, ActiveRestorePassword,
     RestoreBucketRights, RestoreFileSystemRights, Namespace, Discovery, ExecutionRole, Alarms, AlarmsPolicy,
     AlarmsByEmail, FailedDeployments, RetirementNotices, TaskRole, FileSystem, AccessPoint, MountTargetA,
-    MountTargetB, CopyVault, CopyPlan, CopySelection, CopyRole]
+    MountTargetB, CopyVault, CopyPlan, CopySelection, CopyRole, FailedCopyJobs]
   Outputs: [ApiKeySecret, ClusterName, ServiceName, TaskSecurityGroup, LogGroup, AlarmTopic, CopyVault, CopyRoleArn]
 
 Parameters:

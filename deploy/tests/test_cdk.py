@@ -247,6 +247,11 @@ def test_only_the_examples_client_can_connect_and_read_the_key(python: Synthesis
     assert template["Outputs"]["Url"]["Value"] == output("Url")
 
 
+def test_the_example_sends_its_alarms_to_an_address(python: Synthesis) -> None:
+    address = json.loads((DEPLOY / "cdk/python/cdk.json").read_text())["context"]["alarmEmail"]
+    assert python.templates["qdrant"]["Resources"][NESTED_STACK]["Properties"]["Parameters"]["AlarmEmail"] == address
+
+
 def test_a_client_in_another_stack_holds_its_own_rule_and_rights(python: Synthesis) -> None:
     assert len(of_type(python.templates["client"], "AWS::EC2::SecurityGroupIngress")) == 1
     (policy,) = of_type(python.templates["client"], "AWS::IAM::Policy").values()

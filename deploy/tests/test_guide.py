@@ -37,6 +37,7 @@ from build import read
 pytestmark = pytest.mark.skipif("AWS_CLI" not in os.environ, reason="the guides' commands run only with SCENARIOS=all")
 GUIDE, RECOVERY = DEPLOY / "README.md", DEPLOY.parent / "docs" / "disaster-recovery.md"
 ZONE = "Z0123456789"
+EMAIL = "oncall@example.com"
 SUBSTITUTES = r"""
 aws() { "$AWS_CLI" "$@"; }
 # For the provider AWS, rclone puts the bucket into the host name, which a server on loopback cannot have.
@@ -130,12 +131,15 @@ def _stack(name: str, template: str, block: str) -> tuple[dict[str, str], dict[s
     for key, value in values.items():
         assert re.fullmatch(declared[key].get("AllowedPattern", ".+"), value), (key, value)
         assert value in map(str, declared[key].get("AllowedValues", [value])), (key, value)
-    return values, {one["OutputKey"]: one["OutputValue"] for one in stack["Outputs"]}
+    outputs = {one["OutputKey"]: one["OutputValue"] for one in stack["Outputs"]}
+    subscriptions = boto3.client("sns").list_subscriptions_by_topic(TopicArn=outputs["AlarmTopic"])["Subscriptions"]
+    assert [one["Endpoint"] for one in subscriptions] == [EMAIL]
+    return values, outputs
 
 
 def _trial(session: Session) -> None:
-    *prepare, deploy, request, smoke_test, delete = _blocks(GUIDE, "From the source to the first request")
-    session.run(*prepare, deploy)
+    *prepare, email, deploy, request, smoke_test, delete = _blocks(GUIDE, "From the source to the first request")
+    session.run(*prepare, email.replace("…", EMAIL), deploy)
     parameters, outputs = _stack("trial", "cluster-full.yaml", deploy)
     (image,) = boto3.client("ecr").describe_images(repositoryName="qdrant-ecs")["imageDetails"]
     assert parameters["Image"].endswith(f"/qdrant-ecs@{image['imageDigest']}")
@@ -167,7 +171,7 @@ def _filled_in(values: str) -> str:
     for number, letter in enumerate("abc"):
         subnet = ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.0.{number}.0/24", AvailabilityZone=f"{REGION}{letter}")
         values = values.replace("subnet-…", subnet["Subnet"]["SubnetId"], 1)
-    return values.replace("Z…", ZONE).replace("vpc-…", vpc)
+    return values.replace("Z…", ZONE).replace("vpc-…", vpc).replace("EMAIL=…", f"EMAIL={EMAIL}")
 
 
 def _production(session: Session) -> None:

@@ -15,6 +15,7 @@ from conftest import DEPLOY, REGION, Create
 from guide_servers import Application, Aws, serving
 from missing import SELECTIONS
 from moto.core import DEFAULT_ACCOUNT_ID
+from moto.events.models import EventPattern
 from moto.s3.models import s3_backends
 from resolved import resources
 from werkzeug import Request
@@ -44,6 +45,27 @@ def test_aws_backup_copies_the_file_system_daily(
     assert resource.endswith(f":file-system/{stack.outputs['BackupStore']}")
     assert SELECTIONS[plan]["IamRoleArn"] == stack.outputs["CopyRoleArn"]
     assert _resources(template)["CopyVault"]["DeletionPolicy"] == "RetainExceptOnCreate"
+
+
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+def test_a_failed_job_for_the_store_reaches_the_alarm_topic(create: Create, template: str) -> None:
+    stack, events = create(template), boto3.client("events")
+    rule = stack.physical("FailedCopyJobs")
+    pattern = EventPattern.load(events.describe_rule(Name=rule)["EventPattern"])
+    (store,) = SELECTIONS[stack.physical("CopyPlan")]["Resources"]
+
+    def is_sent(job: str, state: str, resource: str = store) -> bool:
+        detail = {"state": state, "resourceArn": resource}
+        return pattern.matches_event({"source": "aws.backup", "detail-type": f"{job} State Change", "detail": detail})
+
+    model = boto3.client("backup").meta.service_model
+    harmless = {"CREATED", "PENDING", "RUNNING", "ABORTING", "COMPLETED"}
+    for job in ("Backup Job", "Copy Job"):
+        states = set(model.shape_for(f"{job.replace(' ', '')}State").enum)
+        assert {state for state in states if is_sent(job, state)} == states - harmless
+        assert not is_sent(job, "FAILED", store.replace(stack.outputs["BackupStore"], "fs-01234567"))
+    (target,) = _resources(template)["FailedCopyJobs"]["Properties"]["Targets"]
+    assert target["Arn"] == _resources(template)["AlarmsPolicy"]["Properties"]["Topics"][0]
 
 
 def test_an_existing_file_system_is_copied_too() -> None:

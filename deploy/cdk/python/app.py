@@ -30,6 +30,7 @@ cluster = QdrantCluster(
     hosted_zone=route53.HostedZone.from_hosted_zone_id(stack, "Zone", app.node.get_context("hostedZoneId")),
     tasks=int(app.node.get_context("tasks")),
     size=app.node.get_context("size"),
+    parameters={"AlarmEmail": app.node.get_context("alarmEmail")},
 )
 
 # Stands for your application. Session Manager opens a shell on it.

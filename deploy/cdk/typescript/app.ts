@@ -26,6 +26,7 @@ const cluster = new QdrantCluster(stack, 'Cluster', {
   hostedZone: route53.HostedZone.fromHostedZoneId(stack, 'Zone', app.node.getContext('hostedZoneId')),
   tasks: Number(app.node.getContext('tasks')),
   size: app.node.getContext('size'),
+  parameters: { AlarmEmail: app.node.getContext('alarmEmail') },
 });
 
 // Stands for your application. Session Manager opens a shell on it.
