@@ -47,6 +47,10 @@ ERRORS = {
     "large disk": "Disk is '201'; it must be a whole number from 21 to 200",
     "unknown parameter": "cluster-full.yaml has no parameter Disks",
     "typed parameter": "KmsKeyArn has a property of its own",
+    "misspelled variable": "ENTRYPOINT_BACKUP_VERFY, which does not exist; did you mean ENTRYPOINT_BACKUP_VERIFY?",
+    "misspelled setting": "did you mean QDRANT__STORAGE__MAX_COLLECTIONS?",
+    "setting without separators": "did you mean QDRANT__LOG_LEVEL?",
+    "misspelled variable with a token": "did you mean ENTRYPOINT_ZONE?",
     "unknown output": "cluster-full.yaml has no output Uri",
     "secret by name": "search/Secret has no complete ARN",
     "secret with another key": "tasks cannot decrypt the secret search/Secret",
@@ -117,6 +121,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ignore = shutil.ignore_patterns(".venv", "cdk.out", "dist", "node_modules", "*.js")
     shutil.copytree(DEPLOY / "cdk", folder / "cdk", ignore=ignore)
     shutil.copy(TEMPLATE, folder)
+    shutil.copy(DEPLOY / "variables.json", folder)
     for name in ("Cargo.toml", "LICENSE"):
         shutil.copy(DEPLOY.parent / name, folder.parent)
     unpack_packages(folder / "cdk/node_modules")
@@ -449,6 +454,7 @@ def test_the_python_package_works_in_an_empty_environment(projects: Path, python
         "__init__.py",
         "py.typed",
         "cluster-full.yaml",
+        "variables.json",
         "LICENSE",
     }
 
@@ -471,6 +477,7 @@ def test_the_typescript_package_works_in_another_project(projects: Path, python:
         "qdrant-cluster.js",
         "qdrant-cluster.d.ts",
         "cluster-full.yaml",
+        "variables.json",
         "LICENSE",
     }
 

@@ -1,5 +1,6 @@
 """A CDK construct that deploys cluster-full.yaml as a nested stack. ../typescript/qdrant-cluster.ts is its twin."""
 
+import json
 import re
 from collections.abc import Mapping
 from functools import cache
@@ -29,6 +30,9 @@ if TYPE_CHECKING:
 _HERE = Path(__file__).resolve().parent
 # The package holds the template beside this file, and a checkout holds it in deploy/.
 TEMPLATE = _HERE / ("cluster-full.yaml" if (_HERE / "cluster-full.yaml").exists() else "../../cluster-full.yaml")
+VARIABLES = TEMPLATE.with_name("variables.json")
+# An unlisted name of the form QDRANT_X may be valid, unless at most this many edits give a listed one.
+MAX_TYPOS = 2
 # The template requires a client range. No client has this address.
 NO_CLIENTS = "255.255.255.255/32"
 # The nested stack's name, PARENT-LOGICALID-SUFFIX, becomes a DNS label of at most 63 characters.
@@ -287,6 +291,10 @@ class QdrantCluster(Construct):
         parameters = {name: value for name, value in {**typed, **others}.items() if value is not None}
         for name, value in parameters.items():
             self._check_parameter(name, value)
+        # The names are known even if a value is a token.
+        for name in re.findall(r"(?:^| )(\w+)=", parameters.get("Variables", ""), re.ASCII):
+            if meant := _correction(name):
+                self._fail(f"the parameter Variables sets {name}, which does not exist; did you mean {meant}?")
         return parameters
 
     def _check_parameter(self, name: str, value: str) -> None:
@@ -435,6 +443,28 @@ class _LateChecks:
 def _template() -> dict[str, Any]:
     """The template, with every scalar as a string and without its tags."""
     return dict(yaml.load(TEMPLATE.read_bytes(), yaml.BaseLoader))  # noqa: S506 - this loader constructs no objects
+
+
+def _correction(name: str) -> str | None:
+    """The nearest valid name, if a variable is misspelled. Tasks would refuse to start, or Qdrant would ignore it."""
+    valid = json.loads(VARIABLES.read_text())
+    # Qdrant ignores the case of its settings.
+    spelled = name.upper() if name.startswith("QDRANT__") else name
+    if spelled in valid["names"] or spelled.startswith(tuple(valid["sections"])):
+        return None
+    letters = name.upper().replace("_", "")
+    edits, nearest = min((_edit_distance(letters, one.replace("_", "")), one) for one in valid["names"])
+    return nearest if name.startswith(("ENTRYPOINT_", "QDRANT__")) or edits <= MAX_TYPOS else None
+
+
+def _edit_distance(one: str, other: str) -> int:
+    row = list(range(len(other) + 1))
+    for letter in one:
+        above = row
+        row = [above[0] + 1]
+        for index, wanted in enumerate(other):
+            row.append(min(row[index] + 1, above[index + 1] + 1, above[index] + (letter != wanted)))
+    return row[-1]
 
 
 def _is_known(value: str) -> bool:

@@ -48,6 +48,10 @@ def cluster(stack: Construct, **props: Any) -> QdrantCluster:  # noqa: ANN401
     return QdrantCluster(stack, "Cluster", **(defaults | props))
 
 
+def with_variables(stack: Construct, *variables: str) -> QdrantCluster:
+    return cluster(stack, parameters={"Variables": " ".join(variables)})
+
+
 def new_vpc(stack: cdk.Stack) -> ec2.Vpc:
     zones = [cdk.Fn.select(index, cdk.Fn.get_azs()) for index in range(3)]
     return ec2.Vpc(stack, "Vpc", availability_zones=zones, restrict_default_security_group=False)
@@ -110,7 +114,15 @@ def pending_lookups(stack: cdk.Stack) -> None:
 
 
 def members(stack: cdk.Stack) -> None:
-    qdrant = cluster(stack)
+    qdrant = with_variables(
+        stack,
+        "ENTRYPOINT_BACKUP_VERIFY=4m",
+        "ENTRYPOINT_KEEP_DAILY=7",
+        "QDRANT__log_level=INFO",
+        "QDRANT__AUDIT__ENABLED=true",
+        "QDRANT_FRESH_READS=true",
+        "QDRANT_NUM_CPUS=2",
+    )
     metrics = {
         "ReadyTasks": qdrant.metric_ready_tasks(),
         "Cpu": qdrant.metric_cpu_utilization(),
@@ -171,6 +183,10 @@ INVALID: dict[str, Callable[[cdk.Stack], object]] = {
     "large disk": lambda stack: cluster(stack, parameters={"Disk": "201"}),
     "unknown parameter": lambda stack: cluster(stack, parameters={"Disks": "50"}),
     "typed parameter": lambda stack: cluster(stack, parameters={"KmsKeyArn": f"{KEY_PREFIX}{KEY_ID}"}),
+    "misspelled variable": lambda stack: with_variables(stack, "QDRANT__LOG_LEVEL=INFO ENTRYPOINT_BACKUP_VERFY=4m"),
+    "misspelled setting": lambda stack: with_variables(stack, "QDRANT__STORAGE__MAX_COLLECTION=9"),
+    "setting without separators": lambda stack: with_variables(stack, "QDRANT_LOG_LEVEL=INFO"),
+    "misspelled variable with a token": lambda stack: with_variables(stack, f"ENTRYPOINT_ZOEN={stack.region}"),
     "unknown output": lambda stack: cluster(stack).output("Uri"),
     "secret by name": lambda stack: cluster(stack, api_key=Secret.from_secret_name_v2(stack, "Secret", "key")),
     "secret with another key": lambda stack: cluster(

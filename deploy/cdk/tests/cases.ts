@@ -42,6 +42,10 @@ function cluster(stack: Construct, props: Partial<QdrantClusterProps> = {}): Qdr
   });
 }
 
+function withVariables(stack: Construct, ...variables: string[]): QdrantCluster {
+  return cluster(stack, { parameters: { Variables: variables.join(' ') } });
+}
+
 function newVpc(stack: cdk.Stack): ec2.Vpc {
   const availabilityZones = [0, 1, 2].map((index) => cdk.Fn.select(index, cdk.Fn.getAzs()));
   return new ec2.Vpc(stack, 'Vpc', { availabilityZones, restrictDefaultSecurityGroup: false });
@@ -99,7 +103,15 @@ function pendingLookups(stack: cdk.Stack): void {
 }
 
 function members(stack: cdk.Stack): void {
-  const qdrant = cluster(stack);
+  const qdrant = withVariables(
+    stack,
+    'ENTRYPOINT_BACKUP_VERIFY=4m',
+    'ENTRYPOINT_KEEP_DAILY=7',
+    'QDRANT__log_level=INFO',
+    'QDRANT__AUDIT__ENABLED=true',
+    'QDRANT_FRESH_READS=true',
+    'QDRANT_NUM_CPUS=2',
+  );
   const metrics = {
     ReadyTasks: qdrant.metricReadyTasks(),
     Cpu: qdrant.metricCpuUtilization(),
@@ -162,6 +174,10 @@ const invalid: Record<string, (stack: cdk.Stack) => unknown> = {
   'large disk': (stack) => cluster(stack, { parameters: { Disk: '201' } }),
   'unknown parameter': (stack) => cluster(stack, { parameters: { Disks: '50' } }),
   'typed parameter': (stack) => cluster(stack, { parameters: { KmsKeyArn: `${keyPrefix}${keyId}` } }),
+  'misspelled variable': (stack) => withVariables(stack, 'QDRANT__LOG_LEVEL=INFO ENTRYPOINT_BACKUP_VERFY=4m'),
+  'misspelled setting': (stack) => withVariables(stack, 'QDRANT__STORAGE__MAX_COLLECTION=9'),
+  'setting without separators': (stack) => withVariables(stack, 'QDRANT_LOG_LEVEL=INFO'),
+  'misspelled variable with a token': (stack) => withVariables(stack, `ENTRYPOINT_ZOEN=${stack.region}`),
   'unknown output': (stack) => cluster(stack).output('Uri'),
   'secret by name': (stack) => cluster(stack, { apiKey: Secret.fromSecretNameV2(stack, 'Secret', 'key') }),
   'secret with another key': (stack) =>

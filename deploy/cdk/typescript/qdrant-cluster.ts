@@ -16,9 +16,13 @@ import { CfnInclude } from 'aws-cdk-lib/cloudformation-include';
 import { Construct } from 'constructs';
 
 declare const __dirname: string;
+declare function require(path: string): unknown;
 
 /** The package's dist/ has the same layout as deploy/ in a checkout. */
 const TEMPLATE = `${__dirname}/../../cluster-full.yaml`;
+const VARIABLES = require('../../variables.json') as { names: string[]; sections: string[] };
+/** An unlisted name of the form QDRANT_X may be valid, unless at most this many edits give a listed one. */
+const MAX_TYPOS = 2;
 /** The template requires a client range. No client has this address. */
 const NO_CLIENTS = '255.255.255.255/32';
 /** The nested stack's name, PARENT-LOGICALID-SUFFIX, becomes a DNS label of at most 63 characters. */
@@ -271,6 +275,11 @@ export class QdrantCluster extends Construct implements ec2.IConnectable {
       this.checkParameter(name, value);
       parameters[name] = value;
     }
+    // The names are known even if a value is a token.
+    for (const [, name] of (parameters['Variables'] ?? '').matchAll(/(?:^| )(\w+)=/g)) {
+      const meant = correction(name);
+      if (meant) this.fail(`the parameter Variables sets ${name}, which does not exist; did you mean ${meant}?`);
+    }
     return parameters;
   }
 
@@ -412,6 +421,30 @@ function metric(
   dimensionsMap?: Record<string, string>,
 ): cloudwatch.Metric {
   return new cloudwatch.Metric({ namespace, metricName, statistic, dimensionsMap, period: cdk.Duration.minutes(1) });
+}
+
+/** The nearest valid name, if a variable is misspelled. Tasks would refuse to start, or Qdrant would ignore it. */
+function correction(name: string): string | undefined {
+  const { names, sections } = VARIABLES;
+  // Qdrant ignores the case of its settings.
+  const spelled = name.startsWith('QDRANT__') ? name.toUpperCase() : name;
+  if (names.includes(spelled) || sections.some((section) => spelled.startsWith(section))) return undefined;
+  const letters = name.toUpperCase().replaceAll('_', '');
+  const distances = names.map((one) => editDistance(letters, one.replaceAll('_', '')));
+  const edits = Math.min(...distances);
+  return /^(ENTRYPOINT_|QDRANT__)/.test(name) || edits <= MAX_TYPOS ? names[distances.indexOf(edits)] : undefined;
+}
+
+function editDistance(one: string, other: string): number {
+  let row = Array.from({ length: other.length + 1 }, (_, index) => index);
+  for (const letter of one) {
+    const above = row;
+    row = [above[0] + 1];
+    for (const [index, wanted] of [...other].entries()) {
+      row.push(Math.min(row[index] + 1, above[index + 1] + 1, above[index] + Number(letter !== wanted)));
+    }
+  }
+  return row[other.length];
 }
 
 /** False for a token, and for the placeholders that the CDK returns before it has done a lookup. */

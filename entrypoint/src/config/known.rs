@@ -17,7 +17,7 @@ const SET_BY_KUBERNETES: &[&str] = &["QDRANT_SERVICE_HOST"];
 macro_rules! settings {
     ($($name:ident)+) => {
         /// The variable names of all of Qdrant's scalar settings.
-        static KNOWN: &[&str] = &[$(concat!("QDRANT__", stringify!($name))),+];
+        pub(super) static KNOWN: &[&str] = &[$(concat!("QDRANT__", stringify!($name))),+];
     };
 }
 
@@ -76,7 +76,7 @@ settings! {
 }
 
 /// Sections whose settings are not checked, because they are numerous or have user-defined names.
-static OPEN: &[&str] = &[
+pub(super) static OPEN: &[&str] = &[
     "QDRANT__AUDIT__",
     "QDRANT__DEBUGGER__",
     "QDRANT__FEATURE_FLAGS__",
@@ -88,7 +88,7 @@ static OPEN: &[&str] = &[
 ];
 
 /// Settings and sections that Qdrant added after 1.19.0, according to its release notes.
-static NEWER: &[&str] = &[
+pub(super) static NEWER: &[&str] = &[
     "QDRANT__CLUSTER__P2P__HOST",
     "QDRANT__STORAGE__SNAPSHOTS_CONFIG__AZURE_CONFIG__",
     "QDRANT__STORAGE__SNAPSHOTS_CONFIG__GCS_CONFIG__",

@@ -1,16 +1,20 @@
-//! Checks that `docs/configuration.md` is up to date.
+//! Checks that the files generated from the declarations of the variables are up to date.
+
+use entrypoint::config::{render_markdown, render_variable_names};
 
 #[test]
-fn the_committed_page_is_the_generated_one() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
-    let generated = entrypoint::config::render_markdown();
-    if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
-        std::fs::write(path, &generated).expect("write docs/configuration.md");
+fn the_committed_files_are_the_generated_ones() {
+    for (file, generated) in [
+        ("docs/configuration.md", render_markdown()),
+        ("deploy/variables.json", render_variable_names()),
+    ] {
+        let path = format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"));
+        if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
+            std::fs::write(&path, &generated).expect(file);
+        }
+        assert!(
+            std::fs::read_to_string(&path).expect(file) == generated,
+            "{file} is out of date; run UPDATE_DOCS=1 cargo test -p entrypoint config_docs"
+        );
     }
-    let committed = std::fs::read_to_string(path).expect("read docs/configuration.md");
-    assert!(
-        committed == generated,
-        "docs/configuration.md is out of date; run \
-         UPDATE_DOCS=1 cargo test -p entrypoint config_docs"
-    );
 }
