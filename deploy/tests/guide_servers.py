@@ -38,6 +38,8 @@ class Aws:
         self.unsupported: dict[str, Any] = {}
         self.restored: dict[str, Any] = {}
         self.exit_code: int | None = 0
+        # The Fargate vCPU quota of a new account.
+        self.quota = 6.0
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
         """Handles a WSGI request."""
@@ -55,6 +57,12 @@ class Aws:
             body = {"Status": "COMPLETED", "CreatedResourceArn": self.restored["FileSystemArn"]}
         elif request.method == "PUT" and request.path.endswith(f"/file-systems/{self.restored.get('FileSystemId')}"):
             body = self.unsupported["update"] = json.loads(request.data)
+        elif operation in {"GetServiceQuota", "RequestServiceQuotaIncrease"}:
+            asked = json.loads(request.data)
+            assert (asked["ServiceCode"], asked["QuotaCode"]) == ("fargate", "L-3032A538")
+            # An increase is granted at once.
+            self.quota = asked.get("DesiredValue", self.quota)
+            body = {"Quota": {"Value": self.quota}}
         elif operation == "RunTask":
             self.unsupported["task"] = json.loads(request.data)
             body = {"tasks": [{"taskArn": "task", "lastStatus": "PROVISIONING"}]}

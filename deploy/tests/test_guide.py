@@ -9,6 +9,7 @@ The AWS CLI, OpenSSL, curl and rclone are real, and AWS is moto. These parts can
 * The smoke test is not started. The scenario `smoke-test` runs it against a cluster.
 * moto has no recovery points or restore jobs, so a job only creates an empty file system (guide_servers.py). The task
   that moves the store is only recorded; test_protected_copy.py runs its command.
+* moto has no Fargate quota, so guide_servers.py keeps one.
 * The commands that migrate an existing Qdrant are left out.
 """
 
@@ -47,6 +48,7 @@ python3() {
     [ "$1" = deploy/smoke_test.py ] || PATH="${AWS_CLI%/*}:$PATH" command python3 -c 'import runpy, sys, time
 time.sleep = lambda _: None
 del sys.argv[0]
+sys.path.insert(0, "deploy")
 runpy.run_path(sys.argv[0], run_name="__main__")' "$@"
 }
 curl() {
@@ -138,14 +140,13 @@ def _stack(name: str, template: str, block: str) -> tuple[dict[str, str], dict[s
 
 
 def _trial(session: Session) -> None:
-    *prepare, email, deploy, request, smoke_test, delete = _blocks(GUIDE, "From the source to the first request")
-    session.run(*prepare, email.replace("…", EMAIL), deploy)
+    quota, *prepare, email, deploy, request, smoke_test, delete = _blocks(GUIDE, "From the source to the first request")
+    session.run(quota, *prepare, email.replace("…", EMAIL), deploy)
     parameters, outputs = _stack("trial", "cluster-full.yaml", deploy)
     (image,) = boto3.client("ecr").describe_images(repositoryName="qdrant-ecs")["imageDetails"]
     assert parameters["Image"].endswith(f"/qdrant-ecs@{image['imageDigest']}")
     assert (parameters["Architecture"], parameters["ClientCidr"]) == ("ARM64", "203.0.113.7/32")
-    # A new account's quota, with the extra task of a rolling update.
-    assert (int(parameters["Tasks"]) + 1) * int(parameters["Size"].split("x")[0]) <= 6
+    assert quota.split()[-2:] == [parameters["Tasks"], parameters["Size"]]
     (balancer,) = boto3.client("elbv2").describe_load_balancers()["LoadBalancers"]
     assert (balancer["Scheme"], len(balancer["AvailabilityZones"])) == ("internet-facing", 3)
 
@@ -175,12 +176,14 @@ def _filled_in(values: str) -> str:
 
 
 def _production(session: Session) -> None:
-    values, deploy, alarm = _blocks(GUIDE, "Deploy for production")
+    quota, values, deploy, alarm = _blocks(GUIDE, "Deploy for production")
     # moto's own zone IDs do not start with Z.
     with patch("moto.route53.models.create_route53_zone_id", return_value=ZONE):
         boto3.client("route53").create_hosted_zone(Name="example.com", CallerReference="a")
     session.run(_filled_in(values), deploy, alarm)
-    assert _stack("search", "cluster-full.yaml", deploy)[1]["Url"] == "https://qdrant.example.com"
+    parameters, outputs = _stack("search", "cluster-full.yaml", deploy)
+    assert outputs["Url"] == "https://qdrant.example.com"
+    assert quota.split()[-2:] == [parameters["Tasks"], parameters["Size"]]
     client = boto3.client("cloudformation")
     assert client.describe_stacks(StackName="search")["Stacks"][0]["EnableTerminationProtection"]
     assert "Update:Replace" in client.get_stack_policy(StackName="search")["StackPolicyBody"]
@@ -197,8 +200,25 @@ def test_the_deployment_guide(session: Session) -> None:
     assert not re.search("ACCOUNT|REGION|STACK", policy)
 
     (single,) = _blocks(GUIDE, "Single task on a schedule")
-    session.run(_filled_in(_blocks(GUIDE, "Deploy for production")[0]), single)
+    session.run(_filled_in(_blocks(GUIDE, "Deploy for production")[1]), single)
     assert _stack("notes", "single.yaml", single)[0]["TimeZone"] == "Europe/Berlin"
+
+
+@pytest.mark.parametrize(("used", "enough"), [(None, 14), (2.25, 17)])
+def test_a_low_quota_fails_with_the_command_that_raises_it(session: Session, used: float | None, enough: int) -> None:
+    usage = {"Service": "Fargate", "Type": "Resource", "Resource": "vCPU", "Class": "Standard/OnDemand"}
+    metric = {"MetricName": "ResourceCount", "Dimensions": [{"Name": name, "Value": usage[name]} for name in usage]}
+    if used:
+        # The older tasks have stopped since.
+        for minutes, value in ((7, 100), (3, used)):
+            point = metric | {"Timestamp": datetime.now(UTC) - timedelta(minutes=minutes), "Value": value}
+            boto3.client("cloudwatch").put_metric_data(Namespace="AWS/Usage", MetricData=[point])
+    check = _blocks(GUIDE, "Deploy for production")[0]
+    with pytest.raises(AssertionError, match="needs 14 vCPUs") as failure:
+        session.run(check)
+    increase = re.search("aws service-quotas .*", str(failure.value))[0]
+    session.run(increase, check)
+    assert session.aws.quota == enough
 
 
 def _recovery(session: Session) -> list[str]:
