@@ -226,6 +226,12 @@ impl Restore<'_, RestoreProgress> {
             if let (SkipReason::NewerQdrant(..), Observed::Unknown(why)) = (why, &oldest) {
                 return Err(self.escalated(WaitReason::VersionsUnknown(what, why.clone()).into()));
             }
+            if matches!(why, SkipReason::IncompleteCollections(_)) {
+                self.ensure_no_foreign_data().await?;
+                if self.fold_log(catalog.backups()).await? == LogOutcome::Folded {
+                    return Ok(());
+                }
+            }
             return Err(DecisionReason::NewerBackupSkipped(what).into());
         }
         let Some(backup) = backup else {

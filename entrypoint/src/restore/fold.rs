@@ -16,7 +16,7 @@ use planner::records::write_log::second;
 use planner::records::{RestoreJob, RestoreProgress};
 use planner::release::is_older_version;
 use planner::restore::fold::{FoldOrder, fold_order, has_failed, point_in_time_id, recovery_id};
-use planner::restore::wait_reason::WaitReason;
+use planner::restore::wait_reason::{DecisionReason, WaitReason};
 use planner::time::Utc;
 
 use super::aliases_and_quotas::restore_quotas;
@@ -33,7 +33,7 @@ use crate::events;
 use crate::qdrant::metadata;
 use crate::store::StoreError;
 
-/// After this many errors that are no outage of the store, disaster recovery goes on without the log.
+/// After this many errors that may be about the log's content, disaster recovery goes on without the log.
 const MAX_ERRORS: u32 = 3;
 /// How long an upload, or the fold of a manual restore, is kept. It is the base of the restored collections until their
 /// first backup.
@@ -49,13 +49,13 @@ pub(super) enum LogOutcome {
     Unused,
 }
 
-/// Whether the error says nothing about the log's content. A full store is no outage: it stays full without an operator.
-fn is_outage(error: &anyhow::Error) -> bool {
+/// The error of the store behind `error`, unless it says that stored data is corrupt.
+fn store_failure(error: &anyhow::Error) -> Option<&StoreError> {
     let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
         Some(BackupStoreError::Store(cause)) => Some(cause),
         _ => cause.downcast_ref::<StoreError>(),
     });
-    cause.is_some_and(|it| !it.is_corruption() && !it.is_full())
+    cause.filter(|cause| !cause.is_corruption())
 }
 
 impl Restore<'_, RestoreProgress> {
@@ -74,15 +74,24 @@ impl Restore<'_, RestoreProgress> {
         let Some(order) = fold_order(backups, &self.record, previous.as_ref()) else {
             return Ok(LogOutcome::Unused);
         };
-        context.publish_needs_decision(None);
+        // The operator's choices stay on the page while attempts keep failing.
+        if self.stalled_for.is_zero() {
+            context.publish_needs_decision(None);
+        }
         context.publish_activity("Folding the write log into a backup");
         let error = match self.fold(backups, order, previous.as_ref()).await {
             Ok(true) => return Ok(LogOutcome::Folded),
             Ok(false) => return Ok(LogOutcome::AddsNothing),
             Err(error) => error,
         };
+        let failure = store_failure(&error);
+        if let Some(full) = failure.filter(|failure| failure.is_full()) {
+            return Err(DecisionReason::StoreFull(full.to_string()).into());
+        }
         let why = format!("cannot fold the write log: {error:#}");
-        if is_outage(&error) || context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS
+        if failure.is_some()
+            || error.is::<StaleCatalog>()
+            || context.fold_errors.fetch_add(1, Ordering::Relaxed) + 1 < MAX_ERRORS
         {
             return Err(WaitReason::AttemptFailed(why).into());
         }

@@ -23,7 +23,7 @@ pub(super) enum StepError {
     /// This task read the backup's data and found it corrupt. This counts toward the backup's retry limit.
     BackupCorrupt(BackupId, String),
     /// Disaster recovery no longer tries this fold of the collection.
-    ReplayGivenUp { why: String, is_too_large: bool },
+    ReplayGivenUp(String),
 }
 
 pub(super) type StepResult<T> = Result<T, StepError>;
@@ -36,7 +36,7 @@ impl StepError {
             Self::StateChangedConcurrently(why)
             | Self::CollectionConfigRejected(why)
             | Self::NoCapacity(why)
-            | Self::ReplayGivenUp { why, .. }
+            | Self::ReplayGivenUp(why)
             | Self::BackupCorrupt(_, why) => why,
         }
     }

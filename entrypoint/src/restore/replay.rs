@@ -4,7 +4,6 @@
 //! collection's log does not cost the others theirs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use planner::records::RestoreProgress;
 use planner::restore::disaster_recovery::{
@@ -18,9 +17,6 @@ use super::batch::BatchOutcome;
 use super::collection::CollectionRestore;
 use super::driver::Restore;
 use super::outcome::{StepError, StepResult};
-
-/// A replay that fails after this long is not tried again.
-const LONG_REPLAY: Duration = Duration::from_secs(600);
 
 /// The replays of one batch.
 #[derive(Default)]
@@ -45,12 +41,10 @@ impl CollectionRestore<'_> {
         let collection = (self.source.manifest.backup, entry.directory_index);
         let attempt = store.unfinished_replays(collection).await?
             + usize::from(self.uuid_to_resume.is_none());
-        let given_up = |why, is_too_large| Err(StepError::ReplayGivenUp { why, is_too_large });
         if attempt > MAX_REPLAYS {
-            return given_up(
-                format!("{MAX_REPLAYS} replays of the write log of {name} have not finished"),
-                false,
-            );
+            return Err(StepError::ReplayGivenUp(format!(
+                "{MAX_REPLAYS} replays of the write log of {name} have not finished"
+            )));
         }
         let _turn = match attempt == MAX_REPLAYS {
             true => (Some(replays.turn.write().await), None),
@@ -60,21 +54,32 @@ impl CollectionRestore<'_> {
             return Err(WaitReason::OtherReplayFailed(name.clone()).into());
         }
         store.set_unfinished_replays(collection, attempt).await?;
-        let began = Instant::now();
         let Err(error) = self.load_replicas(holders, uuid).await else {
             return Ok(store.set_unfinished_replays(collection, 0).await?);
         };
         replays.has_failed.store(true, Ordering::Relaxed);
-        let lacks_room = matches!(error, StepError::NoCapacity(_));
-        let (StepError::NoCapacity(why) | StepError::BackupCorrupt(_, why)) = error else {
-            return Err(error);
-        };
-        self.context.mark_not_resumable(uuid);
-        let is_long = began.elapsed() >= LONG_REPLAY;
-        match attempt == MAX_REPLAYS || is_long {
-            true => given_up(why, lacks_room || is_long),
-            false => Err(WaitReason::AttemptFailed(why).into()),
+        if matches!(
+            error,
+            StepError::NoCapacity(_) | StepError::BackupCorrupt(..)
+        ) {
+            self.context.mark_not_resumable(uuid);
         }
+        Err(match error {
+            // That is no fault of the log, so the next attempt runs alone, however many follow.
+            StepError::NoCapacity(why) => {
+                store
+                    .set_unfinished_replays(collection, MAX_REPLAYS - 1)
+                    .await?;
+                StepError::NoCapacity(format!(
+                    "the replay of the write log lacks room: give the tasks a larger disk, or accept the loss of the writes since the last backup with `entrypoint restore --backup ID` ({why})"
+                ))
+            }
+            StepError::BackupCorrupt(_, why) if attempt == MAX_REPLAYS => {
+                StepError::ReplayGivenUp(why)
+            }
+            StepError::BackupCorrupt(_, why) => WaitReason::AttemptFailed(why).into(),
+            other => other,
+        })
     }
 }
 
@@ -91,11 +96,10 @@ impl Restore<'_, RestoreProgress> {
             .clone();
         let mut first = None;
         for (name, failure) in &outcome.failures {
-            if let StepError::ReplayGivenUp { why, is_too_large } = failure
+            if let StepError::ReplayGivenUp(why) = failure
                 && let Some(fold) = source_backup(&self.record, name)
             {
                 after = with_collections_abandoned(&after, [(fold, name.clone())].into());
-                after.has_given_up_folding |= is_too_large;
                 first.get_or_insert((fold, why.clone()));
             }
         }

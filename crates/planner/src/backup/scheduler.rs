@@ -5,6 +5,7 @@ use core::time::Duration;
 use super::catalog::CatalogedBackup;
 use super::catalog::unexpectedly_missing_collections;
 use super::schedule::{ClockError, HoldReason, Interval, ScheduleVerdict};
+use crate::records::BackupKind;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
@@ -87,10 +88,12 @@ pub fn due_retry_backup_id(
     interval.retry_backup_id(failed, backups.iter().map(|backup| backup.id).max(), now)
 }
 
-/// The newest backup in which every collection is complete.
+/// The newest backup in which every collection is complete. The fold of a manual restore can end before its time.
 pub fn newest_complete(backups: &[CatalogedBackup]) -> Option<BackupId> {
-    let is_complete =
-        |backup: &&CatalogedBackup| backup.contents().is_some_and(|it| it.is_complete());
+    let is_complete = |backup: &&CatalogedBackup| {
+        (backup.contents())
+            .is_some_and(|own| own.is_complete() && own.kind != BackupKind::RestoreFold)
+    };
     backups.iter().filter(is_complete).map(|it| it.id).max()
 }
 

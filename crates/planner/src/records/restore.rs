@@ -41,9 +41,6 @@ pub struct RestoreProgress {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(rename = "bad")]
     pub corrupt_collections: BTreeSet<(BackupId, CollectionName)>,
-    /// A fold has needed too much disk or time. Another one would need more.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub has_given_up_folding: bool,
     /// The newest backup's collections, if the write log shows that all were deleted and none is left to restore.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted_collections: BTreeSet<CollectionName>,
@@ -123,7 +120,6 @@ mod tests {
 
     fn record(generation: GenerationId, finished: bool) -> RestoreProgress {
         RestoreProgress {
-            has_given_up_folding: false,
             deleted_collections: BTreeSet::new(),
             format: FORMAT,
             generation,

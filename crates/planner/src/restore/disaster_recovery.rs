@@ -112,7 +112,6 @@ pub fn initial_progress(generation: GenerationId) -> RestoreProgress {
         times_found_corrupt: 0,
         abandoned_backups: BTreeSet::new(),
         corrupt_collections: BTreeSet::new(),
-        has_given_up_folding: false,
         deleted_collections: BTreeSet::new(),
         closed: BTreeSet::new(),
         finished: false,

@@ -13,7 +13,7 @@ use crate::records::RestoreProgress;
 use crate::records::backup::BackupTrigger;
 use crate::records::backup::ids::BackupId;
 use crate::records::write_log::{Millis, millis};
-use crate::restore::choose::choose_after_total_loss;
+use crate::restore::choose::{SkipReason, choose_after_total_loss};
 use crate::time::Utc;
 
 /// After this many folds have failed, recovery uses backups alone.
@@ -74,7 +74,7 @@ pub fn fold_order(
     let is_retried = newest_full_backup(backups).is_some_and(|(newest, contents)| {
         contents.kind.is_folded() && failed.last().is_some_and(|last| *last < newest)
     });
-    if is_retried || record.has_given_up_folding || failed.len() >= MAX_FOLDS {
+    if is_retried || failed.len() >= MAX_FOLDS {
         return None;
     }
     let mut others = backups.to_vec();
@@ -86,7 +86,11 @@ pub fn fold_order(
             complete: None,
         });
     }
-    let reference = choose_after_total_loss(&others, record).0.backup?;
+    let (chosen, _) = choose_after_total_loss(&others, record);
+    // The log may have the collections that no backup has whole.
+    let mut skipped = chosen.skipped_newer_backups.iter();
+    let incomplete = skipped.find(|(_, why)| matches!(why, SkipReason::IncompleteCollections(_)));
+    let reference = incomplete.map(|(id, _)| *id).or(chosen.backup)?;
     let contents = others.iter().find(|it| it.id == reference)?.contents()?;
     let is_end = |it: &&BackupContents| match it.kind.is_folded() {
         true => it.is_automatic(),

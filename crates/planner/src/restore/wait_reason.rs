@@ -107,6 +107,10 @@ pub enum DecisionReason {
     #[display("no backup can be restored: the store has no backups")]
     NoBackups,
     #[display(
+        "the store has no room to fold the write log into a backup: give it more space, or accept the loss of the writes since the last backup with `entrypoint restore --backup ID` ({_0})"
+    )]
+    StoreFull(String),
+    #[display(
         "collection {_0} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
     )]
     ForeignData(CollectionName),

@@ -52,6 +52,8 @@ pub(crate) struct LogWatch {
     leadership: Leadership,
     catalog: BackupCatalog,
     history: History,
+    /// The quarter at which `history` begins.
+    start: Utc,
     progress: ReadProgress,
     sources: Sources,
     /// Whether the last step found a gap. Tasks ship at different moments, so only the second step in a row counts.
@@ -59,6 +61,11 @@ pub(crate) struct LogWatch {
     /// When a backup was last asked for, and how long the next request must wait.
     last_backup_request: Option<(Instant, Duration)>,
     waits: WaitReasonLog,
+}
+
+fn empty_history(interval: Interval) -> History {
+    let grain = interval.length().max(QUARTER) / 15;
+    History::coarse(grain.as_secs() * 1000)
 }
 
 impl LogWatch {
@@ -69,7 +76,6 @@ impl LogWatch {
         shared_state: channel::Sender<SharedState>,
         leadership: Leadership,
     ) -> Self {
-        let grain = settings.interval.length().max(QUARTER) / 15;
         Self {
             settings,
             client,
@@ -77,7 +83,8 @@ impl LogWatch {
             shared_state,
             leadership,
             catalog: BackupCatalog::default(),
-            history: History::coarse(grain.as_secs() * 1000),
+            history: empty_history(settings.interval),
+            start: second(0),
             progress: ReadProgress::default(),
             sources: Sources::default(),
             has_seen_gap: false,
@@ -113,7 +120,12 @@ impl LogWatch {
     async fn plan(&mut self, log: &Log, now: Utc) -> Result<bool> {
         let backups = self.catalog.backups();
         let reference = newest_full_backup(backups).map(|(id, _)| id);
-        let (start, mut base_ids) = window(backups, reference, now.plus(Duration::from_secs(1)));
+        let (start, mut base_ids) = window(backups, reference, Utc::MAX);
+        // A history takes each session's objects only in order.
+        if start < std::mem::replace(&mut self.start, start) {
+            self.history = empty_history(self.settings.interval);
+            self.progress = ReadProgress::default();
+        }
         log.read(
             start..=Utc::MAX,
             &mut self.history,
@@ -136,7 +148,9 @@ impl LogWatch {
             .plan(&self.history)
             .filter(|it| !it.listing.collections.is_empty());
         // Without a backup, a new cluster would start empty.
-        let until = fold.as_ref().filter(|_| reference.is_some());
+        let until = fold
+            .as_ref()
+            .filter(|fold| reference.is_some() && fold.reached > 0);
         let until = until.map(|it| second(it.reached).min(now));
         let reach = Arc::new(self.reach_of_shards());
         self.shared_state.send_modify(|it| {

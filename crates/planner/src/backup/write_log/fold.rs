@@ -90,8 +90,11 @@ impl Sources {
             !it.is_in_restic_repository()
                 || listing.generation.number < it.provenance.generation.number
         });
-        if is_stale || listed_at < since {
+        if is_stale {
             return None;
+        }
+        if listed_at < since {
+            return self.complete_reference(history, (listing, listed_at));
         }
         let mut fold = Fold {
             listing,
@@ -128,13 +131,17 @@ impl Sources {
         }
         // So a name that would serve nothing, or the reference, gets the last state of the collection that had it.
         let listed = listing.collections.values().flat_map(|it| it.names());
+        let unprotected = fold.lost.iter().map(|name| self.backed_up_until(name));
+        let doubted_since = unprotected.fold(since, Millis::min);
         for name in listed.chain(entries().map(|it| it.name.clone())) {
             let Some((time, former)) = history.former_holder(&name) else {
                 continue;
             };
             let backed_up = entries().find(|it| it.name == former.name);
             let is_doubted = history.deletions.get(&former.name).is_some_and(|it| {
-                it.at >= since && !is_trusted(it) && (it.may_be_by_restore || backed_up.is_some())
+                it.at >= doubted_since
+                    && !is_trusted(it)
+                    && (it.may_be_by_restore || backed_up.is_some())
             });
             if !is_doubted || taken.contains(&name.0) || taken.contains(&former.name.0) {
                 continue;
@@ -171,7 +178,7 @@ impl Sources {
             if let Some(description) = &mut kept.description {
                 description.aliases.retain(|alias| !taken.contains(alias));
             }
-            fold.reached = fold.reached.min(reach(&kept).map_or(since, millis));
+            fold.reached = fold.reached.min(self.backed_up_until(&entry.name));
             fold.is_final = false;
             fold.lost.remove(&entry.name);
             fold.collections
@@ -180,9 +187,9 @@ impl Sources {
         Some(fold)
     }
 
-    /// Adds a collection to the fold, unless the log does not cover it or the reference is newer. Tasks have reported up
+    /// Adds a collection to the fold, unless the log does not cover it or a backup is newer. Tasks have reported up
     /// to `end`, and a deleted collection has the time when it was `last_listed`.
-    fn add<'a, 'f>(
+    pub(super) fn add<'a, 'f>(
         &'a self,
         fold: &'f mut Fold<'a>,
         history: &'a History,
@@ -193,17 +200,16 @@ impl Sources {
         fold.is_final &= last_listed.is_none();
         let (listed, chains) =
             self.at_one_moment(history, newest, (end, last_listed), &mut fold.needs_base)?;
-        let mut entries = self.reference().into_iter().flat_map(|it| &it.collections);
-        let backed_up = entries.find(|it| it.name == newest.name && it.has_all_shards);
+        let backed_up = self.backed_up(&newest.name);
         let reached = chains.values().map(|it| it.reached).min().unwrap_or(end);
         // Only shards have a time, so no alarm could name an earlier moment without any.
-        let lacks_a_time = chains.is_empty() && listed != newest;
+        let lacks_a_time = chains.is_empty() && listed != *newest;
         if lacks_a_time || Some(reached) < backed_up.and_then(reach).map(millis) {
             return None;
         }
         fold.reached = fold.reached.min(reached);
-        fold.is_final &= listed == newest && chains.values().all(|it| it.is_final);
-        let folded = Folded::FromLog(listed.clone(), chains);
+        fold.is_final &= listed == *newest && chains.values().all(|it| it.is_final);
+        let folded = Folded::FromLog(listed, chains);
         let entry = fold.collections.entry(&newest.name).insert_entry(folded);
         entry.into_mut().logged()
     }

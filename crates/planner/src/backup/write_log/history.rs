@@ -322,6 +322,11 @@ impl History {
         Some((newest, peers.map(|it| it.reported_until).max()?))
     }
 
+    /// Whether the store has a poll of this peer from `time` or later.
+    pub fn has_reported(&self, peer: PeerId, time: Millis) -> bool {
+        (self.listings()).any(|listing| listing.peer == peer && listing.reported_until >= time)
+    }
+
     /// Whether a poll after `time` has recorded a write, a change of a collection, or the start of a task.
     pub fn has_changed_after(&self, time: Millis) -> bool {
         let mut last_sections = self.streams().filter_map(|it| it.sections.last());

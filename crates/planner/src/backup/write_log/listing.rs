@@ -164,6 +164,13 @@ impl Listing {
         former.map_or(self.collections.get(uuid), Option::as_ref)
     }
 
+    pub(super) fn collections_at(&self, time: Millis) -> impl Iterator<Item = &LoggedCollection> {
+        let later = self.split_at(time).1.iter();
+        let changed = later.flat_map(|change| change.collections.keys());
+        let uuids = BTreeSet::from_iter(changed.chain(self.collections.keys()));
+        (uuids.into_iter()).filter_map(move |uuid| self.collection_at(uuid, time))
+    }
+
     /// When the poll began that gave a collection a `property` which it has at `time`.
     pub(super) fn holds_since(
         &self,

@@ -5,8 +5,9 @@
 //! | [`history`] | turns the headers of the log's objects into streams and listings |
 //! | [`listing`] | the collections that one task saw, at any time |
 //! | [`chain`] | chooses one shard's base and the entries to replay on it |
-//! | `moment` | ends the shards and the description of one collection at the same time |
+//! | `moment` | chooses where the shards and the description of one collection end |
 //! | [`fold`] | chooses the collections of a folded backup |
+//! | `incomplete` | decides what becomes of the collections that the newest backup lacks in part |
 //! | `creation` | tells when a shard began, which no stream says if its holders were lost at once |
 //! | [`lost_shards`] | chooses the newest state of each lost shard of a live collection |
 //! | [`search`] | chooses the blocks that hold each write to a collection once |
@@ -41,7 +42,8 @@
 //! # What a recovery takes
 //!
 //! * If one replica's log is missing, corrupt or unreadable: another replica's.
-//! * If no replica has the log without a gap: the whole collection up to the gap.
+//! * If no replica has the log without a gap: that shard up to the gap. The same goes for a shard whose holders were
+//!   lost before the others. Only a restore to a time ends all shards together.
 //! * If the log does not cover a new shard key, as that of a large tenant just after its promotion: the collection
 //!   before it had that key.
 //! * If a collection ends before an alias moved to it: the alias on its former collection.
@@ -51,10 +53,8 @@
 //!   one have all their writes, and leave their aliases to a collection that has their name.
 //! * If Qdrant refuses a collection's log, or it or its task dies of it, twice: an earlier backup with the log; then
 //!   the log without its last minute; then the backup alone.
-//! * If a collection's replay lacks disk twice, or fails after more than ten minutes: the backup alone, for that
-//!   collection.
-//! * If the fold fails three times, as in a full store: the backup alone, and keeps the log. An outage of the store does
-//!   not count.
+//! * If the store fails, or the fold or its replay lacks room: nothing yet. The recovery waits.
+//! * If the fold fails three times otherwise: the backup alone, and keeps the log.
 //! * If an operator chooses a backup, as with `ENTRYPOINT_RESTORE=wait`: exactly that backup. Run `restore --until`
 //!   with the time of the loss and `--replace` for the rest.
 
@@ -62,6 +62,7 @@ pub mod chain;
 mod creation;
 pub mod fold;
 pub mod history;
+mod incomplete;
 mod last_state;
 pub mod listing;
 pub mod lost_shards;

@@ -1,6 +1,8 @@
 //! Chooses the newest moment up to which the log covers a whole collection: every shard, and its description.
+//!
+//! In a recovery, a shard whose log ends early does not take the others back with it, because their writes would be lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::chain::{Base, Chain, POLL_SLACK};
 use super::fold::Sources;
@@ -29,7 +31,7 @@ impl Sources {
         newest: &LoggedCollection,
         (mut end, last_listed): (Millis, Option<Millis>),
         needs_base: &mut bool,
-    ) -> Option<(&'a LoggedCollection, Chains<'a>)> {
+    ) -> Option<(LoggedCollection, Chains<'a>)> {
         let (mut until, mut keys) = (history.until, &newest.shards);
         let mut chains = self.chains(history, newest, until, needs_base);
         let last_entries = chains
@@ -57,6 +59,10 @@ impl Sources {
             let covered = history.covered_until(listing, listed, &chains, end)?;
             let covered = setback.take().map_or(covered, |time| time.min(covered));
             if covered >= end {
+                let listed = LoggedCollection {
+                    aliases: history.aliases_covered_by(listed, &chains, end),
+                    ..listed.clone()
+                };
                 return (chains.len() == listed.shards.len()).then_some((listed, chains));
             }
             (until, end, keys) = (covered, covered, &listed.shards);
@@ -191,12 +197,10 @@ impl History {
         }
         let mut covered = end;
         for (shard, key) in &listed.shards {
-            let log = self.shards.get(&(listed.uuid.clone(), *shard));
-            let is_idle =
-                |chain: &Chain<'_>| log.is_some_and(|log| log.is_idle(chain.reached, end));
             let without_it = just_before(&|it| it.shards.get(shard) == Some(key));
             covered = covered.min(match chains.get(shard) {
-                Some(chain) if chain.is_final || is_idle(chain) => end,
+                Some(chain) if self.has_nothing_more(listed, *shard, chain, end) => end,
+                Some(chain) if self.may_end_alone(listed, *shard, chain) => end,
                 // A chain that ends earlier is that of a deleted key with the same id, or of one that was being filled.
                 Some(chain) if Some(chain.reached) < without_it => without_it?,
                 Some(chain) if chain.reached.saturating_add(POLL_SLACK) >= end => end,
@@ -205,5 +209,57 @@ impl History {
             });
         }
         Some(covered)
+    }
+
+    /// Whether the shard has had no writes from the end of its chain until `end`.
+    fn has_nothing_more(
+        &self,
+        listed: &LoggedCollection,
+        shard: ShardId,
+        chain: &Chain<'_>,
+        end: Millis,
+    ) -> bool {
+        let log = self.shards.get(&(listed.uuid.clone(), shard));
+        chain.is_final || log.is_some_and(|log| log.is_idle(chain.reached, end))
+    }
+
+    /// Whether a recovery may take the other shards beyond the end of this one. The chain must be of this very shard, and
+    /// no resharding may have moved points to it since.
+    fn may_end_alone(&self, listed: &LoggedCollection, shard: ShardId, chain: &Chain<'_>) -> bool {
+        let time = chain.reached.saturating_add(BETWEEN_POLLS);
+        let shards_of_its_key = |collection: &LoggedCollection| {
+            let all = collection.shards.iter();
+            let own = all.filter(|(_, key)| listed.shards.get(&shard) == Some(key));
+            BTreeSet::from_iter(own.map(|(id, _)| *id))
+        };
+        self.until == Millis::MAX
+            && self
+                .listing_at(time)
+                .and_then(|listing| listing.collection_at(&listed.uuid, time))
+                .is_some_and(|then| shards_of_its_key(then) == shards_of_its_key(listed))
+            && (self.creation_of(listed, shard)).is_none_or(|creation| creation.listed_at <= time)
+    }
+
+    /// A collection's aliases, except those that have moved to it since a shard ended. That shard may be half filled.
+    fn aliases_covered_by(
+        &self,
+        listed: &LoggedCollection,
+        chains: &Chains<'_>,
+        end: Millis,
+    ) -> BTreeSet<String> {
+        let short = chains.iter().filter(|(shard, chain)| {
+            chain.reached.saturating_add(POLL_SLACK) < end
+                && !self.has_nothing_more(listed, **shard, chain, end)
+        });
+        let mut aliases = listed.aliases.clone();
+        if let Some(time) = short.map(|(_, chain)| chain.reached + BETWEEN_POLLS).min()
+            && let Some(listing) = self.listing_at(time)
+        {
+            let others = (listing.collections_at(time)).filter(|other| other.uuid != listed.uuid);
+            for name in others.flat_map(LoggedCollection::names) {
+                aliases.remove(&name.0);
+            }
+        }
+        aliases
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::backup::catalog::{BackupContents, CatalogedBackup, newest_full_backup};
 use crate::backup::schedule::Interval;
 use crate::names::CollectionName;
+use crate::records::BackupKind;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, ManifestSnapshotEntry};
 use crate::records::write_log::second;
@@ -18,8 +19,6 @@ pub const QUARTER: Duration = Duration::from_secs(900);
 pub const HINDSIGHT: Duration = Duration::from_secs(300);
 const HOUR: Duration = Duration::from_secs(3600);
 const MAX_BASES: usize = 6;
-/// How far before the reference a fold looks for a collection that is incomplete in it.
-const MAX_REACH: Duration = Duration::from_secs(2 * 3600);
 
 /// The start of the quarter of an hour in which `time` lies.
 pub fn quarter(time: Utc) -> Utc {
@@ -68,8 +67,8 @@ pub fn reference_for(backups: &[CatalogedBackup], name: &CollectionName) -> Opti
 /// The first quarter that a fold reads, and the backups that may be its bases.
 ///
 /// The backup before the reference counts too, unless it is much older: the reference may hold a write that the log
-/// lacks. So do the last ones before a collection became incomplete, as it does while its vectors or shard keys keep
-/// changing. One more quarter shows which differences between the replicas are old.
+/// lacks. So does the last one before a collection became incomplete, however old, as when it has lost a shard. One more
+/// quarter shows which differences between the replicas are old.
 pub fn window(
     backups: &[CatalogedBackup],
     reference: Option<BackupId>,
@@ -77,10 +76,20 @@ pub fn window(
 ) -> (Utc, BTreeSet<BackupId>) {
     let real =
         ended_by(backups, until).filter(|it| it.contents().is_some_and(|it| !it.kind.is_folded()));
-    let newest = reference.map_or(until, BackupId::time);
-    let full =
-        (real.clone()).filter(|it| it.contents().is_some_and(|it| it.covers_all_collections));
-    let earlier = full.filter(|it| it.id.time() < newest);
+    let is_full = |backup: &&CatalogedBackup| {
+        (backup.contents()).is_some_and(|contents| contents.covers_all_collections)
+    };
+    let full = real.clone().filter(is_full);
+    // The log of the live collections does not go on from the fold of a manual restore.
+    let anchor = (backups.iter().rev()).find(|backup| {
+        let is_of_a_restore =
+            (backup.contents()).is_none_or(|own| own.kind == BackupKind::RestoreFold);
+        !is_of_a_restore
+            && (Some(backup.id) == reference || (Some(backup.id) < reference && is_full(backup)))
+    });
+    let newest = anchor.map(|backup| backup.id).or(reference);
+    let newest = newest.map_or(until, BackupId::time);
+    let earlier = full.clone().filter(|it| it.id.time() < newest);
     let before = earlier.clone().next().map(|it| it.id.time());
     let before = before.filter(|time| newest.since(*time) <= HOUR);
     let is_incomplete = |backup: &CatalogedBackup, name| {
@@ -88,35 +97,34 @@ pub fn window(
         entry.is_some_and(|it| !it.is_restorable())
     };
     let mut last_whole = BTreeSet::new();
-    for backup in backups.iter().filter(|it| Some(it.id) == reference) {
-        let names = backup
-            .contents()
-            .into_iter()
-            .flat_map(|it| it.collections.keys());
-        for name in names.filter(|name| is_incomplete(backup, name)) {
+    if let Some(anchor) = anchor
+        && let Some(contents) = anchor.contents()
+    {
+        let names = contents.collections.keys();
+        for name in names.filter(|name| is_incomplete(anchor, name)) {
             let found = earlier.clone().find(|it| !is_incomplete(it, name));
-            last_whole.extend(
-                found
-                    .map(|it| it.id)
-                    .filter(|id| newest.since(id.time()) <= MAX_REACH),
-            );
+            last_whole.insert(found.map(|backup| backup.id));
         }
     }
-    let oldest = last_whole.iter().map(|id| id.time()).chain(before).min();
-    let start = match reference {
-        Some(_) => quarter(oldest.unwrap_or(newest)).minus(QUARTER),
-        // Nothing is deleted before the first backup, so the log goes back to the first collection.
-        None if until == Utc::MAX => second(0),
-        None => quarter(until.minus(HOUR)),
+    let oldest = last_whole.iter().flatten().map(|id| id.time());
+    let after_bases = quarter(oldest.chain(before).min().unwrap_or(newest)).minus(QUARTER);
+    let start = if anchor.is_some() && !last_whole.contains(&None) {
+        after_bases
+    } else if until == Utc::MAX {
+        // Nothing is deleted before the first complete backup, so the log goes back to the first collection.
+        second(0)
+    } else {
+        after_bases.min(quarter(newest.minus(HOUR)))
     };
-    let bases = real.map(|it| it.id).filter(|id| id.time() >= start);
+    let single = real.filter(|backup| {
+        let is_upload = (backup.contents()).is_some_and(|own| own.kind == BackupKind::Upload);
+        !is_full(backup) && !is_upload
+    });
+    let recent = full.take(MAX_BASES).chain(single).map(|backup| backup.id);
+    let bases = recent.filter(|id| id.time() >= start).chain(reference);
     (
         start,
-        bases
-            .take(MAX_BASES)
-            .chain(reference)
-            .chain(last_whole)
-            .collect(),
+        bases.chain(last_whole.into_iter().flatten()).collect(),
     )
 }
 

@@ -268,7 +268,6 @@ impl World {
             corrupt_collections: Default::default(),
             times_found_corrupt: 0,
             abandoned_backups: BTreeSet::new(),
-            has_given_up_folding: false,
             deleted_collections: BTreeSet::new(),
             closed: BTreeSet::new(),
             finished,

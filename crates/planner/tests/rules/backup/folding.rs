@@ -1,15 +1,18 @@
 //! Folds the logs of random runs with deaths, partitions, retries, lost objects and a wrong clock, and replays the
 //! result. Also the rules for when recovery folds, and for what may be deleted.
 
+mod cluster;
 mod log;
 mod lost_shards;
 mod model;
 mod moments;
+mod restore_point;
 
 use core::time::Duration;
 
 use planner::backup::catalog::BackupContents;
 use planner::backup::schedule::Interval;
+use planner::backup::scheduler::newest_complete;
 use planner::backup::write_log::fold::{Folded, Sources};
 use planner::backup::write_log::history::History;
 use planner::backup::write_log::upkeep::{
@@ -22,6 +25,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::write_log::Millis;
 use planner::restore::disaster_recovery::initial_progress;
 use planner::restore::fold::{fold_order, point_in_time_id, recovery_id};
+use planner::time::Utc;
 
 use self::model::{Faults, Points, Run, START};
 use crate::backup::sample::{self, at, backup_id, generation, name};
@@ -230,6 +234,15 @@ fn the_window_reaches_back_to_the_last_backup_in_which_a_collection_is_whole() {
     let (start, bases) = window(&backups, reference, now);
     assert_eq!(start, at("2026-02-28T08:00:00Z"));
     assert!(bases.contains(&backups[1].id));
+}
+
+#[test]
+fn the_fold_of_a_manual_restore_neither_hides_a_base_nor_is_a_restore_point() {
+    let mut backups = ["20260228T000000Z", "20260228T050000Z"].map(restic);
+    sample::contents(&mut backups[1]).kind = BackupKind::RestoreFold;
+    let (start, bases) = window(&backups, Some(backups[1].id), Utc::MAX);
+    assert!(start < backups[0].id.time() && bases.contains(&backups[0].id));
+    assert_eq!(newest_complete(&backups), Some(backups[0].id));
 }
 
 #[test]

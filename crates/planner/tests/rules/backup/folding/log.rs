@@ -23,6 +23,7 @@ pub struct Log {
     pub polls: BTreeMap<u64, BTreeMap<u64, Vec<Event>>>,
     pub streams: u64,
     pub restore_begins: Option<u64>,
+    pub restore_ends: Option<u64>,
     /// The second in which the first task stops in order.
     pub stop: Option<u64>,
     /// A task whose first object is missing.
@@ -127,7 +128,8 @@ impl Log {
                 is_checkpoint: Some(second) == polls.keys().next()
                     && self.without_checkpoint != Some(*task),
                 is_last: *task == 1 && self.stop == Some(*second),
-                is_restoring: self.restore_begins.is_some_and(|it| it <= *second),
+                is_restoring: self.restore_begins.is_some_and(|it| it <= *second)
+                    && self.restore_ends.is_none_or(|end| *second < end),
                 events: events.clone(),
                 ..Poll::default()
             };

@@ -1,6 +1,6 @@
 //! A collection is folded up to one moment, with the shard keys and aliases that it had then.
 
-use planner::backup::write_log::fold::{Folded, Sources};
+use planner::backup::write_log::fold::{Folded, Sources, discard};
 use planner::backup::write_log::history::History;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -71,7 +71,7 @@ fn a_corrupt_description_costs_only_the_time_since_it_changed() {
 }
 
 #[test]
-fn a_shard_that_ends_early_ends_the_others_unless_it_may_be_idle() {
+fn a_shard_that_ends_early_ends_the_others_only_in_a_restore_to_a_time() {
     for (has_gap, last, expected) in [
         (true, 12, 12),
         (true, 30, 10),
@@ -85,11 +85,23 @@ fn a_shard_that_ends_early_ends_the_others_unless_it_may_be_idle() {
         if has_gap {
             log.add(2, 11, gap);
         }
-        assert_eq!(
-            folded(&log.history()),
-            [format!("articles {{}} [{expected}, 10]")]
-        );
+        for (until, end) in [(Some(last), expected), (None, last)] {
+            assert_eq!(
+                folded(&log.history_until(until)),
+                [format!("articles {{}} [{end}, 10]")]
+            );
+        }
     }
+}
+
+#[test]
+fn a_lost_shard_costs_neither_a_later_shard_key_nor_a_new_alias() {
+    let mut log = Log::default();
+    log.list(0, "articles", 1, &[]);
+    log.write(2, ("articles", 0), EMPTY, [0, 10]);
+    log.list(90, "articles", 2, &["new"]);
+    log.write(1, ("articles", 1), EMPTY, [90, 100]);
+    assert_eq!(folded(&log.history()), ["articles {new} [10, 100]"]);
 }
 
 #[test]
@@ -229,7 +241,8 @@ fn a_task_that_has_started_again_is_not_idle_in_its_former_stream() {
             origin: None,
         },
     );
-    assert_eq!(folded(&log.history()), ["articles {} [10, 10]"]);
+    let history = log.history_until(Some(30));
+    assert_eq!(folded(&history), ["articles {} [10, 10]"]);
 }
 
 #[test]
@@ -292,4 +305,36 @@ fn a_running_restore_brings_back_only_what_it_may_have_deleted() {
         log.add(1, 5, Event::Deleted { uuid });
         assert_eq!(folded(&log.history()), expected);
     }
+}
+
+/// The log does not cover what comes from another cluster, and the backup since then lacks it too.
+#[test]
+fn a_replaced_collection_comes_back_while_no_backup_has_its_successor() {
+    let mut log = Log {
+        restore_begins: Some(4),
+        restore_ends: Some(8),
+        ..Log::default()
+    };
+    log.list(0, "old", 1, &["live"]);
+    let end = log.write(1, ("old", 0), EMPTY, [0, 5]);
+    log.add(1, 5, end);
+    let uuid = "old".to_owned();
+    log.add(1, 5, Event::Deleted { uuid });
+    log.list(5, "articles", 1, &["live"]);
+    log.write(1, ("articles", 0), None, [5, 30]);
+    let mut backup = sample::manifest();
+    (backup.format, backup.started) = (RESTIC_BACKUP_RECORD_FORMAT, second(start() + 20_000));
+    backup.collections.truncate(1);
+    discard(&mut backup.collections[0], "it is being changed");
+    let sources = Sources {
+        reference: Some(backup.backup),
+        backups: vec![backup],
+        ..Sources::default()
+    };
+    let history = log.history();
+    let fold = sources.plan(&history).unwrap();
+    assert!(matches!(
+        fold.collections.get(&name("old")),
+        Some(Folded::FromLog(listed, _)) if listed.aliases.contains("live")
+    ));
 }
