@@ -21,6 +21,7 @@ use super::BackupStore;
 use super::delete::{ensure_deletable, mark_deleted};
 use super::error::RequestRejection::Conflict;
 use super::pin::read_own_cluster_backup;
+use super::restore_records::backups_in_use;
 use crate::events;
 use crate::store::{Key, Op, Prefix};
 
@@ -128,6 +129,10 @@ pub(super) async fn delete_expired(
             // It has been pinned, or it waits for the end of a restore.
             Err(refusal) if matches!(refusal.downcast_ref(), Some(Conflict(_))) => continue,
             checked => checked.with_context(context)?,
+        }
+        let in_use = backups_in_use(qdrant, backups).await;
+        if in_use.with_context(context)?.contains(&backup) {
+            continue;
         }
         let implied = implied_expiry(backup, known.contents());
         if store.expiry(backup).await?.or(implied) == Some(at) {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use planner::backup::catalog::CatalogedBackup;
 use planner::backup::create::beside_restore;
+use planner::backup::prune::needed::restore_sources;
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -14,6 +16,7 @@ use qdrant_api::Client;
 
 use super::run::Observation;
 use crate::qdrant::metadata::{self, MetadataError};
+use crate::runtime::operation_records;
 
 /// What a manual restore keeps out of a backup.
 #[derive(Default)]
@@ -59,10 +62,24 @@ pub(super) async fn account_for_restore(
     }
 }
 
-/// The ID of the backup that a manual restore is reading from this cluster's store, if any.
-pub(crate) async fn backup_in_use(client: &Client) -> Result<Option<BackupId>, MetadataError> {
+/// The backups of this cluster's store that a manual restore is reading, or at which the write log of a restored
+/// collection may still begin.
+pub(crate) async fn backups_in_use(
+    client: &Client,
+    backups: &[CatalogedBackup],
+) -> Result<BTreeSet<BackupId>, MetadataError> {
+    // In this order, no restore is missed: a job is replaced only after its end is recorded.
     let job = metadata::MANUAL_RESTORE_JOB.read(client).await?;
-    Ok(job.as_ref().and_then(other_store::own_backup_in_use))
+    let mut operations = operation_records::read_all(client).await?.readable;
+    let recovery = metadata::DISASTER_RECOVERY_PROGRESS.read(client).await?;
+    if let Some(job) = job.as_ref().filter(|job| job.has_ended())
+        && operations.iter().all(|record| record.id != job.token)
+    {
+        operations.push(job.into());
+    }
+    let mut in_use = restore_sources(backups, &operations, recovery.as_ref());
+    in_use.extend(job.as_ref().and_then(other_store::own_backup_in_use));
+    Ok(in_use)
 }
 
 /// The collections that count as deleted in this generation although none of its backups lists them; see

@@ -1,5 +1,7 @@
 //! Ships the tasks' write logs on the simulated time. These calls meet no fault, and do not count as an operation's.
 
+mod restore_point;
+
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -90,6 +90,10 @@ struct State {
     target: Option<(Call, Effect)>,
     /// The texts of the calls that are still to fail.
     repeats: Vec<String>,
+    /// Every call fails whose text contains this.
+    refused: Option<String>,
+    /// The store has no room for the data of backups.
+    is_store_full: bool,
     /// The thread of each change so far.
     changes: Vec<Thread>,
     calls: Vec<Call>,
@@ -114,11 +118,26 @@ impl Script {
         std::mem::take(&mut state.calls)
     }
 
+    pub(super) fn refuse(&self, text: Option<String>) {
+        self.state().refused = text;
+    }
+
+    pub(super) fn set_store_full(&self, is_full: bool) {
+        self.state().is_store_full = is_full;
+    }
+
+    pub(super) fn is_store_full(&self) -> bool {
+        self.state().is_store_full
+    }
+
     pub(super) fn on_call(&self, text: String, is_change: bool) -> Option<Effect> {
         if is_change {
             self.note(text.clone());
         }
         let mut state = self.state();
+        if (state.refused.as_ref()).is_some_and(|refused| text.contains(refused)) {
+            return Some(Effect::Fail);
+        }
         if !state.is_recording {
             return None;
         }

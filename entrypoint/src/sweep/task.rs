@@ -111,6 +111,10 @@ pub(super) async fn start_qdrant(
 /// The store in `root`, whose calls go through `script`.
 fn scripted_store(root: &Path, task: u8, script: Arc<Script>) -> Arc<dyn Store> {
     let choose = move |op, path: &str| {
+        let is_write = matches!(op, Op::Create | Op::WriteBlob | Op::PublishBlob);
+        if is_write && path.starts_with("restic/") && script.is_store_full() {
+            return Some(Fault::Full);
+        }
         // The files of the repository and the log have random names, and threads use them in any order.
         let folders = path
             .rsplit_once('/')

@@ -12,16 +12,19 @@ use super::catalog_routes::{
     BackupPathParams, CatalogErrorResponse, PinResult, RemovalQuery, store_id,
 };
 use super::{Caller, Shared};
-use crate::backup::delete::{ensure_deletable, mark_deleted};
+use crate::backup::delete::{delete_later, ensure_deletable, is_needed_for_recovery, mark_deleted};
 use crate::backup::error::RequestRejection;
 use crate::backup::expiry;
 use crate::clock::now_utc;
+use crate::restore::request::LocalView;
 
 const MAX_LIFETIME_SECONDS: u64 = 100 * 365 * 86_400;
+const LATER: &str =
+    " after the next complete scheduled backup, because a disaster recovery needs it until then";
 
-/// Deletes a manual backup.
+/// Deletes a manual backup. If a disaster recovery still needs it, it is deleted after the next complete backup.
 #[utoipa::path(delete, path = "/v1/catalog/{backup}", operation_id = "delete_backup", params(BackupPathParams, RemovalQuery), responses(
-    (status = 200, description = "The backup is marked for deletion, or the result of a dry run", body = PinResult),
+    (status = 200, description = "The backup is marked for deletion or has expired, or the result of a dry run", body = PinResult),
     (status = 404, description = "The backup does not exist"),
     (status = 409, description = "The backup is not a finished manual one, is pinned, or a restore is running"),
     (status = 503, description = "The store or the cluster metadata is unavailable"),
@@ -35,19 +38,31 @@ pub(super) async fn delete(
     let (backup, store_id) = (path.id()?, store_id(&shared)?);
     let store = shared.backups.inventory.store();
     ensure_deletable(store, &shared.qdrant, &store_id, backup).await?;
+    let log_due = LocalView::of(&shared.shared_state.borrow()).log_due;
+    let is_needed =
+        is_needed_for_recovery(store, &shared.qdrant, &store_id, backup, &log_due).await?;
+    let later = if is_needed { LATER } else { "" };
     if query.dry_run == Some(true) {
         return Ok(Json(PinResult {
-            done: format!("backup {backup} would be deleted"),
-            would_delete: Some(true),
+            done: format!("backup {backup} would be deleted{later}"),
+            would_delete: Some(!is_needed),
         }));
     }
-    let task = shared.shared_state.borrow().status.task.clone();
-    mark_deleted(store, &store_id, backup, &task, "deleted by an operator").await?;
+    let done = if is_needed {
+        delete_later(store, backup).await?;
+        format!("backup {backup} will be deleted{later}")
+    } else {
+        // Reading the store has taken time, in which a restore may have begun.
+        ensure_deletable(store, &shared.qdrant, &store_id, backup).await?;
+        let task = shared.shared_state.borrow().status.task.clone();
+        mark_deleted(store, &store_id, backup, &task, "deleted by an operator").await?;
+        format!("backup {backup} is deleted; its files are removed after the next backup")
+    };
     let owner = query.owner.as_deref().unwrap_or("unknown");
     let what = format!("deleted backup {backup}");
     caller.record_change(owner, &what).await;
     Ok(Json(PinResult {
-        done: format!("backup {backup} is deleted; its files are removed after the next backup"),
+        done,
         would_delete: None,
     }))
 }

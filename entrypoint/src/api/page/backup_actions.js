@@ -140,16 +140,19 @@ function deleteBackupAction(id) {
   return {
     title: `Delete backup ${id}`,
     async plan() {
-      await request('DELETE', withQuery(backupRoute(id), { dry_run: 'true' }));
+      /** @type {{would_delete: boolean}} */
+      const { would_delete } = await requestJson('DELETE', withQuery(backupRoute(id), { dry_run: 'true' }));
+      const later = 'A disaster recovery still needs it, so it is deleted after the next complete scheduled backup.';
       return {
-        does: ['Its files are removed after the next backup.'],
+        does: [would_delete ? 'Its files are removed after the next backup.' : later],
         loses: [`Backup ${id}.`],
         verb: 'Delete',
         typed: id,
         async run(owner) {
           await request('DELETE', withQuery(backupRoute(id), { owner }));
           await selectBackup(null);
-          showResult('ok', 'Backup deleted', `Backup ${id} can no longer be restored.`);
+          if (would_delete) showResult('ok', 'Backup deleted', `Backup ${id} can no longer be restored.`);
+          else showResult('ok', 'Deletion scheduled', later);
         },
       };
     },

@@ -42,9 +42,9 @@ impl BackupScheduler {
             self.backup_progress
                 .record_earlier_progress(now.since(ended));
         }
-        let reading = restore_records::backup_in_use(&self.client).await;
-        if let Ok(Some(backup)) = reading {
-            catalog.mark_used_by_restore(backup);
+        let reading = restore_records::backups_in_use(&self.client, catalog.backups()).await;
+        for backup in reading.iter().flatten() {
+            catalog.mark_used_by_restore(*backup);
         }
         // If the restore record is unreadable, for example because a newer version wrote it, any backup may be in use.
         if let Err(why) = &reading {

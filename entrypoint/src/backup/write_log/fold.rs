@@ -116,11 +116,21 @@ impl FoldBuilder {
         reference: Option<BackupId>,
         until: Option<Utc>,
     ) -> Result<Option<Self>> {
+        Self::read_with_bases(store, (backups, backups), reference, until).await
+    }
+
+    /// Like [`Self::read`], but of `backups`, only the `bases` and those that replicas were restored from may be used.
+    pub(crate) async fn read_with_bases(
+        store: &BackupStore,
+        (backups, bases): (&[CatalogedBackup], &[CatalogedBackup]),
+        reference: Option<BackupId>,
+        until: Option<Utc>,
+    ) -> Result<Option<Self>> {
         let Some(log) = Log::open(store).await? else {
             return Ok(None);
         };
         let end = until.unwrap_or(Utc::MAX);
-        let (start, mut base_ids) = window(backups, reference, end);
+        let (start, mut base_ids) = window(bases, reference, end);
         let mut history = History::new(until.map(millis));
         let range = start..=end.plus(HINDSIGHT);
         log.read(

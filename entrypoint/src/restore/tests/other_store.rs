@@ -13,7 +13,7 @@ use planner::records::{RESTORE_JOB_METADATA_KEY, RestoreJob};
 use serde_json::json;
 
 use crate::api::control_port::tests::config;
-use crate::backup::restore_records::backup_in_use;
+use crate::backup::restore_records::backups_in_use;
 use crate::backup::tests::repository::{manifest, take};
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, bench};
@@ -151,7 +151,8 @@ async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
     let path = shard_path(&job);
     assert!(staging.get(&path).await == (200, Some(shard.clone())));
     assert_eq!(staging.own.backup_store.bytes_served(), shard.len() as u64);
-    assert_eq!(backup_in_use(&staging.qdrant.client).await.unwrap(), None);
+    let in_use = backups_in_use(&staging.qdrant.client, &[]).await.unwrap();
+    assert!(in_use.is_empty(), "{in_use:?}");
     assert!(
         operations::is_refused(
             &staging.qdrant.client,

@@ -2,6 +2,7 @@
 
 pub mod leftovers;
 pub mod manual;
+pub mod needed;
 pub mod reasons;
 pub mod repository;
 pub mod retention;

@@ -224,7 +224,8 @@ async fn pins_are_recorded_as_changes_and_a_dry_run_keeps_the_pin() {
 }
 
 #[tokio::test]
-async fn a_manual_backup_is_deleted_only_if_no_restore_can_need_it() {
+async fn a_manual_backup_is_deleted_only_if_no_restore_or_recovery_can_need_it() {
+    const EARLIER: &str = "20261227T051939Z";
     let route = format!("DELETE /v1/catalog/{BACKUP}?owner=ann");
     let alone = Task::without_qdrant(1).await;
     assert_eq!(alone.send(&route, Value::Null).await.0, 503);
@@ -234,18 +235,28 @@ async fn a_manual_backup_is_deleted_only_if_no_restore_can_need_it() {
         format!("{route}&dry_run=true"),
         format!("/v1/catalog/{BACKUP}"),
     );
-    assert_eq!(task.send(&dry_run, Value::Null).await.0, 200);
-    assert_eq!(task.get(&details).await["manual"], true);
+    let (code, planned) = task.send(&dry_run, Value::Null).await;
+    assert_eq!((code, &planned["would_delete"]), (200, &json!(false)));
+    assert_eq!(task.get(&details).await["expires"], Value::Null);
+    // It is the newest backup, and the store has no write log.
     assert_eq!(task.send(&route, Value::Null).await.0, 200);
+    assert!(task.get(&details).await["expires"].is_string());
+
+    let details = format!("/v1/catalog/{EARLIER}");
+    for route in [format!("DELETE {details}/pin"), format!("DELETE {details}")] {
+        let route = format!("{route}?owner=ann");
+        assert_eq!(task.send(&route, Value::Null).await.0, 200);
+    }
     let (code, why) = task.send(&format!("GET {details}"), Value::Null).await;
     assert!(
         code == 409 && why.to_string().contains("being deleted"),
         "{why}"
     );
-    assert_eq!(
-        task.changes().await,
-        [format!("ann deleted backup {BACKUP}")]
-    );
+    let changes = task.changes().await;
+    for backup in [BACKUP, EARLIER] {
+        let deletion = format!("ann deleted backup {backup}");
+        assert!(changes.contains(&deletion), "{changes:?}");
+    }
 }
 
 #[tokio::test]
