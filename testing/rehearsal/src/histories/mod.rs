@@ -29,15 +29,16 @@
 //! In `histories/four`, each node lacks some shards. `histories/rolling-update` only reads while six tasks are replaced.
 //!
 //! `histories/recoveries-one`, `-three` and `-four` add the write log. They restore with `--until` to random moments,
-//! let the store hang or fill up, kill any of the tasks, also twice in a row, and kill the holders of a shard that was
-//! just created while another task lacks the store. They end all tasks: by a kill, also during the recovery, during the
-//! upload of an older snapshot and with the newest objects missing or corrupt, by a stop, and by one or two restarts on
-//! the same disks. With an even seed they begin without a backup.
+//! fall idle, delete manual backups, let the store hang or fill up, kill any of the tasks, also twice in a row, and kill
+//! the holders of a shard that was just created while another task lacks the store. They end all tasks: by a kill, also
+//! during the recovery, during the upload of an older snapshot and with the newest objects missing or corrupt, by a stop,
+//! and by one or two restarts on the same disks. With an even seed they begin without a backup.
 //!
-//! Each result must be a past state of the model, no older than the command or the alarm says. After a loss it must
-//! also have all that the surviving replicas and the store hold, which the run derives from its own faults. If a result
-//! comes from a backup alone, its shards may be from different moments of that backup, and its settings from the start
-//! of it. These cases need FUSE, and their saved files do not run as regression tests.
+//! Each result must be a past state of the model, no older than the command or the alarm says. After a loss, each shard
+//! may have a state of its own. It must be no older than the latest restore point that was shown, and have all that the
+//! surviving replicas and the store hold, which the run derives from its own faults. If a result comes from a backup
+//! alone, its shards may be from different moments of that backup, and its settings from the start of it.
+//! These cases need FUSE, and their saved files do not run as regression tests.
 //!
 //! The histories leave out `prevent_unoptimized`, strict mode, resharding, crashes during a promotion, and reads through
 //! a node that has crashed since the last check.

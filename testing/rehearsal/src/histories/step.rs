@@ -17,6 +17,10 @@ pub(crate) enum Step {
     Check,
     /// Requests a backup, which runs during the next steps.
     Backup,
+    /// Asks to delete this manual backup, counted from the newest.
+    DeleteBackup(usize),
+    /// No client sends anything for this many seconds.
+    Idle(u64),
     /// Takes a snapshot of the collection or of the one shard, and uploads it over the original.
     Upload {
         replica: Replica,

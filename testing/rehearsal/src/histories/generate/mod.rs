@@ -79,6 +79,8 @@ enum Kind {
     /// A restore of the collection that an upload has just replaced.
     RestoreAfterUpload,
     StoreOutage,
+    DeleteBackup,
+    Idle,
     End,
     /// Followed by writes to its collection, and by `EndInUpload`.
     Snapshot,
@@ -127,7 +129,9 @@ const OTHER_STEPS: [(Kind, usize); 11] = [
     (Kind::DropReplica, 1),
     (Kind::Crash, 3),
 ];
-const RECOVERIES: [(Kind, usize); 5] = [
+const RECOVERIES: [(Kind, usize); 7] = [
+    (Kind::DeleteBackup, 3),
+    (Kind::Idle, 1),
     (Kind::Restore, 10),
     (Kind::StoreOutage, 1),
     (Kind::End, 4),
@@ -266,6 +270,8 @@ impl Generator {
                 name: self.burst.as_ref()?.collection.clone(),
                 seconds_ago: dice.one([0, 0, 1]),
             },
+            Kind::DeleteBackup => Step::DeleteBackup(node / 2),
+            Kind::Idle => Step::Idle(dice.one([3, 8, 20])),
             Kind::StoreOutage => Step::StoreOutage {
                 is_full: dice.percent(50),
                 millis: 1000 + 6 * millis,

@@ -98,6 +98,8 @@ impl Disturbances {
             Step::Send(..)
             | Step::Read(..)
             | Step::Check
+            | Step::DeleteBackup(_)
+            | Step::Idle(_)
             | Step::Snapshot(_)
             | Step::PutBack(_)
             | Step::Restore { .. }

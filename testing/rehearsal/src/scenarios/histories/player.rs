@@ -8,7 +8,7 @@ use super::older_file::OlderFile;
 use super::partition::Partition;
 use super::put_back::BackedUp;
 use super::reader::Reader;
-use super::recoveries::Recoveries;
+use super::recoveries::{Recoveries, delete_backup};
 use crate::efs::Fault;
 use crate::histories::application::{Answer, Application};
 use crate::histories::check::unserved;
@@ -130,7 +130,7 @@ impl<'w> Player<'w> {
         }
         if matches!(
             step,
-            Step::Restore { .. } | Step::StoreOutage { .. } | Step::End(_)
+            Step::Restore { .. } | Step::DeleteBackup(_) | Step::StoreOutage { .. } | Step::End(_)
         ) {
             self.disturbances.recover(&self.application).await?;
         }
@@ -148,6 +148,8 @@ impl<'w> Player<'w> {
                     )
                     .await?;
             }
+            Step::DeleteBackup(age) => delete_backup(world, *age).await?,
+            Step::Idle(seconds) => tokio::time::sleep(Duration::from_secs(*seconds)).await,
             Step::StoreOutage { is_full, millis } => {
                 let fault = if *is_full { Fault::Full } else { Fault::Hang };
                 self.recoveries

@@ -1,5 +1,5 @@
 //! Restores to a point in time, and recoveries from the end of all tasks. Each result must be a state of the model that
-//! is no older than the cluster says, and no older than the store and the survivors allow.
+//! is no older than the cluster says, before the loss or after it, and no older than the store and the survivors allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupScope, ManifestCollection, Pin, layout};
+use planner::records::backup::{BackupScope, BackupTrigger, ManifestCollection, Pin, layout};
 use planner::time::Utc;
 
 use super::disturbances::Replacement;
@@ -242,7 +242,9 @@ impl Recoveries {
             // The store must then have the writes that the returning task lacks.
             tokio::time::sleep(USUAL_LOSS.unsigned_abs()).await;
         }
-        let (world, ended) = (application.world, Timestamp::now());
+        let world = application.world;
+        let shown = shown_restore_point(world).await?;
+        let ended = Timestamp::now();
         let earlier_empty_starts = empty_starts(world);
         let backed_up = match has_write_log(world) {
             true => None,
@@ -257,9 +259,12 @@ impl Recoveries {
                 return Err(Failure::new("an accepted upload is restored", why));
             }
         }
+        // No cluster can keep its word if the ending has damaged the store.
+        let shown = shown.filter(|_| remains.log_cut_at.is_none());
         let mut held = Held::new(ended, remains, &[&self.outages, crashes].concat());
         // Without a write log, the store holds only what its newest backup has.
         held.in_store = backed_up.unwrap_or(held.in_store);
+        held.in_store = held.in_store.max(shown.unwrap_or(Timestamp::MIN));
         self.outages.push(ended..=Timestamp::now());
         let mut loss = ReportedLoss::acknowledge(world, ended).await?;
         world.step(format!("Ended at {ended:.1}; {}", loss.text));
@@ -275,7 +280,8 @@ impl Recoveries {
             let since = loss.since(name).max(held.of(name));
             let states = match loss.unchanged.get(name).filter(|it| *it.end() >= since) {
                 Some(backup) => self.timeline.states_during(backup, since, name),
-                None => self.timeline.states(since, ended, Some(name)),
+                // Each shard returns to the end of its own log.
+                None => self.timeline.states_during(&(since..=ended), since, name),
             };
             let collection = found
                 .find_among(name, name, &states)
@@ -368,6 +374,32 @@ impl ReportedLoss {
         let own = self.by_collection.get(collection);
         own.map_or(self.in_general, |own| self.in_general.min(*own))
     }
+}
+
+async fn shown_restore_point(world: &World) -> Result<Option<Timestamp>, Failure> {
+    let status = command(&*world.leader()?, &["status"]).await?;
+    let mut rows = status.lines().map(str::trim);
+    let shown = rows.find_map(|row| row.strip_prefix("latest restore point"));
+    let shown = shown.map(|time| time.trim().parse()).transpose();
+    Ok(shown.context("parse the latest restore point")?)
+}
+
+/// Asks to delete the manual backup that is this many from the newest. The cluster may refuse, or do it later.
+pub(super) async fn delete_backup(world: &World, age: usize) -> Result<(), Failure> {
+    let kept = backups::all(world)?
+        .into_iter()
+        .filter(|own| !own.tombstone);
+    let finished = kept.rev().filter_map(|backup| backup.manifest);
+    let mut manual = finished.filter(|manifest| manifest.trigger == BackupTrigger::Manual);
+    let Some(backup) = manual.nth(age).map(|manifest| manifest.backup.to_string()) else {
+        return Ok(());
+    };
+    match command(&*world.leader()?, &["backup", "delete", &backup]).await {
+        Ok(done) => world.step(done),
+        Err(why) if why.to_string().contains("cannot delete backup") => world.step(why.to_string()),
+        Err(why) => return Err(why.into()),
+    }
+    Ok(())
 }
 
 /// The times of the last upload to one of `collections` from whose middle the log's state at `time` may be.
