@@ -32,13 +32,23 @@ pub fn restore_sources(
         operation.ended_at.is_none_or(|ended| Some(ended) >= began)
     };
     let recent = operations.iter().filter(is_recent);
-    let has_forgotten_some = recent.clone().count() >= MOST_KEPT;
+    // Only the last operations have records, so any earlier backup may have been restored before them.
+    let ends = recent.clone().filter_map(|operation| operation.ended_at);
+    let forgotten_until = ends.clone().min().filter(|_| ends.count() >= MOST_KEPT);
+    let is_of_kind = |backup: &CatalogedBackup, kind| {
+        (backup.contents()).is_some_and(|contents| contents.kind == kind)
+    };
     let mut sources = BTreeSet::new();
     for restore in recent.filter(|operation| matches!(operation.kind, OperationKind::Restore(_))) {
         // The shards that an upload lacks come from its undo backup.
+        let is_upload = (backups.iter()).any(|backup| {
+            Some(backup.id) == restore.backup && is_of_kind(backup, BackupKind::Upload)
+        });
         let may_be_source = |backup: &&CatalogedBackup| {
-            let is_undo = (backup.contents()).is_some_and(|own| own.kind == BackupKind::Undo);
-            has_forgotten_some || (is_undo && backup.ended() >= Some(restore.requested_at))
+            Some(backup.id.time()) <= forgotten_until
+                || (is_upload
+                    && is_of_kind(backup, BackupKind::Undo)
+                    && backup.ended() >= Some(restore.requested_at))
         };
         sources.extend(backups.iter().filter(may_be_source).map(|backup| backup.id));
         sources.extend(restore.backup);

@@ -89,7 +89,7 @@ fn only_the_backup_ahead_of_an_undo_backup_expires_without_a_record() {
     );
 }
 
-/// An old scheduled backup, an undo backup, and a scheduled one.
+/// An old backup, an undo backup, and a scheduled one.
 fn three_backups() -> [CatalogedBackup; 3] {
     let mut backups = ["20260201T000000Z", "20260228T091001Z", SLOT].map(|id| seen(id, &["notes"]));
     let undo = contents(&mut backups[1]);
@@ -108,7 +108,8 @@ const SPOILERS: [fn(&mut CatalogedBackup); 4] = [
 
 #[test]
 fn the_sources_of_a_restore_stay_until_a_complete_automatic_backup_has_begun_after_it() {
-    let backups = three_backups();
+    let mut backups = three_backups();
+    contents(&mut backups[0]).kind = BackupKind::Upload;
     let restore = |ended: Option<&str>| Operation {
         format: FORMAT,
         id: "restore".into(),
@@ -133,9 +134,14 @@ fn the_sources_of_a_restore_stay_until_a_complete_automatic_backup_has_begun_aft
         spoil(&mut backups[2]);
         assert_eq!(restore_sources(&backups, &before, None), sources);
     }
-    let with_forgotten_ones = vec![restore(None); MOST_KEPT];
+    let with_forgotten_ones = vec![restore(Some("2026-02-28T09:20:00Z")); MOST_KEPT];
     let all = restore_sources(&backups, &with_forgotten_ones, None);
     assert_eq!(all.len(), backups.len());
+
+    let running = [restore(None)];
+    contents(&mut backups[0]).kind = BackupKind::Ordinary;
+    let only_its_own = [backups[0].id].into();
+    assert_eq!(restore_sources(&backups, &running, None), only_its_own);
 }
 
 #[test]
