@@ -86,7 +86,7 @@ async fn recover(
         let received = download(&toc, http.client(body.api_key.as_deref())?, body.location, body.checksum).await?;
         Upload { priority: body.priority, ..restore }.hand_over(&toc, received).await
     });
-    client.answer_recovery(acceptance).await
+    client.answer(acceptance).await
 }
 
 /// The other priorities concern one replica. The entrypoint's restore loads each of them with `no_sync`.
@@ -162,7 +162,7 @@ async fn recover_shard(
         };
         restore.hand_over(&toc, received).await
     });
-    client.answer_recovery(acceptance).await
+    client.answer(acceptance).await
 }
 
 fn check_allowed(service: &ServiceConfig, url: &Url) -> StorageResult<()> {
@@ -271,16 +271,8 @@ impl Client {
         helpers::process_response_error(error, self.began.into(), None)
     }
 
-    /// A download can take any time, so a client that does not wait is answered before it.
-    async fn answer_recovery(self, acceptance: Acceptance) -> HttpResponse {
-        if self.waits {
-            return self.answer(acceptance).await;
-        }
-        drop(acceptance);
-        helpers::time_or_accept(async { Ok(true) }, false).await
-    }
-
-    /// Answers with a warning if the file lacked shards.
+    /// Answers with a warning if the file lacked shards. Even a client that does not wait is answered only once the file is
+    /// accepted, because nothing records its request before that.
     async fn answer(self, acceptance: Acceptance) -> HttpResponse {
         let accepted = match acceptance.await.unwrap_or_else(|_| Err(StorageError::service_error("Qdrant is stopping"))) {
             Ok(accepted) if self.waits => accepted,

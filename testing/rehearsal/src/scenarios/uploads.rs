@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::ops::Range;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use planner::alarms::AlarmName;
 use serde_json::json;
+use tokio::net::TcpListener;
 
 use self::queue::{cancelled, repeated, stopped};
 use super::lose_everything::quiet_setup;
@@ -171,19 +172,29 @@ async fn bad(world: &World) -> Result<(), Failure> {
         direct.upload(&host, PATH, "wait=false", &corrupt).await,
         "does not load",
     )?;
+    let recover = format!("{PATH}/snapshots/recover?wait=false");
     let missing = json!({"location": "file:///nowhere.snapshot"});
-    direct
-        .put(
-            &host,
-            &format!("{PATH}/snapshots/recover?wait=false"),
-            &missing,
-        )
-        .await?;
+    expect_error(direct.put(&host, &recover, &missing).await.map(drop), "400")?;
+    leave_during_download(&direct, &host, &recover).await?;
     world
         .aim("restore_fails", timing::REST, || has_alarm().then_some(()))
         .await?;
     direct.upload(&host, PATH, "", &file).await?;
     Ok(expect_ids(world, NAME, IN_FILE).await?)
+}
+
+/// Requests a recovery, and leaves before its download fails.
+async fn leave_during_download(direct: &Direct, host: &str, route: &str) -> Result<()> {
+    let server = TcpListener::bind((host, 0)).await?;
+    let source = json!({"location": format!("http://{}/", server.local_addr()?)});
+    let download = tokio::select! {
+        download = server.accept() => download?,
+        answer = direct.put(host, route, &source) => bail!("it is answered before its download: {answer:?}"),
+    };
+    // Gives Qdrant a turn to see that its client has left.
+    direct.get(host, PATH).await?;
+    drop(download);
+    Ok(())
 }
 
 async fn ids_of_shard(direct: &Direct, host: &str, shard: u32) -> Result<BTreeSet<u64>> {

@@ -310,6 +310,22 @@ async fn only_a_file_that_loads_reaches_the_entrypoint(lab: Lab) {
     assert_eq!(handed.try_recv().unwrap(), IN_SNAPSHOT.end);
     assert!(node.bytes("/collections/c/snapshots/a.snapshot").await == (200, file));
     assert_eq!(ids(&node, "c").await, (0..LATER.end).collect());
+    assert!(handed.try_recv().unwrap()["outcome"].is_object());
+
+    // A client that does not wait is answered only once the entrypoint has the file.
+    for (path, file) in [
+        ("/collections/c", "snapshots/a.snapshot"),
+        ("/collections/c/shards/0", "snapshot"),
+    ] {
+        let recover = format!("{path}/snapshots/recover?wait=false");
+        let from = |file| json!({"location": format!("http://{}:6333{path}/{file}", node.spec.ip)});
+        let refusal = node.put(&recover, from("snapshots/missing")).await;
+        assert!(refusal.status >= 400, "{refusal:?}");
+        assert!(handed.is_empty());
+        let answer = node.put(&recover, from(file)).await;
+        assert_eq!(answer.body["status"], "accepted", "{answer:?}");
+        assert!(handed.try_recv().unwrap().is_u64());
+    }
 }
 
 async fn a_shard_that_was_downloaded_ahead_loads_without_its_source(lab: Lab) {
