@@ -33,17 +33,18 @@ pub(super) enum Operation {
     RestoreAs,
     RestoreDeleted,
     Switch,
+    /// `--replace --alias`.
     Replace,
     KeepName,
     /// Of both collections.
     KeepAllNames,
-    /// `--replace --until`.
+    /// `--replace --alias --until`.
     ReplaceFromLog,
     /// `--put-back --until`.
     PutBack,
-    /// `--keep-name --from`.
-    KeepNameFromOtherStore,
     /// `--replace --from`.
+    KeepNameFromOtherStore,
+    /// `--replace --alias --from`.
     ReplaceFromOtherStore,
     /// Of a snapshot with these shards.
     Upload(&'static [u32]),
@@ -76,6 +77,14 @@ pub(super) enum Fault {
     WriteADeletedPoint,
     StopAll,
     LoseAll,
+    /// Of the collection that is being uploaded, before its name closes.
+    ChangeASetting,
+    /// Likewise.
+    Recreate,
+    /// A client writes to the collection if its upload has ended.
+    WriteAndStopAll,
+    CancelAndStopAll,
+    CancelAndLoseAll,
     /// The tasks ship their log up to the moment of their loss.
     ShipAndLoseAll,
     /// The store has only backups, as when the write log is off.
@@ -224,6 +233,18 @@ impl Case<'_> {
                 return Ok(Tasks::Gone);
             }
             Fault::StopAll => return Ok(self.stop(cluster).await),
+            Fault::WriteAndStopAll => {
+                cluster.write_after_the_upload().await;
+                return Ok(self.stop(cluster).await);
+            }
+            Fault::CancelAndStopAll => {
+                self.cancel(cluster).await;
+                return Ok(self.stop(cluster).await);
+            }
+            Fault::CancelAndLoseAll => {
+                self.cancel(cluster).await;
+                return Ok(Tasks::Gone);
+            }
             Fault::BackUpAndLoseAll => {
                 self.back_up(cluster, 3).await;
                 self.script.stage.send_replace(Stage::Released);
@@ -276,13 +297,13 @@ impl Case<'_> {
             Operation::LostShard => Some(json!({"collection": NOTES, "set": null})),
             Operation::RestoreDeleted => Some(json!({"collection": NOTES})),
             Operation::Switch => Some(json!({"collection": NOTES, "as": COPY, "switch": true})),
-            Operation::Replace => Some(json!({"collection": NOTES, "replace": true})),
+            Operation::Replace => Some(json!({"collection": NOTES, "replace": true, "keep_name": false})),
             Operation::KeepName => {
                 Some(json!({"collection": NOTES, "replace": true, "keep_name": true}))
             }
             Operation::KeepAllNames => Some(json!({"replace": true, "keep_name": true})),
             Operation::ReplaceFromLog => {
-                Some(json!({"collection": NOTES, "replace": true, "until": self.sources.time}))
+                Some(json!({"collection": NOTES, "replace": true, "keep_name": false, "until": self.sources.time}))
             }
             Operation::PutBack => {
                 Some(json!({"collection": NOTES, "put_back": true, "until": self.sources.time}))
@@ -315,6 +336,9 @@ impl Case<'_> {
             | Fault::FailRepeatedly
             | Fault::LoseAnswer
             | Fault::StopAll
+            | Fault::WriteAndStopAll
+            | Fault::CancelAndStopAll
+            | Fault::CancelAndLoseAll
             | Fault::LoseAll
             | Fault::ShipAndLoseAll
             | Fault::LoseAllWithoutLog
@@ -361,6 +385,8 @@ impl Case<'_> {
                     .await
             }
             Fault::SecondBackup => self.back_up(cluster, 3).await,
+            Fault::ChangeASetting => cluster.change_a_setting().await,
+            Fault::Recreate => cluster.recreate_halves().await,
             Fault::WriteADeletedPoint => cluster.write_a_deleted_point().await,
         }
         release();

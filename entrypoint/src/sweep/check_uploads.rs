@@ -5,7 +5,7 @@ use planner::records::{self, OperationKind, OperationPhase};
 
 use super::case::{Case, Fault, Operation};
 use super::cluster::Cluster;
-use super::upload::{HALVES, MIGRATED};
+use super::upload::{CHANGED, HALVES, MIGRATED, OVERWRITTEN};
 
 /// The collections that a case uploads, and the shards of its file.
 fn uploaded(operation: Operation) -> (Vec<&'static str>, &'static [u32]) {
@@ -59,9 +59,13 @@ pub(super) async fn serving_cluster(
             "in {name}, the shards {served:?} serve the upload"
         );
         ensure!(
-            has_finished || case.fault.is_some(),
+            has_finished || !matches!(case.fault, None | Some((Fault::ChangeASetting | Fault::Recreate, _))),
             "an upload fails without a fault"
         );
+        if case.script.time_of(CHANGED).is_some() {
+            let described = cluster.client_of(2).describe_collection(name).await?;
+            ensure!(described.config["metadata"][CHANGED] == true, "the upload has undone a setting");
+        }
         ensure!(
             *name != HALVES
                 || told
@@ -113,6 +117,8 @@ pub(super) async fn recovered_cluster(
     for name in names {
         let served = served(cluster, name).await?;
         let is_right = match &served {
+            _ if case.script.time_of(OVERWRITTEN).is_some() => served == Some(Vec::new()),
+            Some(served) if told.is_cancelled => served.is_empty(),
             _ if store_has_all && told.uploads.contains(name) => served.as_deref() == Some(shards),
             Some(served) => served == shards || (served.is_empty() && name == HALVES),
             None => name != HALVES || !(store_has_all || has_undo_backup),

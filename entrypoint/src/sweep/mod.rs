@@ -13,12 +13,13 @@
 //! * a backup has whatever was deleted;
 //! * points that are put back overwrite none, and their temporary collection is gone;
 //! * a name that a restore keeps was closed only briefly, and without a fault not for any download;
-//! * no upload was restored twice, and each accepted one outlasts a stop;
+//! * no upload was restored twice or after its cancellation, each accepted one outlasts a stop, and it keeps the settings
+//!   that a client changes until the name closes;
 //! * after a stop or a loss, the next generation recovers without an operator, and serves nothing older than the store has.
 //!
 //! A failure prints its case's name for `SWEEP`, and the changes that led to it. A dead task is not replaced.
 //!
-//! [`at_size`] runs the operations with large shards instead of faults.
+//! [`at_size`] runs the operations with large shards instead of faults, and [`upload_order`] sequences of uploads.
 //!
 //! Other tests of `entrypoint` use the same stand-in (`qdrant::standins`), with their faults in front of its routes.
 
@@ -36,6 +37,7 @@ mod reconcile;
 mod script;
 mod task;
 mod upload;
+mod upload_order;
 mod whole_loss;
 
 use std::collections::BTreeMap;
@@ -97,6 +99,10 @@ fn events(operation: Operation) -> Vec<Fault> {
     }
     all.extend([SecondRestore, StopAll]);
     all.extend((operation == Operation::PutBack).then_some(WriteADeletedPoint));
+    if let Operation::Upload(shards) = operation {
+        all.extend([ChangeASetting, WriteAndStopAll, CancelAndStopAll, CancelAndLoseAll]);
+        all.extend((shards.len() > 1).then_some(Recreate));
+    }
     if operation != Operation::Backup {
         all.extend([
             Cancel,
@@ -162,6 +168,12 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
                     && call.text.ends_with(RESTORE_JOB_METADATA_KEY)
             }
             Operation::PutBack => call.text.ends_with("PUT /collections/notes/points"),
+            Operation::Upload([_, _]) => match fault {
+                // The name is open before the record of its restore has the end.
+                Fault::WriteAndStopAll => call.text.contains("PUT /cluster/metadata/keys/entrypoint.operation"),
+                Fault::CancelAndLoseAll => call.text.ends_with("/halves/placed"),
+                _ => false,
+            },
             // The late proposal of a load would activate a second replica.
             Operation::LostShard => fault == Fault::HangLeader && call.text.ends_with("/recover"),
             _ => false,

@@ -47,8 +47,8 @@ pub(super) struct Network {
     pub jobs: Mutex<Vec<(Instant, RestoreJob)>>,
     /// When Qdrants have downloaded files of backups.
     pub downloads: Mutex<Vec<Instant>>,
-    /// The points and the stream of each shard of the snapshot that clients upload.
-    pub uploaded: Mutex<BTreeMap<u32, (usize, Bytes)>>,
+    /// The points and the stream of each shard of the snapshots that clients upload, by the snapshot's id.
+    pub uploaded: Mutex<BTreeMap<(String, u32), (usize, Bytes)>>,
     /// Without it, data has no size.
     pub hardware: Option<Arc<Hardware>>,
     /// The directory of each task's Qdrant.

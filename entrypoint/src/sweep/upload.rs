@@ -21,6 +21,9 @@ use crate::qdrant::standins::address;
 pub(super) const HALVES: &str = "halves";
 /// The new collections of uploads whose client does not wait.
 pub(super) const MIGRATED: [&str; 2] = ["first", "last"];
+/// The note of a client's change of the settings, and the field that it sets.
+pub(super) const CHANGED: &str = "changed_by_a_client";
+pub(super) const OVERWRITTEN: &str = "a client has overwritten the uploaded points";
 /// When the dashboard's load balancer gives up. A restore takes longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The follower that faults hang and kill.
@@ -30,7 +33,7 @@ const POINTS: u64 = 6;
 /// Qdrant's route for the shards of a snapshot that it is handing over.
 pub(super) fn routes(network: &Arc<Network>) -> Router {
     let network = Arc::clone(network);
-    let shard = async move |Path((_, shard)): Path<(String, u32)>| {
+    let shard = async move |Path(shard): Path<(String, u32)>| {
         let (points, stream) = network.uploaded.lock().unwrap()[&shard].clone();
         ([("x-points", points.to_string())], stream)
     };
@@ -125,25 +128,61 @@ impl Cluster {
             .collect())
     }
 
+    /// Leaves the snapshot of a shard with every task, as a part of the upload `id`.
+    pub(super) async fn keep_for_upload(&self, id: &str, name: &str, shard: u32) -> Result<()> {
+        let request = Request::get(format!("/collections/{name}/shards/{shard}/snapshot"));
+        let stream = call(self.tasks[0].qdrant.rest.clone(), request.body(Bytes::new())?);
+        let stream = stream.await.into_body();
+        let points = self.points_of(1, name, shard).await?.len();
+        let mut uploaded = self.network.uploaded.lock().unwrap();
+        uploaded.insert((id.to_owned(), shard), (points, stream));
+        Ok(())
+    }
+
+    async fn create_halves(&self) -> Result<Value> {
+        let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 2, "replication_factor": 3});
+        self.qdrant(1, Method::PUT, &format!("/collections/{HALVES}"), config).await
+    }
+
+    /// Whether no restore has closed the name yet.
+    fn is_before_closing(&self) -> bool {
+        Self::job(&self.tasks[0]).is_none_or(|job| job.closed.is_empty() && !job.has_ended())
+    }
+
+    pub(super) async fn change_a_setting(&self) {
+        if self.is_before_closing() {
+            let path = format!("/collections/{HALVES}");
+            let change = json!({"metadata": {CHANGED: true}});
+            self.qdrant(1, Method::PATCH, &path, change).await.unwrap();
+            self.network.script.note(CHANGED.to_owned());
+        }
+    }
+
+    /// The name may close between the two requests, and then refuses the second.
+    pub(super) async fn recreate_halves(&self) {
+        if self.is_before_closing() {
+            let path = format!("/collections/{HALVES}");
+            self.qdrant(1, Method::DELETE, &path, Value::Null).await.unwrap();
+            let created = self.create_halves().await;
+            self.network.script.note(format!("the collection is created again: {created:?}"));
+        }
+    }
+
+    pub(super) async fn write_after_the_upload(&self) {
+        if Self::job(&self.tasks[0]).is_some_and(|job| job.has_ended()) {
+            self.write_halves(HALVES, "later").await.unwrap();
+            self.network.script.note(OVERWRITTEN.to_owned());
+        }
+    }
+
     /// Creates the collection, leaves a snapshot of `shards` with every task, and then overwrites every point. Returns what
     /// Qdrant would tell its entrypoint.
     pub(super) async fn prepare_upload(&self, shards: &[u32]) -> Result<Value> {
         let path = format!("/collections/{HALVES}");
-        let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 2, "replication_factor": 3});
-        self.qdrant(1, Method::PUT, &path, config).await?;
+        self.create_halves().await?;
         self.write_halves(HALVES, "uploaded").await?;
         for shard in shards {
-            let request =
-                Request::get(format!("{path}/shards/{shard}/snapshot")).body(Bytes::new())?;
-            let stream = call(self.tasks[0].qdrant.rest.clone(), request)
-                .await
-                .into_body();
-            let points = self.payloads(1, HALVES, *shard).await?.len();
-            self.network
-                .uploaded
-                .lock()
-                .unwrap()
-                .insert(*shard, (points, stream));
+            self.keep_for_upload("a1", HALVES, *shard).await?;
         }
         let mut file = json!({
             "id": "a1", "collection": HALVES, "fingerprint": "f", "shards": shards, "waits": true, "age_ms": 0,
@@ -158,7 +197,7 @@ impl Cluster {
     }
 
     /// Tells a task what its Qdrant would. Returns the status and the body, or `None` if the task is killed first.
-    async fn tell(&self, task: u8, message: Value) -> Result<Option<(u16, Value)>> {
+    pub(super) async fn tell(&self, task: u8, message: Value) -> Result<Option<(u16, Value)>> {
         let request = Request::post(format!("http://{}:{CONTROL}{UPLOADS_ROUTE}", address(task)));
         let request = request
             .header("content-type", "application/json")
