@@ -62,6 +62,7 @@ def test_a_deleted_collection_is_restored(cluster: Cluster, backup: str, page: P
 def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str, page: Page) -> None:
     dialog = _begin_to_replace(page, cluster, backup)
     expect(dialog.locator("#plan")).to_contain_text("150")
+    expect(dialog.locator("#plan")).to_contain_text("503")
     confirmation = dialog.get_by_role("textbox", name=re.compile("to confirm$"))
     confirmation.fill("tags")
     expect(button(dialog, "Replace")).to_be_disabled()
@@ -70,6 +71,7 @@ def test_replacing_a_collection_asks_for_its_name(cluster: Cluster, backup: str,
 
     button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
+    assert {"name": "notes"} in cluster.call("GET", "/collections")["result"]["collections"]
     assert cluster.read("notes") == points(100)
 
 
@@ -162,15 +164,15 @@ def test_a_new_collection_and_its_backup_appear_within_seconds(cluster: Cluster,
     expect(page.get_by_role("row", name=re.compile(rf"notes.* 100 .*{backup[:4]}-"))).to_be_visible(timeout=30_000)
 
 
-def test_a_collection_keeps_its_name(cluster: Cluster, backup: str, page: Page) -> None:
+def test_a_name_becomes_an_alias_on_request(cluster: Cluster, backup: str, page: Page) -> None:
     dialog = _begin_to_replace(page, cluster, backup)
-    dialog.get_by_role("checkbox", name="Keep it a collection").check()
-    expect(dialog.locator("#plan")).to_contain_text("503")
+    dialog.get_by_role("checkbox", name="Make the name an alias").check()
+    expect(dialog.locator("#plan")).to_contain_text("becomes its alias")
     dialog.get_by_role("textbox", name=re.compile("to confirm$")).fill("notes")
-    screenshots(page, "keep-name")
+    screenshots(page, "alias")
     button(dialog, "Replace").click()
     expect(_operations(page)).to_contain_text("Restore finished")
-    assert {"name": "notes"} in cluster.call("GET", "/collections")["result"]["collections"]
+    assert [alias["alias_name"] for alias in cluster.call("GET", "/aliases")["result"]["aliases"]] == ["notes"]
     assert cluster.read("notes") == points(100)
 
 

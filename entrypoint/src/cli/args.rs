@@ -326,16 +326,19 @@ pub(crate) struct Restore {
     pub new_name: Option<String>,
     /// Put back the points that the existing collection had then and lacks now. No point is overwritten, and clients
     /// can keep writing.
-    #[arg(long, requires = "collection", conflicts_with_all = ["new_name", "switch", "replace", "keep_name", "no_backup", "accept_loss", "cancel"])]
+    #[arg(long, requires = "collection", conflicts_with_all = ["new_name", "switch", "replace", "alias", "keep_name", "no_backup", "accept_loss", "cancel"])]
     pub put_back: bool,
     /// After the restore, move the existing collection's aliases to the restored one.
     #[arg(long, requires = "new_name", conflicts_with = "replace")]
     pub switch: bool,
-    /// After the restore, back up and DELETE the existing collections, and make their names aliases of the restored
-    /// ones. Asks first on a terminal.
+    /// Back up and DELETE the existing collections, and restore them under their names. Clients get 503 for some seconds.
+    /// Asks first on a terminal.
     #[arg(long)]
     pub replace: bool,
-    /// Delete the existing collections first, so that the restored ones get their names. Clients get 503 meanwhile.
+    /// Restore beside the existing collections, and then make their names aliases of the restored ones.
+    #[arg(long, requires = "replace", conflicts_with = "keep_name")]
+    pub alias: bool,
+    /// Keep the names as collections, which is the default.
     #[arg(long, requires = "replace", conflicts_with = "new_name")]
     pub keep_name: bool,
     /// Delete the existing collections without backing them up.

@@ -46,13 +46,14 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
         new_name: args.new_name.map(CollectionName),
         switch_alias: args.switch,
         replace_existing: args.replace,
-        keep_name: args.keep_name,
+        keep_name: args.alias.then_some(false),
         no_backup: args.no_backup,
         put_back: args.put_back,
         accept_loss: args.accept_loss,
         allow_newer_qdrant_backup: args.newer_qdrant,
         dry_run: args.dry_run,
-    };
+    }
+    .with_explicit_names();
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     let asks = args.replace && !args.dry_run && !args.yes && has_terminal;
     let answer = match asks {

@@ -297,14 +297,14 @@ impl Case<'_> {
             Operation::LostShard => Some(json!({"collection": NOTES, "set": null})),
             Operation::RestoreDeleted => Some(json!({"collection": NOTES})),
             Operation::Switch => Some(json!({"collection": NOTES, "as": COPY, "switch": true})),
-            Operation::Replace => Some(json!({"collection": NOTES, "replace": true, "keep_name": false})),
-            Operation::KeepName => {
-                Some(json!({"collection": NOTES, "replace": true, "keep_name": true}))
+            Operation::Replace => {
+                Some(json!({"collection": NOTES, "replace": true, "keep_name": false}))
             }
+            Operation::KeepName => Some(json!({"collection": NOTES, "replace": true})),
             Operation::KeepAllNames => Some(json!({"replace": true, "keep_name": true})),
-            Operation::ReplaceFromLog => {
-                Some(json!({"collection": NOTES, "replace": true, "keep_name": false, "until": self.sources.time}))
-            }
+            Operation::ReplaceFromLog => Some(
+                json!({"collection": NOTES, "replace": true, "keep_name": false, "until": self.sources.time}),
+            ),
             Operation::PutBack => {
                 Some(json!({"collection": NOTES, "put_back": true, "until": self.sources.time}))
             }

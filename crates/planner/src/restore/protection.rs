@@ -50,16 +50,16 @@ pub fn with_protections(
     let can_back_up = are_backups_enabled && support >= RestoreSupport::UndoBackups;
     job.undo_backup =
         (replaces && can_back_up && !request.no_backup).then_some(UndoBackup::Pending);
-    job.keeps_names = replaces && request.keep_name;
+    job.keeps_names = replaces && request.keeps_names();
     let refuse = |why: &str| Err(Refusal::Conflict(why.to_owned()));
     if job.keeps_names && support < RestoreSupport::ClosedNames {
         return refuse(
-            "--keep-name needs this version and the patch closed-for-restore on every task: omit it, or retry after the rolling update",
+            "keeping the name needs this version and the patch closed-for-restore on every task: add --alias, or retry after the rolling update",
         );
     }
     if job.keeps_names && !can_back_up && !request.no_backup {
         return refuse(
-            "--keep-name deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: omit --keep-name, or add --no-backup",
+            "--replace deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: add --alias or --no-backup",
         );
     }
     // No client knows the name of a temporary collection, and the restore itself has to read it.
@@ -106,7 +106,7 @@ pub fn check_peers_respond(view: &ClusterView) -> Result<(), Obstacle> {
     let mut peers = view.peers.iter();
     match peers.find(|(_, it)| it.liveness != Liveness::Alive && !it.liveness.is_dead()) {
         Some((id, peer)) => Err(format!(
-            "--keep-name needs every node to respond, and {} is {}",
+            "keeping the name needs every node to respond, and {} is {}",
             (peer.task.as_ref()).map_or(format!("peer {id}"), |task| format!("node {task}")),
             peer.liveness
         )

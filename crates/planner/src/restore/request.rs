@@ -45,14 +45,14 @@ pub struct RestoreRequest {
     #[serde(default)]
     #[serde(rename = "switch")]
     pub switch_alias: bool,
-    /// Delete the existing collections at the end, and make their names aliases of the restored ones.
+    /// Delete the existing collections. Their names then lead to the restored ones.
     #[serde(default)]
     #[serde(rename = "replace")]
     pub replace_existing: bool,
-    /// Delete the existing collections first, so that the restored ones get their names. Earlier releases refuse a
+    /// Whether those names stay collections, or become aliases; see [`Self::keeps_names`]. Earlier releases refuse a
     /// request with this field or the next.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keep_name: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_name: Option<bool>,
     /// Delete the existing collections without backing them up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_backup: bool,
@@ -101,6 +101,20 @@ fn conflict<T>(why: String) -> Result<T, Refusal> {
 }
 
 impl RestoreRequest {
+    /// Whether the existing collections are deleted first, so that the restored ones get their names.
+    pub fn keeps_names(&self) -> bool {
+        self.replace_existing && self.keep_name.unwrap_or(self.new_name.is_none())
+    }
+
+    /// Spells out the default of `keep_name`, which is another for a task of the release before.
+    #[must_use]
+    pub fn with_explicit_names(mut self) -> Self {
+        if self.keeps_names() {
+            self.keep_name = Some(true);
+        }
+        self
+    }
+
     /// Checks that the options are valid and compatible.
     ///
     /// # Errors
@@ -130,10 +144,10 @@ impl RestoreRequest {
         if self.switch_alias && self.replace_existing {
             return bad("--switch keeps the existing collection, --replace deletes it: choose one");
         }
-        if (self.keep_name || self.no_backup) && !self.replace_existing {
+        if (self.keep_name == Some(true) || self.no_backup) && !self.replace_existing {
             return bad("--keep-name and --no-backup need --replace");
         }
-        if self.keep_name && self.new_name.is_some() {
+        if self.keep_name == Some(true) && self.new_name.is_some() {
             return bad("--keep-name keeps the collection's name, --as changes it: choose one");
         }
         if self.put_back && self.collection.is_none() {
@@ -327,7 +341,7 @@ pub fn plan_job_collections(
     let mut targets = BTreeMap::new();
     for entry in desired {
         let from = &entry.name;
-        let may_lack_shards = manifest.kind() == BackupKind::Upload && request.keep_name;
+        let may_lack_shards = manifest.kind() == BackupKind::Upload && request.keeps_names();
         if !(entry.has_all_shards || may_lack_shards) || entry.description.is_none() {
             return conflict(format!(
                 "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"
@@ -383,7 +397,7 @@ pub fn plan_job_collections(
                         "collection {present} has no uuid, so it cannot be replaced safely: restore it under another name with --as"
                     ));
                 };
-                let name = match request.keep_name {
+                let name = match request.keeps_names() {
                     true => own_name(present, |it| existing.aliases.get(it) == Some(present)),
                     false => name.clone().unwrap_or(beside),
                 };
@@ -399,7 +413,7 @@ pub fn plan_job_collections(
             true => NameTakeover::SwitchAlias,
             false => name_takeover,
         };
-        if existing.is_taken(&name) && !request.keep_name {
+        if existing.is_taken(&name) && !request.keeps_names() {
             return conflict(format!(
                 "a collection or alias named {name} already exists: choose another name with --as"
             ));

@@ -6,13 +6,14 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use planner::alarms::AlarmName;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::{NameTakeover, PutBack, RestoreJob};
 use planner::restore::decision::RestoreChoice;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use utoipa::{IntoParams, ToSchema};
 
 use super::membership::Membership;
@@ -47,12 +48,12 @@ pub(super) struct StartRestore {
     /// Move the existing collection's aliases to the restored one.
     #[serde(default)]
     switch: bool,
-    /// Delete the existing collections, and make their names aliases of the restored ones.
+    /// Delete the existing collections, and restore them under their names. Clients get 503 for some seconds.
     #[serde(default)]
     replace: bool,
-    /// With `replace`: delete them first, so that the restored ones get their names. Clients get 503 meanwhile.
-    #[serde(default)]
-    keep_name: bool,
+    /// With `replace`: `false` is `--alias`, which makes their names aliases of the restored ones. Defaults to `true`
+    /// unless `as` is set.
+    keep_name: Option<bool>,
     /// With `replace`: do not back them up first.
     #[serde(default)]
     no_backup: bool,
@@ -120,7 +121,7 @@ pub(super) struct DryRunQuery {
 ))]
 pub(super) async fn start(
     State(shared): State<Shared>,
-    caller: Caller,
+    mut caller: Caller,
     Query(query): Query<DryRunQuery>,
     Json(body): Json<StartRestore>,
 ) -> Response {
@@ -129,12 +130,6 @@ pub(super) async fn start(
         let alarms = &shared.shared_state.borrow().status.active_alarms;
         alarms.iter().any(|it| it.name == AlarmName::RestoreWaits)
     };
-    if !dry_run
-        && !is_unformed
-        && let Some(answer) = to_leader::answer(&shared, &caller).await
-    {
-        return answer;
-    }
     let until = body
         .until
         .map(|text| parse_time(&text, crate::clock::now()));
@@ -161,6 +156,17 @@ pub(super) async fn start(
         allow_newer_qdrant_backup: body.newer_qdrant,
         dry_run,
     };
+    if !dry_run && !is_unformed {
+        if request.keeps_names()
+            && let Err(why) = spell_out_keep_name(caller.request.body_mut())
+        {
+            let error = RequestError::Invalid(format!("the request is invalid: {why}"));
+            return refused(&Membership::of(&shared), &error);
+        }
+        if let Some(answer) = to_leader::answer(&shared, &caller).await {
+            return answer;
+        }
+    }
     let here = LocalView {
         client_gone: caller.gone.clone(),
         ..LocalView::of(&shared.shared_state.borrow())
@@ -190,6 +196,14 @@ pub(super) async fn start(
         .record_change(&owner, &describe(&response.accepted))
         .await;
     (StatusCode::ACCEPTED, Json(response)).into_response()
+}
+
+/// A leader of the release before would make the name an alias, although this task's dry run has said otherwise.
+fn spell_out_keep_name(body: &mut Bytes) -> serde_json::Result<()> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(body)?;
+    fields.insert("keep_name".to_owned(), true.into());
+    *body = serde_json::to_vec(&fields)?.into();
+    Ok(())
 }
 
 /// Describes an accepted request for the change log.
@@ -247,7 +261,7 @@ fn describe_job(job: &RestoreJob) -> String {
     (status = 202, description = "The job, which is being rolled back, or the records of the `uploads` that were waiting, beside that `job`", body = Object),
     (status = 404, description = "No manual restore is running"),
     (status = 409, description = "The restore is past the point at which it can be undone"),
-    (status = 503, description = "The cluster metadata is unavailable"),
+    (status = 503, description = "The cluster metadata is unavailable, or for an upload the store"),
 ))]
 pub(super) async fn cancel(
     State(shared): State<Shared>,
@@ -275,8 +289,8 @@ async fn cancel_on_leader(
         tracing::info!(event = events::RESTORE_ASKED, "Restore cancelled by {by}");
         caller.record_change(&by, &what).await;
     };
+    let queue = upload_routes::queue(shared);
     if let Some(name) = &mut request.collection {
-        let queue = upload_routes::queue(shared);
         *name = (queue.collection_named(name).await).map_err(RequestError::unavailable)?;
         uploads = (queue.cancel(name, &by).await).map_err(RequestError::unavailable)?;
     }

@@ -46,12 +46,12 @@ function withNewerQdrantOption(action) {
  */
 function restoreTargetOptions(name, deleted) {
   const inPlace = el('input', { type: 'radio', name: 'target', checked: deleted && '' });
-  const keepName = el('input', { type: 'checkbox' });
-  const keepNameField = el(
+  const alias = el('input', { type: 'checkbox' });
+  const aliasField = el(
     'label',
     { class: 'choice' },
-    keepName,
-    'Keep it a collection, not an alias: it is unavailable during the restore',
+    alias,
+    'Make the name an alias: clients wait less, but cannot list or delete it as a collection',
   );
   const beside = el('input', { type: 'radio', name: 'target', checked: !deleted && '' });
   const putBack = el('input', { type: 'radio', name: 'target' });
@@ -66,17 +66,17 @@ function restoreTargetOptions(name, deleted) {
   );
   const showFields = () => {
     nameField.hidden = !beside.checked;
-    keepNameField.hidden = deleted || !inPlace.checked;
+    aliasField.hidden = deleted || !inPlace.checked;
   };
   options.addEventListener('input', showFields);
   showFields();
   return {
-    controls: [options, nameField, keepNameField],
+    controls: [options, nameField, aliasField],
     newName,
     /** @returns {RestoreTarget} */
     fields() {
       if (putBack.checked) return { put_back: true };
-      if (inPlace.checked) return { replace: true, ...(keepName.checked && { keep_name: true }) };
+      if (inPlace.checked) return { replace: true, keep_name: !alias.checked };
       if (!newName.value.trim()) throw new Error('Enter a name for the restored collection.');
       return { as: newName.value.trim() };
     },

@@ -246,7 +246,7 @@ pub(super) fn restore_request(upload: &QueuedUpload, has_backups: bool) -> Resto
         backup: Some(upload.backup),
         collection: Some(upload.collection.clone()),
         replace_existing: true,
-        keep_name: true,
+        keep_name: Some(true),
         no_backup: !has_backups,
         ..RestoreRequest::default()
     }

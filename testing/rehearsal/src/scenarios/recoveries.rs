@@ -263,6 +263,7 @@ async fn replace(world: &World, name: &str, backup: Option<BackupId>) -> Result<
         collection: Some(name.into()),
         backup,
         replace_existing: true,
+        keep_name: Some(false),
         ..RestoreRequest::default()
     };
     finished(world, &restores::ask(&*world.leader()?, &ask).await?).await

@@ -123,7 +123,7 @@ fn request(replace_existing: bool, keep_name: bool) -> RestoreRequest {
         requested_by: "rehearsal".to_owned(),
         collection: Some(NAME.into()),
         replace_existing,
-        keep_name,
+        keep_name: (replace_existing && !keep_name).then_some(false),
         ..RestoreRequest::default()
     }
 }

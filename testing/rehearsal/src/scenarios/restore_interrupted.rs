@@ -96,6 +96,7 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
         requested_by: "rehearsal".to_owned(),
         collection: Some("docs".into()),
         replace_existing: true,
+        keep_name: Some(false),
         ..RestoreRequest::default()
     };
     let job = match manual {

@@ -64,6 +64,7 @@ async fn replace(world: &World) -> Result<(), Failure> {
     world.alias(COLLECTION, ALIAS).await?;
     let more = RestoreRequest {
         replace_existing: true,
+        keep_name: Some(false),
         ..RestoreRequest::default()
     };
     // The writers continue. After the swap they write to the restored collection under the old name.

@@ -56,7 +56,7 @@ fn restore(collection: &str) -> RestoreRequest {
 pub(crate) fn replace(keep_name: bool) -> RestoreRequest {
     RestoreRequest {
         replace_existing: true,
-        keep_name,
+        keep_name: (!keep_name).then_some(false),
         ..restore("notes")
     }
 }

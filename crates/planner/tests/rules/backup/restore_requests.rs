@@ -117,6 +117,7 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     let uuid = "uuid of books".to_owned();
     let replace = |ask| RestoreRequest {
         replace_existing: true,
+        keep_name: Some(false),
         ..ask
     };
     let name = format!("books-{}", sample::SLOT);
@@ -131,9 +132,24 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
     assert_eq!(named, [triple("new", "books", books.clone())]);
-    // Named after the alias, a later `--keep-name` would swap the collection and its alias.
+    // Named after the alias, a later `--replace` would swap the collection and its alias.
     let through_alias = made(&replace(of(Some("live"), None)), &there);
     assert_eq!(through_alias, [triple(&name, "books", books)]);
+}
+
+#[test]
+fn a_replacement_keeps_the_name_unless_it_is_given_another() {
+    let uuid = "uuid of books".to_owned();
+    let books = NameTakeover::ReplaceExisting { uuid };
+    for (new_name, name, sent) in [(None, "books", Some(true)), (Some("new"), "new", None)] {
+        let request = RestoreRequest {
+            replace_existing: true,
+            ..of(Some("books"), new_name)
+        };
+        let planned = made(&request, &there(&["books"]));
+        assert_eq!(planned, [triple(name, "books", books.clone())]);
+        assert_eq!(request.with_explicit_names().keep_name, sent);
+    }
 }
 
 #[test]
@@ -304,6 +320,7 @@ fn restored_before(restored: &str) -> (RestoreRequest, ExistingCollections) {
     (
         RestoreRequest {
             replace_existing: true,
+            keep_name: Some(false),
             ..of(Some("books"), None)
         },
         there,

@@ -5,6 +5,7 @@ use std::time::Instant;
 use planner::ids::PeerId;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
 use planner::restore::decision::DECISION_METADATA_KEY;
+use planner::restore::protection::RestoreSupport;
 use serde_json::json;
 
 use super::*;
@@ -45,7 +46,7 @@ fn join(task: &Task, peer: u64) {
 async fn a_replacement_deletes_only_what_its_dry_run_listed() {
     let qdrant = Standins::with_notes().await;
     let task = Task::start(qdrant.client.clone(), 1).await;
-    let replace = |field: &str, value: Value| json!({"owner": "ann", "set": BACKUP, "replace": true, field: value});
+    let replace = |field: &str, value: Value| json!({"owner": "ann", "set": BACKUP, "replace": true, "keep_name": false, field: value});
     let (code, dry_run) = task.send(START, replace("dry_run", json!(true))).await;
     assert_eq!(
         (code, &dry_run["deletes"]),
@@ -96,6 +97,38 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
 }
 
 #[tokio::test]
+async fn a_replacement_keeps_the_name_by_default_or_is_refused() {
+    let qdrant = Standins::with_notes().await;
+    let task = Task::start(qdrant.client.clone(), 1).await;
+    let replace = json!({"owner": "ann", "set": BACKUP, "replace": true});
+    let (code, why) = task.send(START, replace.clone()).await;
+    assert!(
+        code == 409 && why.to_string().contains("--alias"),
+        "{code} {why}"
+    );
+
+    task.status
+        .send_modify(|shared| shared.status.restore_support = RestoreSupport::ClosedNames);
+    let (code, started) = task.send(START, replace).await;
+    assert_eq!(code, 202, "{started}");
+    assert_eq!(started["job"]["keeps_names"], true);
+    assert!(started["job"]["pieces"]["notes"].is_object(), "{started}");
+}
+
+#[test]
+fn a_request_that_is_passed_on_names_the_default() {
+    for mut request in [
+        json!({"replace": true}),
+        json!({"replace": true, "keep_name": null}),
+    ] {
+        let mut body = Bytes::from(request.to_string());
+        spell_out_keep_name(&mut body).unwrap();
+        request["keep_name"] = true.into();
+        assert_eq!(serde_json::from_slice::<Value>(&body).unwrap(), request);
+    }
+}
+
+#[tokio::test]
 async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
     let qdrant = Standins::with_notes().await;
     let task = Task::start(qdrant.client.clone(), 1).await;
@@ -123,7 +156,7 @@ async fn the_end_of_a_restore_is_still_reported_after_the_next_one_has_begun() {
 async fn no_parameter_of_a_change_is_ignored() {
     let qdrant = Standins::with_notes().await;
     let task = Task::start(qdrant.client.clone(), 1).await;
-    let replace = json!({"owner": "ann", "set": BACKUP, "replace": true});
+    let replace = json!({"owner": "ann", "set": BACKUP, "replace": true, "keep_name": false});
     let (code, dry_run) = task
         .send(&format!("{START}?dry_run=true"), replace.clone())
         .await;

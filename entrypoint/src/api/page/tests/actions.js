@@ -85,7 +85,7 @@ async function replacingNeedsTheNameAndAnUnchangedPlan() {
   type('#typed', 'notes');
   await click('Replace');
   await see('Restore in progress');
-  const consent = { newer_qdrant: true, replace: true, expected_lost: ['notes'] };
+  const consent = { newer_qdrant: true, keep_name: true, replace: true, expected_lost: ['notes'] };
   assertEqual(sent.splice(0), [
     { route: 'POST v1/restores', set: SET, collection: 'notes', ...consent, owner: 'operator' },
   ]);

@@ -73,7 +73,7 @@ impl<'c> InUse<'c> {
             backup: Some(self.backup),
             collection: Some(NAME.into()),
             replace_existing: replace,
-            keep_name: replace,
+            keep_name: replace.then_some(true),
             ..RestoreRequest::default()
         };
         Ok(restores::ask(&*self.clients.world.leader()?, &request).await?)

@@ -108,7 +108,7 @@ pub(super) async fn until(world: &World) -> Result<(), Failure> {
     let typed = (time + SignedDuration::from_hours(1))
         .strftime("%F %T +01:00")
         .to_string();
-    restore(world, &typed, &["--replace", "--keep-name", "--wait"]).await?;
+    restore(world, &typed, &["--replace", "--wait"]).await?;
     let replaced = dump(world, NAME).await?;
     expect_same("the collection is replaced", &good, &replaced)?;
 
