@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use planner::backup::schedule::Interval;
-use planner::ids::PeerId;
+use planner::ids::{PeerId, StoreId};
 use planner::names::{CollectionName, ShardId};
 use planner::records::UPLOADED;
-use planner::records::backup::ids::CollectionDirectoryIndex;
+use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use planner::records::backup::{
     BackupManifest, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
     ManifestSnapshotEntry, PointCount, RESTIC_BACKUP_RECORD_FORMAT, Requester, layout,
 };
 use planner::restore::upload::{self, UploadPlan};
+use planner::time::Utc;
 use qdrant_api::{Client, ErrorKind};
 
 use super::catalog::BackupCatalog;
@@ -84,35 +85,47 @@ impl Import<'_> {
             description: Some(self.plan.description),
             files,
         };
-        for _ in 0..MAX_IDS {
-            let catalog = BackupCatalog::read(store, &self.provenance.store_id, "").await?;
-            let backup = upload::backup_id(catalog.backups(), interval, started)
-                .context("no backup id is free")?;
-            let manifest = BackupManifest {
-                format: RESTIC_BACKUP_RECORD_FORMAT,
+        let manifest = |backup, ended| BackupManifest {
+            format: RESTIC_BACKUP_RECORD_FORMAT,
+            backup,
+            trigger: BackupTrigger::Manual,
+            requester: Some(Requester::of_upload(
                 backup,
-                trigger: BackupTrigger::Manual,
-                requester: Some(Requester::of_upload(
-                    backup,
-                    &uuid::Uuid::new_v4().simple().to_string(),
-                    self.sender,
-                )),
-                scope: BackupScope::OneCollection(self.name.clone()),
-                provenance: self.provenance.clone(),
-                started,
-                ended: now_utc().context(CLOCK)?,
-                collections: vec![entry.clone()],
-                deleted_collections: BTreeMap::new(),
-            };
-            store
-                .create_restic_snapshot(&manifest, &ClusterSettings::default())
-                .await?;
-            if store.create_record(&manifest).await? == CreateOutcome::OursStored {
-                return Ok(manifest);
-            }
-        }
-        bail!("other uploads keep taking its backup id")
+                &uuid::Uuid::new_v4().simple().to_string(),
+                self.sender,
+            )),
+            scope: BackupScope::OneCollection(self.name.clone()),
+            provenance: self.provenance.clone(),
+            started,
+            ended,
+            collections: vec![entry.clone()],
+            deleted_collections: BTreeMap::new(),
+        };
+        publish(store, &self.provenance.store_id, interval, manifest).await
     }
+}
+
+/// Stores the manifest of an upload under a free id. `manifest` gets that id, and the time.
+pub(crate) async fn publish(
+    store: &BackupStore,
+    store_id: &StoreId,
+    interval: Option<Interval>,
+    manifest: impl Fn(BackupId, Utc) -> BackupManifest,
+) -> Result<BackupManifest> {
+    for _ in 0..MAX_IDS {
+        let catalog = BackupCatalog::read(store, store_id, "").await?;
+        let now = now_utc().context(CLOCK)?;
+        let backup =
+            upload::backup_id(catalog.backups(), interval, now).context("no backup id is free")?;
+        let manifest = manifest(backup, now);
+        store
+            .create_restic_snapshot(&manifest, &ClusterSettings::default())
+            .await?;
+        if store.create_record(&manifest).await? == CreateOutcome::OursStored {
+            return Ok(manifest);
+        }
+    }
+    bail!("other uploads keep taking its backup id")
 }
 
 /// The answer of Qdrant to a shard that does not load.

@@ -5,7 +5,7 @@ use planner::ids::Token;
 use planner::records::{FORMAT, QueuedUpload, check_required_fields};
 
 use super::BackupStore;
-use crate::store::{Key, Op, Prefix};
+use crate::store::{CreateOutcome, Key, Op, Prefix};
 
 const FOLDER: &str = "uploads";
 
@@ -45,12 +45,15 @@ impl BackupStore {
     }
 
     /// A deposed leader's late call finds the record of its successor, and leaves it.
-    pub(crate) async fn create_upload_record(&self, upload: &QueuedUpload) -> Result<()> {
+    pub(crate) async fn create_upload_record(
+        &self,
+        upload: &QueuedUpload,
+    ) -> Result<CreateOutcome> {
         let (key, record) = (key(&upload.token)?, serde_json::to_vec(upload)?);
         let created = self.call_store(Op::Create, key.to_string(), move |store| {
             store.create(&key, &record)
         });
-        Ok(created.await.map(drop)?)
+        Ok(created.await?)
     }
 
     pub(crate) async fn update_upload_record(&self, upload: &QueuedUpload) -> Result<()> {

@@ -41,8 +41,8 @@ pub(super) struct CollectionToRestore<'a> {
     pub(super) manifest: &'a BackupManifest,
     pub(super) manifest_entry: &'a ManifestCollection,
     pub(super) target_name: &'a CollectionName,
-    /// The undo backup, if some of the files are its own because an upload lacks them.
-    pub(super) kept_from: Option<&'a BackupManifest>,
+    /// For an upload: its undo backup, which has the shards that it lacks, and the backup that was downloaded ahead.
+    pub(super) kept_from: Option<&'a [BackupManifest]>,
     /// The peers that have downloaded its shards ahead, and others for the rest.
     pub(super) holders: Option<&'a ReplicaHolders>,
     /// Only the restore reads it, so it needs neither an index nor limits.
@@ -55,9 +55,9 @@ impl CollectionToRestore<'_> {
         &self,
         file: &ManifestSnapshotEntry,
     ) -> (&BackupManifest, &ManifestCollection) {
-        let kept = self.kept_from.and_then(|undo| {
-            let mut entries = undo.collections.iter();
-            Some((undo, entries.find(|it| it.files.contains(file))?))
+        let kept = self.kept_from.into_iter().flatten().find_map(|other| {
+            let mut entries = other.collections.iter();
+            Some((other, entries.find(|it| it.files.contains(file))?))
         });
         kept.unwrap_or((self.manifest, self.manifest_entry))
     }

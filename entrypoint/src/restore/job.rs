@@ -22,12 +22,18 @@ use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult};
 use super::rollback::list;
-use super::upload::UNDO_BACKUP_KEEP;
+use super::upload::{Turn, UNDO_BACKUP_KEEP};
 use crate::events;
 
 impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
-        match job::next_job_step(&restore.record) {
+        let step = job::next_job_step(&restore.record);
+        if let JobStep::BackUpReplacedCollections | JobStep::MarkCollectionsRestoring(_) = step
+            && let Some(after) = restore.job_for_closed_name().await?
+        {
+            return restore.write_record(&after).await;
+        }
+        match step {
             JobStep::Ended => Ok(()),
             JobStep::Fold(until) => restore.fold_until(until).await,
             JobStep::RestoreLostShards => restore.restore_lost_shards().await,
@@ -95,6 +101,10 @@ impl Restore<'_, RestoreJob> {
     /// Records that this job is about to create these collections. Aborts the job if a name is already in use.
     async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
         let (in_use, mut after) = (self.context.names_in_use().await?, self.record.clone());
+        match self.plan_turn().await? {
+            Turn::Restores(backup) => after.backup = backup,
+            Turn::Becomes(job) => return self.write_record(&job).await,
+        }
         for name in names {
             if in_use.contains(name) && self.record.gives_up_its_name_for(name).is_none() {
                 return self
@@ -114,12 +124,14 @@ impl Restore<'_, RestoreJob> {
             BackupLookup::Usable(manifest) => manifest,
             BackupLookup::Unusable(why) => return self.abort(why).await,
         };
-        let mut undo = None;
+        let mut other_backups = Vec::new();
         if manifest.kind() == BackupKind::Upload {
-            undo = self.undo_manifest().await?;
+            let undo = self.undo_manifest().await?;
             if let Err(why) = upload::add_kept_shards(&self.record, &mut manifest, undo.as_ref()) {
                 return self.abort(why.into()).await;
             }
+            other_backups.extend(undo);
+            other_backups.extend(self.accepted_manifest().await?);
         }
         let mut sources = Vec::new();
         for (target_name, target) in self
@@ -144,7 +156,7 @@ impl Restore<'_, RestoreJob> {
                 manifest: &manifest,
                 manifest_entry,
                 target_name,
-                kept_from: undo.as_ref(),
+                kept_from: Some(&other_backups),
                 holders: None,
                 is_temporary: self.record.put_back.is_some(),
             });

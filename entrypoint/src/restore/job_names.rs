@@ -117,6 +117,9 @@ impl Restore<'_, RestoreJob> {
             }
         };
         let ended = job::with_job_state(&self.record, state);
+        if ended.state == RestoreJobState::Finished {
+            self.context.upload_queue().store_end(&ended).await?;
+        }
         self.write_record(&ended).await?;
         self.report_failure(&ended);
         match ended.state {

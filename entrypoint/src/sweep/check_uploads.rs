@@ -59,12 +59,19 @@ pub(super) async fn serving_cluster(
             "in {name}, the shards {served:?} serve the upload"
         );
         ensure!(
-            has_finished || !matches!(case.fault, None | Some((Fault::ChangeASetting | Fault::Recreate, _))),
+            has_finished
+                || !matches!(
+                    case.fault,
+                    None | Some((Fault::ChangeASetting | Fault::Recreate, _))
+                ),
             "an upload fails without a fault"
         );
         if case.script.time_of(CHANGED).is_some() {
             let described = cluster.client_of(2).describe_collection(name).await?;
-            ensure!(described.config["metadata"][CHANGED] == true, "the upload has undone a setting");
+            ensure!(
+                described.config["metadata"][CHANGED] == true,
+                "the upload has undone a setting"
+            );
         }
         ensure!(
             *name != HALVES

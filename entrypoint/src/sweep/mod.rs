@@ -100,7 +100,12 @@ fn events(operation: Operation) -> Vec<Fault> {
     all.extend([SecondRestore, StopAll]);
     all.extend((operation == Operation::PutBack).then_some(WriteADeletedPoint));
     if let Operation::Upload(shards) = operation {
-        all.extend([ChangeASetting, WriteAndStopAll, CancelAndStopAll, CancelAndLoseAll]);
+        all.extend([
+            ChangeASetting,
+            WriteAndStopAll,
+            CancelAndStopAll,
+            CancelAndLoseAll,
+        ]);
         all.extend((shards.len() > 1).then_some(Recreate));
     }
     if operation != Operation::Backup {
@@ -170,7 +175,9 @@ fn is_decisive(operation: Operation, fault: Fault, call: &Call) -> bool {
             Operation::PutBack => call.text.ends_with("PUT /collections/notes/points"),
             Operation::Upload([_, _]) => match fault {
                 // The name is open before the record of its restore has the end.
-                Fault::WriteAndStopAll => call.text.contains("PUT /cluster/metadata/keys/entrypoint.operation"),
+                Fault::WriteAndStopAll => call
+                    .text
+                    .contains("PUT /cluster/metadata/keys/entrypoint.operation"),
                 Fault::CancelAndLoseAll => call.text.ends_with("/halves/placed"),
                 _ => false,
             },

@@ -131,7 +131,10 @@ impl Cluster {
     /// Leaves the snapshot of a shard with every task, as a part of the upload `id`.
     pub(super) async fn keep_for_upload(&self, id: &str, name: &str, shard: u32) -> Result<()> {
         let request = Request::get(format!("/collections/{name}/shards/{shard}/snapshot"));
-        let stream = call(self.tasks[0].qdrant.rest.clone(), request.body(Bytes::new())?);
+        let stream = call(
+            self.tasks[0].qdrant.rest.clone(),
+            request.body(Bytes::new())?,
+        );
         let stream = stream.await.into_body();
         let points = self.points_of(1, name, shard).await?.len();
         let mut uploaded = self.network.uploaded.lock().unwrap();
@@ -141,7 +144,8 @@ impl Cluster {
 
     async fn create_halves(&self) -> Result<Value> {
         let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 2, "replication_factor": 3});
-        self.qdrant(1, Method::PUT, &format!("/collections/{HALVES}"), config).await
+        self.qdrant(1, Method::PUT, &format!("/collections/{HALVES}"), config)
+            .await
     }
 
     /// Whether no restore has closed the name yet.
@@ -162,9 +166,13 @@ impl Cluster {
     pub(super) async fn recreate_halves(&self) {
         if self.is_before_closing() {
             let path = format!("/collections/{HALVES}");
-            self.qdrant(1, Method::DELETE, &path, Value::Null).await.unwrap();
+            self.qdrant(1, Method::DELETE, &path, Value::Null)
+                .await
+                .unwrap();
             let created = self.create_halves().await;
-            self.network.script.note(format!("the collection is created again: {created:?}"));
+            self.network
+                .script
+                .note(format!("the collection is created again: {created:?}"));
         }
     }
 

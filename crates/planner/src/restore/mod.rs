@@ -20,7 +20,7 @@
 //! * A restore skips the numbers of deleted shards with temporary keys, `entrypoint-filler-…`. This takes time for
 //!   every shard that was ever deleted.
 //! * A cancellation is refused while the names are being switched, while the undo backup is being restored, and after
-//!   `--keep-name` has begun to delete without one. After a change of the leader, a collection that was about to be
+//!   `--replace` has begun to delete without one. After a change of the leader, a collection that was about to be
 //!   deleted opens only once every node responds or is removed.
 
 pub mod capacity;
@@ -45,4 +45,5 @@ pub mod shard_keys;
 pub mod undo;
 pub mod upload;
 pub mod upload_queue;
+pub mod upload_turn;
 pub mod wait_reason;

@@ -1,14 +1,16 @@
 //! Decides what a client's snapshot restores. The snapshot becomes a backup of one collection, which an ordinary job
 //! restores under the collection's own name. The shards that it lacks come from that job's undo backup.
+//!
+//! The collection can change while the upload waits, so [`super::upload_turn`] plans it again once the name is closed.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::fold::point_in_time_id;
-use super::request::Refusal;
+use super::names::own_name;
+use super::request::{Refusal, RestoreRequest};
 use crate::backup::catalog::CatalogedBackup;
 use crate::backup::schedule::Interval;
 use crate::names::{CollectionName, ShardId};
@@ -18,19 +20,10 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
 use crate::records::{
-    ExistingCollection, Interruption, JobCollection, RestoreJob, RestoreKind, RestorePhase,
+    ExistingCollection, Interruption, JobCollection, Priority, QueuedUpload, RestoreJob,
+    RestoreKind, RestorePhase,
 };
 use crate::time::Utc;
-
-/// Qdrant's parameter `priority`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Priority {
-    #[serde(alias = "no_sync")]
-    Snapshot,
-    /// Only the shards that do not exist are restored.
-    Replica,
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct UploadPlan {
@@ -45,17 +38,45 @@ pub struct UploadPlan {
 }
 
 impl UploadPlan {
-    /// What must still hold when its turn comes. `exists` says whether it was planned for a live collection.
+    /// What must hold for the stored plan to be right. `exists` says whether it was planned for a live collection.
     pub fn existing_collection(
         &self,
         priority: Option<Priority>,
         exists: bool,
     ) -> ExistingCollection {
         match (exists, priority) {
+            (_, Some(Priority::Replica)) => ExistingCollection::Forbidden,
             (true, _) if !self.missing.is_empty() => ExistingCollection::Required,
-            (false, Some(Priority::Replica)) => ExistingCollection::Forbidden,
             _ => ExistingCollection::Optional,
         }
+    }
+
+    /// Whether it adds neither a shard nor data to the collection.
+    pub fn changes_nothing(&self, live: Option<&CollectionDescription>) -> bool {
+        self.sources.is_empty()
+            && live.is_some_and(|live| live.shard_keys == self.description.shard_keys)
+    }
+}
+
+/// The name that the collection which `name` means has after an upload. One that a restore has left behind an alias gets
+/// that name back, and later uploads must still find it.
+pub fn target_name(
+    name: &CollectionName,
+    aliases: &BTreeMap<CollectionName, CollectionName>,
+) -> CollectionName {
+    let collection = aliases.get(name).unwrap_or(name);
+    own_name(collection, |alias| aliases.get(alias) == Some(collection))
+}
+
+pub fn restore_request(upload: &QueuedUpload, has_backups: bool) -> RestoreRequest {
+    RestoreRequest {
+        requested_by: upload.requested_by.clone(),
+        backup: Some(upload.backup),
+        collection: Some(upload.collection.clone()),
+        replace_existing: true,
+        keep_name: Some(true),
+        no_backup: !has_backups,
+        ..RestoreRequest::default()
     }
 }
 
@@ -145,14 +166,14 @@ pub fn plan_collection(
     plan(description, targets, is_whole)
 }
 
-fn mismatch(why: impl core::fmt::Display) -> Refusal {
+pub(super) fn mismatch(why: impl core::fmt::Display) -> Refusal {
     Refusal::Invalid(format!(
         "the snapshot is not compatible with the existing collection: {why}; recover it under a new name"
     ))
 }
 
 /// Checks that a collection with the settings `holder` can hold the shards of one with the settings `source`.
-fn check_holds(
+pub(super) fn check_holds(
     holder: &CollectionDescription,
     source: &CollectionDescription,
 ) -> Result<(), Obstacle> {

@@ -4,7 +4,9 @@
 //! must get the outcome of the first. A client that has heard the outcome, and sends the file again, means it.
 
 use crate::records::write_log::{Millis, millis};
-use crate::records::{Operation, OperationPhase, QueuedUpload, UploadEnd};
+use crate::records::{
+    Operation, OperationPhase, QueuedUpload, RestoreJob, RestoreJobState, RestorePhase, UploadEnd,
+};
 
 /// A full queue refuses further uploads.
 pub const MOST_WAITING: usize = 1000;
@@ -26,7 +28,32 @@ pub fn first_of<'a>(
     // Whoever uploads one file, another, and the first again, wants to end with the first.
     let is_overwritten =
         |it: &QueuedUpload| it.number > first.number && it.collection == first.collection;
-    (is_in_time && !(first.is_answered && queue.iter().any(is_overwritten))).then_some(first)
+    (is_in_time && !queue.iter().any(is_overwritten)).then_some(first)
+}
+
+/// Whether `job` is undoing `first`, whose record has no end yet. A request that joined it would be accepted in vain.
+pub fn is_failing(first: &QueuedUpload, job: &RestoreJob) -> bool {
+    use RestoreJobState::{Failed, RollingBack};
+    first.end.is_none()
+        && job.token == first.token
+        && matches!(job.state, RollingBack(_) | Failed(_))
+}
+
+/// The end of an upload whose `job` has finished or is being undone. The store must have it before a client can rely on it,
+/// or the next generation would restore the upload over that client's writes.
+pub fn end_to_store(job: &RestoreJob) -> Option<Operation> {
+    let why = match job.phase() {
+        RestorePhase::Finished => return Some(job.into()),
+        RestorePhase::RollingBack(why)
+        | RestorePhase::RestoringUndoBackup(why)
+        | RestorePhase::Failed(why) => why,
+        RestorePhase::Restoring | RestorePhase::AssigningAliases => return None,
+    };
+    Some(Operation {
+        phase: OperationPhase::Failed,
+        outcome: why.message().to_owned(),
+        ..job.into()
+    })
 }
 
 /// Whether a repeat may get the outcome of `first`, now that its collection has this `uuid`. A success would be untrue of a
@@ -48,7 +75,7 @@ pub fn with_end(
         OperationPhase::Finished => None,
         OperationPhase::Failed => Some(record.outcome.clone()),
     };
-    // A client that does not wait sees the end in the record, before the queue has it.
+    // A client that does not wait can see a failure in the record, before the queue has it.
     let repeats_until = match upload.is_answered {
         true => record.ended_at.map_or(now, millis),
         false => now + UNHEARD_FOR,

@@ -303,6 +303,11 @@ async fn cancel_on_leader(
     let job = requests.cancel(&request, is_stuck, &turn).await;
     if let Ok(job) = &job {
         record(format!("cancelled the restore from backup {}", job.backup)).await;
+        queue.store_end(job).await.map_err(|why| {
+            RequestError::StateUnreadable(format!(
+                "the upload is cancelled, but would begin again after a stop of all tasks, so repeat the cancellation: {why:#}"
+            ))
+        })?;
     }
     match job.map(Box::new) {
         job if uploads.is_empty() => job.map(Cancelled::Running),

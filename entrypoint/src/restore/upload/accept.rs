@@ -8,15 +8,20 @@ use std::time::Duration;
 use planner::ids::{TaskId, Token};
 use planner::names::{CollectionName, ShardId};
 use planner::operations::Work;
-use planner::records::backup::{BackupProvenance, CollectionDescription};
-use planner::records::{ExistingCollection, FORMAT, QueuedUpload, RestoreJob, UPLOADED};
-use planner::restore::upload::{Priority, UploadPlan, closed_target, plan_collection, plan_shard};
+use planner::records::backup::{BackupProvenance, CollectionDescription, Sharding};
+use planner::records::{
+    ExistingCollection, FORMAT, Priority, QueuedUpload, RestoreJob, SnapshotFile, SnapshotScope,
+    UPLOADED,
+};
+use planner::restore::upload::{
+    UploadPlan, closed_target, plan_collection, plan_shard, restore_request, target_name,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::aliases;
 use super::leader::{LeaderLink, QueueRequest, Reply};
 use super::outcome::Receipt;
-use super::resolve_alias;
 use crate::backup::BackupStore;
 use crate::backup::describe_collection::{Settings, describe_one};
 use crate::backup::import::{DoesNotLoad, Import};
@@ -69,9 +74,11 @@ impl Receiver<'_> {
     /// Also returns whether this request has queued an upload, and is no repeat.
     pub(crate) async fn accept(&self, file: UploadedFile) -> Result<(Receipt, bool), RequestError> {
         let (qdrant, arrived) = (&self.leader.qdrant, Instant::now());
+        // An alias may have moved since an earlier request.
+        let name = self.target_name(&file.collection).await?;
         let content = format!(
-            "{} {:?} {:?} {}",
-            file.fingerprint, file.shards, file.priority, file.collection
+            "{} {:?} {:?} {name}",
+            file.fingerprint, file.shards, file.priority
         );
         let offer = |new: Option<&QueuedUpload>| QueueRequest::Offer {
             content: content.clone(),
@@ -83,13 +90,13 @@ impl Receiver<'_> {
             return Ok((receipt(first, file.waits)?, false));
         }
         operations::admit(qdrant, Work::Upload, Some(self.config.repair_mode)).await?;
-        let (name, live) = self.live_collection(&file.collection).await?;
-        let plan = plan(file.settings, &file.shards, file.priority, live.as_ref())?;
+        let (live, is_open) = self.live_collection(&name).await?;
+        let (plan, snapshot) = plan(file.settings, &file.shards, file.priority, live.as_ref())?;
         let is_whole = plan.is_whole;
         let existing = plan.existing_collection(file.priority, live.is_some());
-        if plan.sources.is_empty()
-            && live.is_some_and(|it| it.shard_keys == plan.description.shard_keys)
-        {
+        // Without shard keys, no upload that waits can remove a shard.
+        let has_every_shard = is_open && live.is_some_and(|live| live.sharding == Sharding::Auto);
+        if has_every_shard && file.priority == Some(Priority::Replica) {
             return Ok((Receipt::Unchanged { is_whole }, false));
         }
         let import = Import {
@@ -121,6 +128,7 @@ impl Receiver<'_> {
             requested_by: manifest.requester.into_iter().map(|it| it.name).collect(),
             requested_at: manifest.ended,
             existing,
+            file: Some(snapshot),
             is_whole,
             is_answered: !file.waits,
             end: None,
@@ -138,21 +146,37 @@ impl Receiver<'_> {
         }
     }
 
-    /// The collection that `name` means. If a restore has closed it, that is as the restore will leave it.
+    /// A restore that has deleted a collection has taken its aliases along.
+    async fn target_name(&self, name: &CollectionName) -> Result<CollectionName, RequestError> {
+        let qdrant = &self.leader.qdrant;
+        // This node may not have applied the change of an alias that its client has made through another.
+        self.leader.catch_up().await?;
+        let before = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
+        let aliases = aliases(qdrant).await?;
+        let after = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
+        let mut jobs = after.iter().chain(&before);
+        let closed = jobs.find_map(|job| closed_target(job, name));
+        Ok(closed.map_or_else(
+            || target_name(name, &aliases),
+            |(own_name, _)| own_name.clone(),
+        ))
+    }
+
+    /// The collection, and whether its name is open. If a restore has closed that, it is as the restore will leave it.
     async fn live_collection(
         &self,
         name: &CollectionName,
-    ) -> Result<(CollectionName, Option<CollectionDescription>), RequestError> {
+    ) -> Result<(Option<CollectionDescription>, bool), RequestError> {
         let qdrant = &self.leader.qdrant;
         let before = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
         let live = self.open_collection(name).await;
         let after = metadata::MANUAL_RESTORE_JOB.read(qdrant).await?;
-        let Some((job, (own_name, target))) = after
+        let Some((job, (_, target))) = after
             .iter()
             .chain(&before)
             .find_map(|job| Some((job, closed_target(job, name)?)))
         else {
-            return live;
+            return Ok((live?, true));
         };
         if job.source_store.is_some() || job.folds() {
             let why =
@@ -167,20 +191,21 @@ impl Receiver<'_> {
         let description = entries
             .find(|it| it.name == target.name_in_backup)
             .and_then(|it| it.description);
-        Ok((own_name.clone(), description))
+        Ok((description, false))
     }
 
     async fn open_collection(
         &self,
         name: &CollectionName,
-    ) -> Result<(CollectionName, Option<CollectionDescription>), RequestError> {
+    ) -> Result<Option<CollectionDescription>, RequestError> {
         let qdrant = &self.leader.qdrant;
-        let name = resolve_alias(qdrant, name).await?;
+        let aliases = aliases(qdrant).await?;
+        let name = aliases.get(name).unwrap_or(name);
         if !qdrant.collections().await?.contains(&name.0) {
-            return Ok((name, None));
+            return Ok(None);
         }
-        let live = describe_one(qdrant, &name, &[]).await;
-        Ok((name, Some(live.map_err(RequestError::unavailable)?)))
+        let live = describe_one(qdrant, name, &[]).await;
+        Ok(Some(live.map_err(RequestError::unavailable)?))
     }
 
     async fn provenance(&self) -> Result<BackupProvenance, RequestError> {
@@ -240,31 +265,33 @@ fn receipt(mut upload: Box<QueuedUpload>, waits: bool) -> Result<Receipt, Reques
     Ok(Receipt::Queued(upload))
 }
 
-pub(super) fn restore_request(upload: &QueuedUpload, has_backups: bool) -> RestoreRequest {
-    RestoreRequest {
-        requested_by: upload.requested_by.clone(),
-        backup: Some(upload.backup),
-        collection: Some(upload.collection.clone()),
-        replace_existing: true,
-        keep_name: Some(true),
-        no_backup: !has_backups,
-        ..RestoreRequest::default()
-    }
-}
-
+/// Plans the backup, which has every shard of the file: the priority `replica` chooses among them only at its turn.
 fn plan(
     settings: Option<Settings>,
     shards: &BTreeSet<ShardId>,
     priority: Option<Priority>,
     live: Option<&CollectionDescription>,
-) -> Result<UploadPlan, RequestError> {
-    let Some(settings) = settings else {
+) -> Result<(UploadPlan, SnapshotFile), RequestError> {
+    let (plan, description, scope) = if let Some(settings) = settings {
+        let invalid =
+            |why| RequestError::Invalid(format!("the snapshot's settings are invalid: {why:#}"));
+        let file = settings.try_into().map_err(invalid)?;
+        let plan = plan_collection(&file, shards, priority.and(Some(Priority::Snapshot)), live)?;
+        (plan, file, SnapshotScope::Collection(priority))
+    } else {
         let missing = || RequestError::NotFound("the collection no longer exists".to_owned());
         let (live, shard) = live.zip(shards.first()).ok_or_else(missing)?;
-        return Ok(plan_shard(live, *shard)?);
+        (
+            plan_shard(live, *shard)?,
+            live.clone(),
+            SnapshotScope::Shard(*shard),
+        )
     };
-    let invalid =
-        |why| RequestError::Invalid(format!("the snapshot's settings are invalid: {why:#}"));
-    let file = settings.try_into().map_err(invalid)?;
-    Ok(plan_collection(&file, shards, priority, live)?)
+    let shards = plan.sources.iter().map(|(stored, own)| (*own, *stored));
+    let file = SnapshotFile {
+        description,
+        scope,
+        shards: shards.collect(),
+    };
+    Ok((plan, file))
 }

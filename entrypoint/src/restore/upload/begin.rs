@@ -1,12 +1,10 @@
 //! Begins the restore of the next upload, as an operator would request it.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context as _, Result};
 use planner::operations::Work;
-use planner::records::{ExistingCollection, QueuedUpload};
+use planner::records::QueuedUpload;
+use planner::restore::upload::restore_request;
 
-use super::accept::restore_request;
 use super::queue::{OpenQueue, UploadQueue};
 use crate::clock::now_utc;
 use crate::config::{Config, RepairMode};
@@ -30,7 +28,7 @@ impl RestoreContext {
         self.shared_state.borrow().signals.uploads.clone()
     }
 
-    fn upload_queue(&self) -> UploadQueue<'_> {
+    pub(in crate::restore) fn upload_queue(&self) -> UploadQueue<'_> {
         let store = self.source_stores.own_store();
         UploadQueue::new(&self.client, store, &self.shared_state.borrow())
     }
@@ -86,24 +84,11 @@ impl QueuedRestores {
         if job.is_some_and(|it| it.token == upload.token) || !self.may_begin(context).await? {
             return Ok(false);
         }
-        if upload.existing == ExistingCollection::Required
-            && !context.names_in_use().await?.contains(&upload.collection)
-        {
-            let why =
-                "it has only some of the shards, and the collection no longer exists".to_owned();
-            return refuse(context, &mut queue, &upload, why)
-                .await
-                .map(|()| true);
-        }
         let request = restore_request(&upload, context.backup_interval.is_some());
-        let (here, nothing) = (
-            LocalView::of(&context.shared_state.borrow()),
-            BTreeSet::new(),
-        );
-        let expected_lost = (upload.existing == ExistingCollection::Forbidden).then_some(&nothing);
+        let here = LocalView::of(&context.shared_state.borrow());
         let accepted = self
             .requests
-            .accept(&request, upload.token.clone(), here, expected_lost);
+            .accept(&request, upload.token.clone(), here, None);
         match accepted.await {
             Ok((accepted, _)) => {
                 tracing::info!(event = events::RESTORE_ASKED, "{}", accepted.summary())

@@ -9,8 +9,10 @@ use qdrant_api::{Client, Cluster};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::log::error_chain;
 use crate::platform::discovery::Prober;
 use crate::qdrant::other_qdrant::host_of_peer;
+use crate::qdrant::probe_commit;
 use crate::restore::request::RequestError;
 
 pub(crate) const QUEUE_ROUTE: &str = "/v1/upload-queue";
@@ -72,6 +74,19 @@ impl LeaderLink {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Waits until the local Qdrant has applied all that the leader has committed.
+    pub(super) async fn catch_up(&self) -> Result<(), RequestError> {
+        let began = Instant::now();
+        while let Err(error) = probe_commit(&self.qdrant).await {
+            if began.elapsed() > FAILURE_TIMEOUT {
+                let why = format!("cannot reach the leader: {}", error_chain(&error));
+                return Err(RequestError::StateUnreadable(why));
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Ok(())
     }
 
     /// Returns the status and the body of the answer.

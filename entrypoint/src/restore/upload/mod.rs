@@ -8,13 +8,16 @@
 //! | [`leader`] | the receiver | calls the leader's queue |
 //! | [`queue`] | the leader | keeps the records, and recognizes repeats |
 //! | [`begin`] | the leader | begins the next restore |
+//! | [`turn`] | the leader | plans that restore again once its name is closed |
 
 mod accept;
 mod begin;
 mod leader;
 mod outcome;
 mod queue;
+mod turn;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use planner::names::CollectionName;
@@ -25,16 +28,21 @@ pub(super) use self::begin::QueuedRestores;
 pub(crate) use self::leader::{LeaderLink, QUEUE_ROUTE, QueueRequest};
 pub(crate) use self::outcome::{Receipt, outcome};
 pub(crate) use self::queue::UploadQueue;
+pub(super) use self::turn::Turn;
 
 /// How long the undo backup of an upload is kept. No person has asked for it, so none would delete it.
 pub(super) const UNDO_BACKUP_KEEP: Duration = Duration::from_secs(30 * 86_400);
 
-/// The collection of an alias. Any other name stays.
-async fn resolve_alias(
+/// Each alias, with its collection.
+async fn aliases(
     qdrant: &Client,
-    name: &CollectionName,
-) -> Result<CollectionName, qdrant_api::Error> {
-    let mut aliases = qdrant.aliases().await?.into_iter();
-    let alias = aliases.find(|it| it.alias_name == name.0);
-    Ok(alias.map_or_else(|| name.clone(), |it| CollectionName(it.collection_name)))
+) -> Result<BTreeMap<CollectionName, CollectionName>, qdrant_api::Error> {
+    let aliases = qdrant.aliases().await?.into_iter();
+    let names = aliases.map(|alias| {
+        (
+            CollectionName(alias.alias_name),
+            CollectionName(alias.collection_name),
+        )
+    });
+    Ok(names.collect())
 }

@@ -1,20 +1,24 @@
 //! The leader's queue of uploads. Its records are in the store, so that they survive a stop of all tasks. They are read
-//! once in each Raft term. The end of an upload is first in the record of its operation, and is copied from there.
+//! once in each Raft term. A success is stored before its name opens, and a cancellation before it is answered. Any other
+//! end is first in the record of its operation, and is copied from there.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::write_log::Millis;
-use planner::records::{Interruption, Operation, OperationPhase, QueuedUpload};
-use planner::restore::upload::closed_target;
+use planner::records::{
+    Interruption, Operation, OperationPhase, QueuedUpload, RestoreJob, RestoreKind,
+};
+use planner::restore::upload::{closed_target, target_name};
 use planner::restore::upload_queue::{
-    MOST_WAITING, first_of, is_forgotten, outcome_stands, with_answer, with_end,
+    MOST_WAITING, end_to_store, first_of, is_failing, is_forgotten, outcome_stands, with_answer,
+    with_end,
 };
 use qdrant_api::{Client, Cluster};
 use tokio::sync::OwnedMutexGuard;
 
+use super::aliases;
 use super::leader::QueueRequest;
-use super::resolve_alias;
 use crate::backup::BackupStore;
 use crate::clock;
 use crate::qdrant::{metadata, probe_commit};
@@ -24,6 +28,7 @@ use crate::runtime::operation_records;
 use crate::runtime::operations::Turn;
 use crate::runtime::status::SharedState;
 use crate::runtime::uploads::Uploads;
+use crate::store::CreateOutcome;
 
 pub(crate) struct UploadQueue<'a> {
     qdrant: &'a Client,
@@ -53,16 +58,22 @@ impl<'a> UploadQueue<'a> {
         }
     }
 
-    pub(super) async fn open(&self) -> Result<OpenQueue<'_>> {
-        let mut read_in_term = self.uploads.lock().await;
+    /// The Raft term in which this task leads.
+    async fn own_term(&self) -> Result<u64> {
         probe_commit(self.qdrant).await?;
-        let (Cluster::Enabled(info), Some(generation)) =
-            (self.qdrant.cluster().await?, self.generation)
-        else {
-            bail!("this node has not joined the cluster");
+        let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
+            bail!("Qdrant is not in cluster mode");
         };
         ensure!(info.leads_itself(), "another node is the leader");
-        let term = info.raft.term;
+        Ok(info.raft.term)
+    }
+
+    pub(super) async fn open(&self) -> Result<OpenQueue<'_>> {
+        let mut read_in_term = self.uploads.lock().await;
+        let term = self.own_term().await?;
+        let generation = self
+            .generation
+            .context("this node has not joined the cluster")?;
         if *read_in_term != Some(term) {
             let records = self.store.upload_records().await?;
             for why in records.invalid {
@@ -87,10 +98,7 @@ impl<'a> UploadQueue<'a> {
         let arrived = now();
         let mut queue = self.open().await.map_err(RequestError::unavailable)?;
         let (found, answer) = match request {
-            QueueRequest::Answer { token, is_browser } => {
-                let mut all = self.uploads.all().into_iter();
-                (all.find(|it| it.token == token), Some(is_browser))
-            }
+            QueueRequest::Answer { token, is_browser } => (queue.find(&token), Some(is_browser)),
             QueueRequest::Offer {
                 content,
                 age,
@@ -98,6 +106,11 @@ impl<'a> UploadQueue<'a> {
                 new,
             } => {
                 let began = arrived.saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX));
+                // The receiver repeats its call if the answer is lost, and another upload may have come between.
+                let queued = new.as_ref().and_then(|new| queue.find(&new.token));
+                if queued.is_some() {
+                    return Ok(queued);
+                }
                 let first = queue.first_of(&content, began).await;
                 match (first.map_err(RequestError::unavailable)?, new) {
                     (None, Some(new)) => return queue.add(*new).await.map(Some),
@@ -121,17 +134,45 @@ impl<'a> UploadQueue<'a> {
         if let Some((own_name, _)) = job.as_ref().and_then(|job| closed_target(job, name)) {
             return Ok(own_name.clone());
         }
-        Ok(resolve_alias(self.qdrant, name).await?)
+        Ok(aliases(self.qdrant)
+            .await?
+            .get(name)
+            .unwrap_or(name)
+            .clone())
+    }
+
+    /// The upload that `job` restores, if it is one from the queue.
+    pub(in crate::restore) async fn upload_of(
+        &self,
+        job: &RestoreJob,
+    ) -> Result<Option<QueuedUpload>> {
+        if job.kind() != RestoreKind::Upload {
+            return Ok(None);
+        }
+        Ok(self.open().await?.find(&job.token))
+    }
+
+    /// Stores the end of that upload, once `job` has finished or is being undone.
+    pub(crate) async fn store_end(&self, job: &RestoreJob) -> Result<()> {
+        let Some(record) = end_to_store(job).filter(|_| job.kind() == RestoreKind::Upload) else {
+            return Ok(());
+        };
+        let mut queue = self.open().await?;
+        match queue.find(&job.token) {
+            Some(upload) if upload.end.is_none() => queue.end(&upload, &record).await.map(drop),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Ends the uploads for a collection whose restores have not begun, and returns their records.
     pub(crate) async fn cancel(&self, name: &CollectionName, by: &str) -> Result<Vec<Operation>> {
         let mut queue = self.open().await?;
         let job = metadata::MANUAL_RESTORE_JOB.read(self.qdrant).await?;
+        let aliases = aliases(self.qdrant).await?;
         let mut cancelled = Vec::new();
         for upload in self.uploads.unfinished() {
             let has_begun = job.as_ref().is_some_and(|it| it.token == upload.token);
-            if upload.collection == *name
+            if target_name(&upload.collection, &aliases) == target_name(name, &aliases)
                 && !has_begun
                 && queue.with_its_end(&upload).await?.end.is_none()
             {
@@ -151,12 +192,21 @@ fn now() -> Millis {
 }
 
 impl OpenQueue<'_> {
+    fn find(&self, token: &Token) -> Option<QueuedUpload> {
+        let mut all = self.queue.uploads.all().into_iter();
+        all.find(|upload| upload.token == *token)
+    }
+
     async fn first_of(&mut self, content: &str, began: Millis) -> Result<Option<QueuedUpload>> {
         self.forget_old().await?;
         self.next().await?;
         let Some(first) = first_of(&self.queue.uploads.all(), content, began).cloned() else {
             return Ok(None);
         };
+        let job = metadata::MANUAL_RESTORE_JOB.read(self.queue.qdrant).await?;
+        if job.is_some_and(|job| is_failing(&first, &job)) {
+            return Ok(None);
+        }
         let uuid = match first.end {
             Some(_) => self.uuid_of(&first.collection).await?,
             None => None,
@@ -178,8 +228,20 @@ impl OpenQueue<'_> {
         }
         let number = uploads.all().last().map_or(0, |it| it.number) + 1;
         let upload = QueuedUpload { number, ..new };
-        let created = self.write(store.create_upload_record(&upload)).await;
-        created.map_err(RequestError::unavailable)?;
+        let queue = self.queue;
+        let term = self.term;
+        let create = async {
+            let created = store.create_upload_record(&upload).await?;
+            // A successor may have read the queue without this record. The receiver then offers it to that.
+            ensure!(queue.own_term().await? == term, "the leader has changed");
+            if created != CreateOutcome::OursStored {
+                store.update_upload_record(&upload).await?;
+            }
+            Ok(())
+        };
+        self.write(create)
+            .await
+            .map_err(RequestError::unavailable)?;
         uploads.change(|all| all.push(upload.clone()));
         Ok(upload)
     }
@@ -199,12 +261,17 @@ impl OpenQueue<'_> {
         if upload.end.is_none()
             && let Some(record) = operation_records::read(self.queue.qdrant, &upload.token).await?
             && record.has_ended()
-            && let uuid = self.uuid_of(&upload.collection).await?
-            && let Some(ended) = with_end(upload, &record, uuid, (self.generation, now()))
         {
-            return self.save(&ended).await.map(|()| ended);
+            return self.end(upload, &record).await;
         }
         Ok(upload.clone())
+    }
+
+    async fn end(&mut self, upload: &QueuedUpload, record: &Operation) -> Result<QueuedUpload> {
+        let uuid = self.uuid_of(&upload.collection).await?;
+        let ended = with_end(upload, record, uuid, (self.generation, now()));
+        let ended = ended.context("its restore has not ended")?;
+        self.save(&ended).await.map(|()| ended)
     }
 
     /// Ends an upload whose restore has not begun. Its record also undoes a deposed leader's late start of that.

@@ -60,10 +60,12 @@ enum Step {
     ChangeLeader,
     /// Only as the last step.
     StopAll,
+    /// Likewise, once all uploads have ended and the tasks have shipped their log.
+    LoseAll,
 }
 
 #[rustfmt::skip]
-const EXAMPLES: [(&str, &[Step]); 12] = [
+const EXAMPLES: [(&str, &[Step]); 13] = [
     ("a new tenant and new settings", &[
         Client(Create), Upload(A, Snapshot), UntilBegun, Client(AddKey("b")), Client(Write("b")), Client(Configure), Client(Index),
     ]),
@@ -80,6 +82,9 @@ const EXAMPLES: [(&str, &[Step]); 12] = [
     ]),
     ("a name that is an alias since a restore", &[CreateBehindAlias, Upload(A, Unset), Upload(B, Unset)]),
     ("a stop after a cancellation", &[Client(Create), Upload(A, Unset), UntilClosed, Cancel, StopAll]),
+    ("a loss after the shards have got other ids", &[
+        Client(Create), Upload(WIDE, Snapshot), Client(AddKey("b")), Client(Write("b")), UntilEnded, Client(Write("c")), LoseAll,
+    ]),
 ];
 
 fn generate(seed: u64) -> Vec<Step> {
@@ -117,7 +122,11 @@ fn generate(seed: u64) -> Vec<Step> {
         let choice = choices.choose_weighted(&mut random, |(weight, _)| *weight);
         steps.extend(choice.unwrap().1);
     }
-    steps.extend(random.random_bool(0.25).then_some(StopAll));
+    steps.extend(
+        [None, None, Some(StopAll), Some(LoseAll)]
+            .choose(&mut random)
+            .unwrap(),
+    );
     steps
 }
 

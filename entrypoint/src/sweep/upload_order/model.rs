@@ -158,7 +158,9 @@ pub(super) fn possible_ends(
                 }
             }
         }
-        states.into_iter().filter(move |(done, _)| *done >= at_least)
+        states
+            .into_iter()
+            .filter(move |(done, _)| *done >= at_least)
     };
     let mut states = BTreeSet::from([(0, start)]);
     for change in changes {

@@ -17,6 +17,7 @@ use crate::backup::describe_collection::describe_one;
 use crate::clock;
 use crate::qdrant::standins::{REST, directory};
 use crate::sweep::cluster::{Cluster, until};
+use crate::sweep::log::Shipping;
 use crate::sweep::network::CONTROL;
 use crate::sweep::reconcile;
 use crate::sweep::script::Script;
@@ -45,6 +46,8 @@ pub(super) fn play(steps: &[Step], script: &Arc<Script>) -> Result<()> {
     let root = directory();
     let (ends, found) = clock::simulated::run("2026-03-01T11:00:00Z".parse()?, async {
         let cluster = Cluster::start(root.path(), 1, Arc::clone(script)).await;
+        let is_lost = matches!(steps.last(), Some(Step::LoseAll));
+        let shipping = is_lost.then(|| cluster.ship_log(root.path()));
         let mut player = Player::prepare(&cluster).await?;
         let start = state_of(&cluster).await?;
         for (nth, step) in steps.iter().enumerate() {
@@ -52,7 +55,8 @@ pub(super) fn play(steps: &[Step], script: &Arc<Script>) -> Result<()> {
             player.take(*step, nth).await?;
         }
         let ends = possible_ends(start, &player.history.uploads, &player.history.changes);
-        if matches!(steps.last(), Some(Step::StopAll)) {
+        shipping.iter().for_each(Shipping::catch_up);
+        if matches!(steps.last(), Some(Step::StopAll | Step::LoseAll)) {
             return anyhow::Ok((ends, None));
         }
         cluster.settle().await?;
@@ -187,7 +191,9 @@ impl<'a> Player<'a> {
         let cluster = self.cluster;
         let value = format!("step{nth}");
         match step {
-            Step::Upload(file, priority) => self.upload(TENANTS, (file, priority), true, nth).await?,
+            Step::Upload(file, priority) => {
+                self.upload(TENANTS, (file, priority), true, nth).await?
+            }
             Step::UploadAndLeave(file, priority) => {
                 self.upload(TENANTS, (file, priority), false, nth).await?;
             }
@@ -215,6 +221,10 @@ impl<'a> Player<'a> {
                 tokio::time::sleep(reconcile::INTERVAL).await;
             }
             Step::StopAll => ensure!(cluster.stop().await, "there is no final backup"),
+            Step::LoseAll => {
+                cluster.settle().await?;
+                tokio::time::sleep(reconcile::INTERVAL).await;
+            }
         }
         Ok(())
     }

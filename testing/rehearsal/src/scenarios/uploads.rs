@@ -1,5 +1,6 @@
 //! Checks the way of a snapshot from Qdrant's API through the entrypoint's restore. The sweep adds the faults.
 
+mod order;
 mod queue;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use planner::alarms::AlarmName;
 use serde_json::json;
 use tokio::net::TcpListener;
 
+use self::order::in_order;
 use self::queue::{cancelled, repeated, stopped};
 use super::lose_everything::quiet_setup;
 use super::prelude::*;
@@ -26,6 +28,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("bad", single, bad),
         case!("parts", setup, parts),
         case!("shard-keys", setup, shard_keys),
+        case!("in-order", daily, in_order),
         case!("stopped", daily, stopped),
         case!("cancelled", daily, cancelled),
         case!("repeated", six, repeated),

@@ -1,10 +1,10 @@
 //! Reads the queue of uploads straight from the store's directory.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use planner::records::QueuedUpload;
 use store::{DirectoryStore, Prefix, Store as _};
 
-use super::World;
+use super::{World, restores};
 use crate::timing;
 use crate::verdict::Failure;
 
@@ -26,7 +26,22 @@ pub(crate) async fn until_all_have_ended(world: &World) -> Result<Vec<QueuedUplo
             .ok()
             .filter(|all| all.iter().all(|it| it.end.is_some()))
     };
-    world
+    let all = world
         .aim("the end of every upload", timing::REPAIRED, ended)
-        .await
+        .await?;
+    // The store has a success or a cancellation before the name opens.
+    let is_open = async || {
+        for task in world.ecs.running() {
+            let job = restores::job(&task).await?;
+            ensure!(
+                job.is_none_or(|job| job.has_ended()),
+                "a restore is running"
+            );
+        }
+        Ok(())
+    };
+    world
+        .eventually("the end of the last restore", is_open)
+        .await?;
+    Ok(all)
 }

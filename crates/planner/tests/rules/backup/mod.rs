@@ -35,6 +35,7 @@ mod schedule;
 mod schedulers;
 mod schema;
 mod upload_queue;
+mod upload_turn;
 mod uploads;
 mod verifying;
 mod year;

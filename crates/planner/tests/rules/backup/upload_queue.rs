@@ -2,11 +2,13 @@
 
 use planner::records::write_log::{Millis, millis};
 use planner::records::{Operation, OperationPhase, QueuedUpload};
+use planner::restore::rollback::with_job_cancelled;
 use planner::restore::upload_queue::{
-    first_of, is_forgotten, outcome_stands, with_answer, with_end,
+    end_to_store, first_of, is_failing, is_forgotten, outcome_stands, with_answer, with_end,
 };
 use serde_json::{Value, json};
 
+use crate::backup::protection::replacing;
 use crate::backup::sample::{SLOT, at};
 
 const ENDED_AT: &str = "2026-02-28T09:20:00Z";
@@ -24,7 +26,7 @@ fn stored(number: u64, content: &str) -> Value {
     })
 }
 
-fn waiting(number: u64, content: &str) -> QueuedUpload {
+pub(crate) fn waiting(number: u64, content: &str) -> QueuedUpload {
     serde_json::from_value(stored(number, content)).unwrap()
 }
 
@@ -95,11 +97,37 @@ fn a_browser_that_repeats_a_failure_at_once_gets_it_again() {
 #[test]
 fn a_file_that_is_sent_again_after_another_is_restored_last() {
     let mut queue = [waiting(1, "a"), waiting(2, "b")];
-    assert_eq!(first_of(&queue, "a", 0), Some(&queue[0]));
-    queue[0].is_answered = true;
-    assert_eq!(first_of(&queue, "a", 0), None);
+    for is_answered in [false, true] {
+        queue[0].is_answered = is_answered;
+        assert_eq!(first_of(&queue, "a", 0), None);
+    }
     queue[1].collection = "tags".into();
     assert_eq!(first_of(&queue, "a", 0), Some(&queue[0]));
+}
+
+#[test]
+fn an_upload_that_is_being_undone_has_an_end_and_takes_no_repeat() {
+    let job = replacing(true);
+    let upload = QueuedUpload {
+        token: job.token.clone(),
+        ..waiting(1, "a")
+    };
+    assert!(!is_failing(&upload, &job));
+    assert_eq!(end_to_store(&job), None);
+
+    let cancelled = with_job_cancelled(&job, "bob", false).unwrap();
+    assert!(is_failing(&upload, &cancelled));
+    assert!(!is_failing(&waiting(2, "a"), &cancelled));
+    let stored = with_end(
+        &upload,
+        &end_to_store(&cancelled).unwrap(),
+        None,
+        (1, end()),
+    );
+    assert_eq!(
+        stored.unwrap().end.unwrap().failure.unwrap(),
+        "cancelled by bob"
+    );
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::names::ShardId;
+use planner::records::Priority::{Replica, Snapshot};
 use planner::records::backup::{BackupManifest, CollectionDescription, ShardKey, Sharding};
 use planner::records::{ExistingCollection, UPLOADED};
 use planner::restore::request::RestoreRequest;
-use planner::restore::upload::Priority::{Replica, Snapshot};
 use planner::restore::upload::{
-    UploadPlan, add_kept_shards, backup_id, plan_collection, plan_shard,
+    UploadPlan, add_kept_shards, backup_id, plan_collection, plan_shard, target_name,
 };
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn sources(plan: &UploadPlan) -> Vec<(u32, u32)> {
         .collect()
 }
 
-fn with_keys(keys: &[(u32, u64)]) -> CollectionDescription {
+pub(crate) fn with_keys(keys: &[(u32, u64)]) -> CollectionDescription {
     let keys: BTreeMap<_, _> = keys
         .iter()
         .map(|(id, key)| (ShardId(*id), ShardKey::Number(*key)))
@@ -171,6 +171,17 @@ fn nothing_is_deleted_for_a_part_unless_the_undo_backup_has_the_rest() {
     add_kept_shards(&job, &mut upload, Some(&undo)).unwrap();
     assert_eq!(upload.collections[0].files, undo.collections[0].files);
     assert_eq!(upload.collections[0].missing_data, []);
+}
+
+#[test]
+fn an_upload_is_queued_under_the_name_that_its_collection_will_have() {
+    let restored = "notes-20260101T000000Z";
+    for (aliases, expected) in [(&["notes", "live"][..], "notes"), (&["live"], restored)] {
+        let aliases = cluster_with(restored, aliases).aliases;
+        for requested in ["live", restored, expected] {
+            assert_eq!(target_name(&requested.into(), &aliases).0, expected);
+        }
+    }
 }
 
 #[test]
