@@ -1,5 +1,7 @@
 //! The steps that plan an upload again once its name is closed. `planner::restore::upload_turn` gives the reasons.
 
+use std::time::Duration;
+
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
@@ -17,6 +19,9 @@ use crate::restore::context::BackupLookup;
 use crate::restore::driver::Restore;
 use crate::restore::fold::KEEP;
 use crate::restore::outcome::StepResult;
+
+/// How long the name may stay closed while the collection's settings are unreadable.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What an upload's job does in place of deleting its collection, or else the backup that it then restores.
 pub(in crate::restore) enum Turn {
@@ -68,7 +73,14 @@ impl Restore<'_, RestoreJob> {
         if let Some(name) = job.replaced_collections().next()
             && self.identity(name).await?.is_some()
         {
-            live = Some(describe_one(&self.context.client, name, &[]).await?);
+            live = match describe_one(&self.context.client, name, &[]).await {
+                Ok(description) => Some(description),
+                // A shard may have been lost, and its restore waits for this one.
+                Err(why) if self.stalled_for > DESCRIBE_TIMEOUT => {
+                    return abort(&format!("cannot read the settings of {name}: {why:#}"));
+                }
+                Err(why) => return Err(why.into()),
+            };
         }
         match collection_after(&upload, stored, live.as_ref()) {
             Ok(Some(planned)) if planned == *stored => Ok(Turn::Restores(job.backup)),
