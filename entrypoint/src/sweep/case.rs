@@ -158,7 +158,7 @@ impl Case<'_> {
             clock::simulated::run("2026-03-01T12:00:00Z".parse()?, async {
                 let cluster =
                     Cluster::start(self.root, generation + 1, Arc::clone(&self.script)).await;
-                cluster.settle().await?;
+                cluster.settle_with_early_client().await?;
                 check::recovered_cluster(&cluster, self).await
             })?;
         }

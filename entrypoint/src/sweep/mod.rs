@@ -29,6 +29,7 @@ mod check;
 mod check_uploads;
 mod cluster;
 mod data;
+mod early_client;
 mod log;
 mod lost_shard;
 mod network;

@@ -15,6 +15,7 @@ use crate::histories::check::layout::Layout;
 use crate::histories::check::unserved;
 use crate::histories::step::Ending;
 use crate::observe::sample::Sample;
+use crate::scenarios::early_clients::with_early_reads;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 use crate::scenarios::write_log;
@@ -192,7 +193,8 @@ async fn lose_all(world: &World, ending: &Ending) -> Result<Option<Timestamp>, F
         }
         _ => {}
     }
-    write_log::recover(world).await.map(|()| log_cut_at)
+    with_early_reads(world, write_log::recover(world)).await?;
+    Ok(log_cut_at)
 }
 
 fn announce(world: &World, ending: &Ending) -> Vec<Arc<Task>> {
