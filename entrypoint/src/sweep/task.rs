@@ -25,6 +25,7 @@ use crate::backup::worker::{BackupAssignment, BackupWorker};
 use crate::backup::write_log::shipper::Shipper;
 use crate::backup::{BackupStore, retention_settings};
 use crate::config::Config;
+use crate::config::patch_variables::READ_LEASE;
 use crate::platform::discovery::{Ports, Prober};
 use crate::qdrant::standins::{P2P, REST, address, variables};
 use crate::restore::Restorer;
@@ -94,6 +95,7 @@ pub(super) async fn start_qdrant(
         "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS".into(),
         tick_ms.to_string(),
     );
+    env.insert(READ_LEASE.into(), true.to_string());
     env.extend(expects_recovery.then(|| ("QDRANT_EXPECTS_RECOVERY".into(), true.to_string())));
     let own = Arc::clone(network);
     let is_running = move || own.runs(number);

@@ -176,7 +176,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         report.outcome = Outcome::Skipped(format!("requires {name} on PATH"));
         return report;
     }
-    if setup.older
+    if setup.needs_older_qdrant()
         && let Some(why) = older::missing(&plan.qdrant)
     {
         report.outcome = Outcome::Skipped(why);

@@ -142,6 +142,11 @@ const POLICY: Policy = Policy {
 };
 
 impl Setup {
+    /// A released entrypoint needs the Qdrant of its own release, because ours would take it for a client.
+    pub(crate) fn needs_older_qdrant(&self) -> bool {
+        self.older || self.released.is_some()
+    }
+
     /// Selects the archive backup format of the first release. Each backup then has its own files, which a case can
     /// corrupt or inspect.
     pub(crate) fn archives(&mut self) {

@@ -60,6 +60,9 @@ pub(crate) struct Settings {
     pub recovery_mode: Option<String>,
     /// `QDRANT_EXPECTS_RECOVERY` of the patch `closed-for-restore`.
     pub expects_recovery: bool,
+    /// Whether it tells entrypoints from clients. A released entrypoint does not name itself, and neither does its Qdrant
+    /// ask for that. The stand-in recognizes one by the lack of `QDRANT_READ_LEASE`.
+    pub tells_callers: bool,
 }
 
 /// `QDRANT__STORAGE__COLLECTION__…`: defaults for new collections (upstream
@@ -202,6 +205,7 @@ pub(crate) fn parse(
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         recovery_mode: get("QDRANT__STORAGE__RECOVERY_MODE").map(Into::into),
         expects_recovery: env.contains_key("QDRANT_EXPECTS_RECOVERY"),
+        tells_callers: env.contains_key("QDRANT_READ_LEASE"),
         collection: CollectionDefaults {
             shards: optional(env, "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER")?,
             factor: optional(env, "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR")?,

@@ -181,7 +181,8 @@ impl JobMaker<'_> {
         if self.tier == Tier::Full {
             for release in OLDER_RELEASES {
                 for name in ["released/", "released/pruned", "released/total-loss"] {
-                    jobs.push(self.with_release(self.rehearse(name, name, false), release));
+                    let job = self.rehearse(name, name, self.lacks_older_qdrant());
+                    jobs.push(self.with_release(job, release));
                 }
             }
         }
@@ -203,10 +204,14 @@ impl JobMaker<'_> {
         }
     }
 
+    fn lacks_older_qdrant(&self) -> bool {
+        older::missing(&self.plan.qdrant).is_some()
+    }
+
     fn case(&self, name: &str, case: &Case) -> Job {
         let setup = setup_of(case);
         // The stand-in can play an older Qdrant.
-        let lacks_older = setup.older && older::missing(&self.plan.qdrant).is_some();
+        let lacks_older = setup.needs_older_qdrant() && self.lacks_older_qdrant();
         let needs_standin = setup.standin || lacks_older;
         let job = self.rehearse(name, name, needs_standin);
         match setup.released {
@@ -331,21 +336,19 @@ mod tests {
         let gate = on_a_real_qdrant(Tier::Gate);
         let mut expected =
             Vec::from(OLDER_RELEASES.map(|it| format!("recorded/{it} on the stand-in")));
-        expected.push(format!("released/ with {NEWEST_RELEASE}"));
-        expected.push(format!("released/total-loss with {NEWEST_RELEASE}"));
+        expected.push(format!("released/ on the stand-in with {NEWEST_RELEASE}"));
+        expected.push(format!(
+            "released/total-loss on the stand-in with {NEWEST_RELEASE}"
+        ));
         for name in expected {
             assert!(names(&gate).contains(name.as_str()), "{name}");
         }
     }
 
     #[test]
-    fn a_case_takes_as_many_cores_with_a_template_or_an_older_release() {
+    fn a_case_takes_as_many_cores_with_a_template() {
         let full = on_a_real_qdrant(Tier::Full);
-        for name in [
-            "rollback/100-117".to_owned(),
-            "rollback with deploy/cluster.yaml".to_owned(),
-            format!("released/ with {}", OLDER_RELEASES[0]),
-        ] {
+        for name in ["rollback/100-117", "rollback with deploy/cluster.yaml"] {
             let job = full.iter().find(|job| job.name == name).unwrap();
             assert_eq!(job.load, Load::TwoCores, "{name}");
         }
@@ -354,7 +357,7 @@ mod tests {
     #[test]
     fn a_chosen_case_brings_the_release_that_it_needs() {
         let chosen = matching(on_a_real_qdrant(Tier::Gate), &["of-release".to_owned()]);
-        let case = format!("write-log/of-release with {NEWEST_RELEASE}");
+        let case = format!("write-log/of-release on the stand-in with {NEWEST_RELEASE}");
         let build = build_name(NEWEST_RELEASE);
         assert_eq!(names(&chosen), BTreeSet::from([case.as_str(), &build]));
     }

@@ -49,8 +49,9 @@ pub(super) async fn change(
 ) -> Response {
     timed(async {
         let timeout = timeout.get()?;
-        api.node
-            .read(|inner| closed::admit_aliases(&inner.model, &headers, &request))?;
+        api.node.read(|inner| {
+            closed::admit_aliases(&inner.model, &api.node.settings, &headers, &request)
+        })?;
         let Changes { actions } = body(request)?;
         let gone = |change: &AliasChange| matches!(change, AliasChange::Delete { .. });
         let news = !actions.iter().all(gone);

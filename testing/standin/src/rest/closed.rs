@@ -57,10 +57,13 @@ fn closed(name: &str) -> ApiError {
     being_restored(&format!("collection `{name}`"))
 }
 
-/// Whether an entrypoint has sent the request, rather than a client.
-fn is_from_node(headers: &HeaderMap) -> bool {
+/// Whether a client has sent this request for `route`, rather than an entrypoint.
+fn is_from_client(settings: &Settings, headers: &HeaderMap, route: &str) -> bool {
+    if !settings.tells_callers {
+        return route.starts_with("/collections/{name}/points");
+    }
     let agent = headers.get(header::USER_AGENT);
-    agent.is_some_and(|agent| agent == ENTRYPOINT_AGENT) && !headers.contains_key("x-forwarded-for")
+    agent.is_none_or(|agent| agent != ENTRYPOINT_AGENT) || headers.contains_key("x-forwarded-for")
 }
 
 /// Whether clients may use the route at any time.
@@ -94,6 +97,7 @@ fn refusal(model: &Model, name: &str, used: Use) -> Option<(ApiError, bool)> {
 /// Rejects a client's change of aliases that names a closed name.
 pub(super) fn admit_aliases(
     model: &Model,
+    settings: &Settings,
     headers: &HeaderMap,
     request: &Value,
 ) -> Result<(), ApiError> {
@@ -102,7 +106,9 @@ pub(super) fn admit_aliases(
     let fields = actions.flat_map(|action| action.values().filter_map(Value::as_object));
     let mut names = fields.flat_map(|fields| fields.values().filter_map(Value::as_str));
     match names.find(|name| is_closed(model, name)) {
-        Some(name) if !is_from_node(headers) => Err(closed(name)),
+        Some(name) if is_from_client(settings, headers, "/collections/aliases") => {
+            Err(closed(name))
+        }
         _ => Ok(()),
     }
 }
@@ -124,7 +130,8 @@ pub(super) async fn guard(
     next: Next,
 ) -> Response {
     let method = request.method();
-    let is_client = !is_from_node(request.headers()) && !is_about_this_node(method, route.as_str());
+    let is_client = is_from_client(&api.node.settings, request.headers(), route.as_str())
+        && !is_about_this_node(method, route.as_str());
     if is_client
         && api
             .node
