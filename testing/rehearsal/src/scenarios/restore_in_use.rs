@@ -218,6 +218,8 @@ async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
     }
 
     let undo = undo_backup(world)?;
+    // Until a later backup is complete, a recovery may need the undo backup.
+    made(world).await?;
     command(&*world.leader()?, &["backup", "delete", &undo.to_string()]).await?;
     made(world).await?;
     let is_gone = || {

@@ -232,8 +232,9 @@ async fn a_closed_name_is_neither_missing_nor_free(lab: Lab) {
     let mut write = Box::pin(node.put("/collections/d/points?wait=true", points(0..1)));
     stays_pending(&mut write, s(1) / 10).await;
     let alias = json!({"create_alias": {"alias_name": "d", "collection_name": "c"}});
-    let aliases = node.post("/collections/aliases", json!({"actions": [alias]}));
-    aliases.await.result();
+    let actions = Some(json!({"actions": [alias]}));
+    let aliases = node.call_with_headers(&[AS_ENTRYPOINT], "POST", "/collections/aliases", actions);
+    aliases.await.unwrap().result();
     close(&node, &[]).await;
     assert_eq!((write.await.status, node.count().await.unwrap()), (200, 1));
 }
