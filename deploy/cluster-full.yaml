@@ -2093,7 +2093,7 @@ Resources:
   QdrantVerificationFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result. docs/runbook.md#verification_fails"
+      AlarmDescription: "The most recently verified backup or an object of the write log is corrupt, or replaying the log on an earlier backup gives a different result. docs/runbook.md#verification_fails"
       Namespace: !Ref AWS::StackName
       MetricName: alarm_verification_fails
       Statistic: Maximum

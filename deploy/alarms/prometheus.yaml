@@ -417,8 +417,8 @@ groups:
           severity: critical
           alarm: verification_fails
         annotations:
-          summary: "The most recently verified backup is corrupt, or replaying the write log on an earlier backup gives a different result."
-          description: "The corrupt collections are not restored from that backup. Older backups remain usable."
+          summary: "The most recently verified backup or an object of the write log is corrupt, or replaying the log on an earlier backup gives a different result."
+          description: "The corrupt collections are not restored from that backup. Older backups remain usable. A replay ends at a corrupt object unless another replica's log covers it."
           action: "Check the store. The next backup writes all data again."
           runbook: docs/runbook.md#verification_fails
       - alert: QdrantStoreFails
@@ -498,3 +498,14 @@ groups:
           description: "An update that takes longer is rolled back, and the rollback takes as long."
           action: "Choose a larger `Size` now, while the update to it still ends in time."
           runbook: docs/runbook.md#update_too_slow
+      - alert: QdrantOptimizerFails
+        expr: "max by (job, name) (entrypoint_alarm{name=\"optimizer_fails\"}) == 1"
+        for: 0m
+        labels:
+          severity: warning
+          alarm: optimizer_fails
+        annotations:
+          summary: "A collection is red on this node, or its optimization does not end."
+          description: "New points are not indexed, so searches get slower. With `prevent_unoptimized`, clients do not see them."
+          action: "Remove the cause that the alarm message gives, then restart the collection's optimizers."
+          runbook: docs/runbook.md#optimizer_fails
