@@ -59,11 +59,10 @@ fn closed(name: &str) -> ApiError {
 
 /// Whether a client has sent this request for `route`, rather than an entrypoint.
 fn is_from_client(settings: &Settings, headers: &HeaderMap, route: &str) -> bool {
-    if !settings.tells_callers {
-        return route.starts_with("/collections/{name}/points");
-    }
     let agent = headers.get(header::USER_AGENT);
-    agent.is_none_or(|agent| agent != ENTRYPOINT_AGENT) || headers.contains_key("x-forwarded-for")
+    let is_entrypoint = agent.is_some_and(|agent| agent == ENTRYPOINT_AGENT)
+        && !headers.contains_key("x-forwarded-for");
+    !is_entrypoint && (settings.tells_callers || route.starts_with("/collections/{name}/points"))
 }
 
 /// Whether clients may use the route at any time.
