@@ -15,11 +15,9 @@ const VARIABLE: &str = "QDRANT_BIN_OLD";
 /// Environment variable with the path of a released entrypoint.
 pub(crate) const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
 /// The commit of the release whose tasks run beside ours in the gate.
-pub(crate) const NEWEST_RELEASE: &str = "9928525f";
+pub(crate) const NEWEST_RELEASE: &str = "9fa22a44";
 /// The gate recovers a recorded store of each of these.
-pub(crate) const OLDER_RELEASES: [&str; 4] = ["452adb7", "ba80017", LAST_WITHOUT_LOG, "3b1e0b45"];
-/// The last release that has no write log.
-pub(crate) const LAST_WITHOUT_LOG: &str = "30ada13c";
+pub(crate) const OLDER_RELEASES: [&str; 4] = ["452adb7", "ba80017", "30ada13c", "3b1e0b45"];
 /// The version that the stand-in reports when it acts as the older Qdrant.
 const PRETENDED: &str = "1.18.3";
 

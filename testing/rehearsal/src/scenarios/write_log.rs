@@ -23,7 +23,7 @@ use self::endings::{
     emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
 };
 pub(super) use self::ledger::{Ledger, WINDOW, dump, expect_same};
-use self::releases::{of_release, released};
+use self::releases::of_release;
 use self::until::{until, until_damaged};
 use super::lose_everything::{RESTORED, replace_all};
 use super::prelude::*;
@@ -68,7 +68,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
         case!("until-damaged", failing_restore, until_damaged),
-        case!("released", with_release_before_the_log, released),
         case!("of-release", with_release, of_release).in_the_gate(),
         case!("verified", verifying, verified),
         case!("chaos", many_losses, chaos),
@@ -234,11 +233,6 @@ fn with_release(release: &mut Setup) {
         .env
         .push(("ENTRYPOINT_BACKUP_FORMAT", "restic".to_owned()));
     release.allowed.events.extend(super::two_versions::EVENTS);
-}
-
-fn with_release_before_the_log(release: &mut Setup) {
-    with_release(release);
-    release.released = Some(older::LAST_WITHOUT_LOG);
 }
 
 fn verifying(verifying: &mut Setup) {

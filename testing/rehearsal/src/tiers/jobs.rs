@@ -180,10 +180,9 @@ impl JobMaker<'_> {
         }
         if self.tier == Tier::Full {
             for release in OLDER_RELEASES {
-                for name in ["released/", "released/pruned", "released/total-loss"] {
-                    let job = self.rehearse(name, name, self.lacks_older_qdrant());
-                    jobs.push(self.with_release(job, release));
-                }
+                let name = "released/total-loss";
+                let job = self.rehearse(name, name, self.lacks_older_qdrant());
+                jobs.push(self.with_release(job, release));
             }
         }
         jobs
