@@ -8,6 +8,7 @@ single.yaml is source/single.yaml plus the parts of cluster-full.yaml that it na
 import json
 import re
 import sys
+import textwrap
 from pathlib import Path
 from typing import Any
 
@@ -219,7 +220,11 @@ def _full(alarms: Value) -> str:
         properties = dict(alarm["Properties"])
         description = f"{properties.pop('AlarmDescription')} docs/runbook.md#{_runbook_section(name)}"
         lines += ["", f"  {name}:", *(f"    {key}: {value}" for key, value in attributes.items()), "    Properties:"]
-        lines.append(f"      AlarmDescription: {json.dumps(description)}")
+        lines.append("      AlarmDescription: >-")
+        lines += (
+            f"        {line}"
+            for line in textwrap.wrap(description, 112, break_long_words=False, break_on_hyphens=False)
+        )
         lines += [f"      {key}: {_flow(value)}" for key, value in properties.items()]
         lines += [f"      AlarmActions: {ACTIONS}", f"      OKActions: {ACTIONS}"]
     return before + GENERATED + "\n".join(lines) + "\n" + rest[rest.index("\nOutputs:\n") :]

@@ -1529,7 +1529,8 @@ Resources:
     Condition: IsRunning
     DependsOn: Service
     Properties:
-      AlarmDescription: "No task has reported metrics for two minutes. docs/runbook.md#no_task_answers"
+      AlarmDescription: >-
+        No task has reported metrics for two minutes. docs/runbook.md#no_task_answers
       Namespace: !Ref AWS::StackName
       MetricName: entrypoint_ready
       Statistic: Maximum
@@ -1546,7 +1547,8 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     DependsOn: Service
     Properties:
-      AlarmDescription: "No task has been ready for two minutes. docs/runbook.md#no_task_ready"
+      AlarmDescription: >-
+        No task has been ready for two minutes. docs/runbook.md#no_task_ready
       Namespace: !Ref AWS::StackName
       MetricName: entrypoint_ready
       Statistic: Maximum
@@ -1562,7 +1564,8 @@ Resources:
   QdrantShardLost:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "All replicas of a shard were on permanently failed nodes. docs/runbook.md#shard_lost"
+      AlarmDescription: >-
+        All replicas of a shard were on permanently failed nodes. docs/runbook.md#shard_lost
       Namespace: !Ref AWS::StackName
       MetricName: alarm_shard_lost
       Statistic: Maximum
@@ -1577,7 +1580,8 @@ Resources:
   QdrantShardUnavailable:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "No reachable node has had an Active replica of a shard for two minutes. docs/runbook.md#shard_unavailable"
+      AlarmDescription: >-
+        No reachable node has had an Active replica of a shard for two minutes. docs/runbook.md#shard_unavailable
       Namespace: !Ref AWS::StackName
       MetricName: alarm_shard_unavailable
       Statistic: Maximum
@@ -1592,7 +1596,9 @@ Resources:
   QdrantAddressOccupied:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "For two minutes, a new node has had the same IP address as a dead node that held a shard's only replica. docs/runbook.md#address_occupied"
+      AlarmDescription: >-
+        For two minutes, a new node has had the same IP address as a dead node that held a shard's only replica.
+        docs/runbook.md#address_occupied
       Namespace: !Ref AWS::StackName
       MetricName: alarm_address_occupied
       Statistic: Maximum
@@ -1607,7 +1613,8 @@ Resources:
   QdrantQuorumLost:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Raft cannot commit, usually for a lack of reachable nodes. docs/runbook.md#quorum_lost"
+      AlarmDescription: >-
+        Raft cannot commit, usually for a lack of reachable nodes. docs/runbook.md#quorum_lost
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_lost
       Statistic: Maximum
@@ -1622,7 +1629,9 @@ Resources:
   QdrantQuorumRecovery:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Quorum was lost, and the surviving nodes are forming a new generation with their data. docs/runbook.md#quorum_recovery"
+      AlarmDescription: >-
+        Quorum was lost, and the surviving nodes are forming a new generation with their data.
+        docs/runbook.md#quorum_recovery
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_recovery
       Statistic: Maximum
@@ -1637,7 +1646,9 @@ Resources:
   QdrantQuorumRecoveryStuck:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Quorum recovery has stalled: a node is waiting for a generation that has not formed. docs/runbook.md#quorum_recovery_stuck"
+      AlarmDescription: >-
+        Quorum recovery has stalled: a node is waiting for a generation that has not formed.
+        docs/runbook.md#quorum_recovery_stuck
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quorum_recovery_stuck
       Statistic: Maximum
@@ -1652,7 +1663,8 @@ Resources:
   QdrantClusterLost:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "All members were lost, and a new cluster is replacing them. docs/runbook.md#cluster_lost"
+      AlarmDescription: >-
+        All members were lost, and a new cluster is replacing them. docs/runbook.md#cluster_lost
       Namespace: !Ref AWS::StackName
       MetricName: alarm_cluster_lost
       Statistic: Maximum
@@ -1667,7 +1679,8 @@ Resources:
   QdrantRestoreWaits:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The cluster was lost and backups exist, but the restore needs an operator. docs/runbook.md#restore_waits"
+      AlarmDescription: >-
+        The cluster was lost and backups exist, but the restore needs an operator. docs/runbook.md#restore_waits
       Namespace: !Ref AWS::StackName
       MetricName: alarm_restore_waits
       Statistic: Maximum
@@ -1682,7 +1695,8 @@ Resources:
   QdrantRestoreFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A restore is stuck or has failed. docs/runbook.md#restore_fails"
+      AlarmDescription: >-
+        A restore is stuck or has failed. docs/runbook.md#restore_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_restore_fails
       Statistic: Maximum
@@ -1697,7 +1711,8 @@ Resources:
   QdrantDataForeign:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The storage directory holds Qdrant data that this service did not write. docs/runbook.md#data_foreign"
+      AlarmDescription: >-
+        The storage directory holds Qdrant data that this service did not write. docs/runbook.md#data_foreign
       Namespace: !Ref AWS::StackName
       MetricName: alarm_data_foreign
       Statistic: Maximum
@@ -1712,7 +1727,8 @@ Resources:
   QdrantStoreForeign:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The store belongs to another service, stack or cluster. docs/runbook.md#store_foreign"
+      AlarmDescription: >-
+        The store belongs to another service, stack or cluster. docs/runbook.md#store_foreign
       Namespace: !Ref AWS::StackName
       MetricName: alarm_store_foreign
       Statistic: Maximum
@@ -1727,7 +1743,9 @@ Resources:
   QdrantClustersContradict:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Possible split brain: nodes disagree with each other or with the store about the cluster generation. docs/runbook.md#clusters_contradict"
+      AlarmDescription: >-
+        Possible split brain: nodes disagree with each other or with the store about the cluster generation.
+        docs/runbook.md#clusters_contradict
       Namespace: !Ref AWS::StackName
       MetricName: alarm_clusters_contradict
       Statistic: Maximum
@@ -1742,7 +1760,8 @@ Resources:
   QdrantNodeUnreadable:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A known address responds, but not with a valid node report. docs/runbook.md#node_unreadable"
+      AlarmDescription: >-
+        A known address responds, but not with a valid node report. docs/runbook.md#node_unreadable
       Namespace: !Ref AWS::StackName
       MetricName: alarm_node_unreadable
       Statistic: Maximum
@@ -1757,7 +1776,8 @@ Resources:
   QdrantDataFenced:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This node was removed from the cluster, but its disk still holds collections. docs/runbook.md#data_fenced"
+      AlarmDescription: >-
+        This node was removed from the cluster, but its disk still holds collections. docs/runbook.md#data_fenced
       Namespace: !Ref AWS::StackName
       MetricName: alarm_data_fenced
       Statistic: Maximum
@@ -1772,7 +1792,8 @@ Resources:
   QdrantDataCannotRun:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Qdrant cannot start or serve with the data on this disk. docs/runbook.md#data_cannot_run"
+      AlarmDescription: >-
+        Qdrant cannot start or serve with the data on this disk. docs/runbook.md#data_cannot_run
       Namespace: !Ref AWS::StackName
       MetricName: alarm_data_cannot_run
       Statistic: Maximum
@@ -1787,7 +1808,8 @@ Resources:
   QdrantFoundingFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This node failed to bootstrap a new cluster. docs/runbook.md#founding_fails"
+      AlarmDescription: >-
+        This node failed to bootstrap a new cluster. docs/runbook.md#founding_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_founding_fails
       Statistic: Maximum
@@ -1802,7 +1824,9 @@ Resources:
   QdrantNotAMember:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This node has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT. docs/runbook.md#not_a_member"
+      AlarmDescription: >-
+        This node has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT.
+        docs/runbook.md#not_a_member
       Namespace: !Ref AWS::StackName
       MetricName: alarm_not_a_member
       Statistic: Maximum
@@ -1817,7 +1841,8 @@ Resources:
   QdrantQuarantineBlocks:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The cluster is lost, and this node holds quarantined data. docs/runbook.md#quarantine_blocks"
+      AlarmDescription: >-
+        The cluster is lost, and this node holds quarantined data. docs/runbook.md#quarantine_blocks
       Namespace: !Ref AWS::StackName
       MetricName: alarm_quarantine_blocks
       Statistic: Maximum
@@ -1832,7 +1857,8 @@ Resources:
   QdrantDiskUnreadable:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This node cannot read its own disk. docs/runbook.md#disk_unreadable"
+      AlarmDescription: >-
+        This node cannot read its own disk. docs/runbook.md#disk_unreadable
       Namespace: !Ref AWS::StackName
       MetricName: alarm_disk_unreadable
       Statistic: Maximum
@@ -1847,7 +1873,8 @@ Resources:
   QdrantDiskFull:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Less than 512 MiB, or 2 %, of the disk is free. docs/runbook.md#disk_full"
+      AlarmDescription: >-
+        Less than 512 MiB, or 2 %, of the disk is free. docs/runbook.md#disk_full
       Namespace: !Ref AWS::StackName
       MetricName: alarm_disk_full
       Statistic: Maximum
@@ -1862,7 +1889,8 @@ Resources:
   QdrantDiskHigh:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Disk usage has reached 80 %. The alarm clears below 75 %. docs/runbook.md#disk_high"
+      AlarmDescription: >-
+        Disk usage has reached 80 %. The alarm clears below 75 %. docs/runbook.md#disk_high
       Namespace: !Ref AWS::StackName
       MetricName: alarm_disk_high
       Statistic: Maximum
@@ -1878,7 +1906,8 @@ Resources:
   QdrantDiskFillsSoon:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "At the last hour's growth rate, the disk will be full within six hours. docs/runbook.md#disk_fills_soon"
+      AlarmDescription: >-
+        At the last hour's growth rate, the disk will be full within six hours. docs/runbook.md#disk_fills_soon
       Namespace: !Ref AWS::StackName
       MetricName: alarm_disk_fills_soon
       Statistic: Maximum
@@ -1894,7 +1923,9 @@ Resources:
   QdrantMemoryHigh:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit. docs/runbook.md#memory_high"
+      AlarmDescription: >-
+        Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit.
+        docs/runbook.md#memory_high
       Namespace: !Ref AWS::StackName
       MetricName: alarm_memory_high
       Statistic: Maximum
@@ -1910,7 +1941,8 @@ Resources:
   QdrantMemoryFillsSoon:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "At the last hour's growth rate, memory will run out within six hours. docs/runbook.md#memory_fills_soon"
+      AlarmDescription: >-
+        At the last hour's growth rate, memory will run out within six hours. docs/runbook.md#memory_fills_soon
       Namespace: !Ref AWS::StackName
       MetricName: alarm_memory_fills_soon
       Statistic: Maximum
@@ -1926,7 +1958,8 @@ Resources:
   QdrantOutOfMemory:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The OOM killer terminated a process in this task in the last ten minutes. docs/runbook.md#out_of_memory"
+      AlarmDescription: >-
+        The OOM killer terminated a process in this task in the last ten minutes. docs/runbook.md#out_of_memory
       Namespace: !Ref AWS::StackName
       MetricName: alarm_out_of_memory
       Statistic: Maximum
@@ -1941,7 +1974,8 @@ Resources:
   QdrantKeyRefused:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This node's Qdrant rejects the entrypoint's API key. docs/runbook.md#key_refused"
+      AlarmDescription: >-
+        This node's Qdrant rejects the entrypoint's API key. docs/runbook.md#key_refused
       Namespace: !Ref AWS::StackName
       MetricName: alarm_key_refused
       Statistic: Maximum
@@ -1956,7 +1990,8 @@ Resources:
   QdrantQdrantRestarts:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Qdrant is in a crash loop: it has exited five times in a row. docs/runbook.md#qdrant_restarts"
+      AlarmDescription: >-
+        Qdrant is in a crash loop: it has exited five times in a row. docs/runbook.md#qdrant_restarts
       Namespace: !Ref AWS::StackName
       MetricName: alarm_qdrant_restarts
       Statistic: Maximum
@@ -1971,7 +2006,8 @@ Resources:
   QdrantNodeSilent:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A node is unreachable, or its Qdrant is not serving. docs/runbook.md#node_silent"
+      AlarmDescription: >-
+        A node is unreachable, or its Qdrant is not serving. docs/runbook.md#node_silent
       Namespace: !Ref AWS::StackName
       MetricName: alarm_node_silent
       Statistic: Maximum
@@ -1987,7 +2023,8 @@ Resources:
   QdrantCopiesMissing:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A shard has fewer reachable Active replicas than its replication factor. docs/runbook.md#copies_missing"
+      AlarmDescription: >-
+        A shard has fewer reachable Active replicas than its replication factor. docs/runbook.md#copies_missing
       Namespace: !Ref AWS::StackName
       MetricName: alarm_copies_missing
       Statistic: Maximum
@@ -2003,7 +2040,8 @@ Resources:
   QdrantCopiesDiverged:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The Active replicas of a shard differ in their logical clocks or points. docs/runbook.md#copies_diverged"
+      AlarmDescription: >-
+        The Active replicas of a shard differ in their logical clocks or points. docs/runbook.md#copies_diverged
       Namespace: !Ref AWS::StackName
       MetricName: alarm_copies_diverged
       Statistic: Maximum
@@ -2018,7 +2056,8 @@ Resources:
   QdrantRepairBlind:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The leader has been unable to read the cluster state for two minutes. docs/runbook.md#repair_blind"
+      AlarmDescription: >-
+        The leader has been unable to read the cluster state for two minutes. docs/runbook.md#repair_blind
       Namespace: !Ref AWS::StackName
       MetricName: alarm_repair_blind
       Statistic: Maximum
@@ -2033,7 +2072,8 @@ Resources:
   QdrantRepairFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Qdrant has rejected the same repair six times in a row. docs/runbook.md#repair_fails"
+      AlarmDescription: >-
+        Qdrant has rejected the same repair six times in a row. docs/runbook.md#repair_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_repair_fails
       Statistic: Maximum
@@ -2048,7 +2088,9 @@ Resources:
   QdrantRepairStuck:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "A replica fits on no node, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT. docs/runbook.md#repair_stuck"
+      AlarmDescription: >-
+        A replica fits on no node, or a repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT.
+        docs/runbook.md#repair_stuck
       Namespace: !Ref AWS::StackName
       MetricName: alarm_repair_stuck
       Statistic: Maximum
@@ -2063,7 +2105,9 @@ Resources:
   QdrantBackupOverdue:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The latest restore point is 15 minutes old, or the latest complete backup is older than two intervals plus ten minutes. docs/runbook.md#backup_overdue"
+      AlarmDescription: >-
+        The latest restore point is 15 minutes old, or the latest complete backup is older than two intervals plus ten
+        minutes. docs/runbook.md#backup_overdue
       Namespace: !Ref AWS::StackName
       MetricName: alarm_backup_overdue
       Statistic: Maximum
@@ -2078,7 +2122,8 @@ Resources:
   QdrantBackupsNeedAttention:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "Backups are degraded, or a recovery lost data. docs/runbook.md#backups_need_attention"
+      AlarmDescription: >-
+        Backups are degraded, or a recovery lost data. docs/runbook.md#backups_need_attention
       Namespace: !Ref AWS::StackName
       MetricName: alarm_backups_need_attention
       Statistic: Maximum
@@ -2093,7 +2138,9 @@ Resources:
   QdrantVerificationFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The most recently verified backup or an object of the write log is corrupt, or replaying the log on an earlier backup gives a different result. docs/runbook.md#verification_fails"
+      AlarmDescription: >-
+        The most recently verified backup or an object of the write log is corrupt, or replaying the log on an earlier
+        backup gives a different result. docs/runbook.md#verification_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_verification_fails
       Statistic: Maximum
@@ -2108,7 +2155,8 @@ Resources:
   QdrantStoreFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The store cannot be read or written. docs/runbook.md#store_fails"
+      AlarmDescription: >-
+        The store cannot be read or written. docs/runbook.md#store_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_store_fails
       Statistic: Maximum
@@ -2124,7 +2172,9 @@ Resources:
   QdrantStoreUnrecorded:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The store was wiped while the cluster was running and now holds a conflicting generation record. docs/runbook.md#store_unrecorded"
+      AlarmDescription: >-
+        The store was wiped while the cluster was running and now holds a conflicting generation record.
+        docs/runbook.md#store_unrecorded
       Namespace: !Ref AWS::StackName
       MetricName: alarm_store_unrecorded
       Statistic: Maximum
@@ -2139,7 +2189,8 @@ Resources:
   QdrantCanaryFails:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The canary check (create, write, read, search, delete) has failed twice in a row. docs/runbook.md#canary_fails"
+      AlarmDescription: >-
+        The canary check (create, write, read, search, delete) has failed twice in a row. docs/runbook.md#canary_fails
       Namespace: !Ref AWS::StackName
       MetricName: alarm_canary_fails
       Statistic: Maximum
@@ -2154,7 +2205,8 @@ Resources:
   QdrantNotProtected:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "This task holds data, but ECS has not confirmed its scale-in protection. docs/runbook.md#not_protected"
+      AlarmDescription: >-
+        This task holds data, but ECS has not confirmed its scale-in protection. docs/runbook.md#not_protected
       Namespace: !Ref AWS::StackName
       MetricName: alarm_not_protected
       Statistic: Maximum
@@ -2170,7 +2222,8 @@ Resources:
   QdrantNoTaskWanted:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The desired count of the ECS service is zero. docs/runbook.md#no_task_wanted"
+      AlarmDescription: >-
+        The desired count of the ECS service is zero. docs/runbook.md#no_task_wanted
       Namespace: !Ref AWS::StackName
       MetricName: alarm_no_task_wanted
       Statistic: Maximum
@@ -2185,7 +2238,8 @@ Resources:
   OtherAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: "The status page and the log name the active alarm. docs/runbook.md#otheralarm"
+      AlarmDescription: >-
+        The status page and the log name the active alarm. docs/runbook.md#otheralarm
       Namespace: !Ref AWS::StackName
       MetricName: alarm_other
       Statistic: Maximum
