@@ -32,8 +32,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "an application writes, and creates what it misses, during each kind of restore",
     cases: &[
         case!("deleted", setup, deleted),
-        case!("replace", setup, replace, false),
-        case!("keep-name", setup, replace, true),
+        case!("replace", frequent_backups, replace, false),
+        case!("keep-name", frequent_backups, replace, true),
         case!("cancelled", cancelling, cancelled),
         case!("total-loss", setup, total_loss),
         case!("chosen", waiting, chosen),
@@ -208,7 +208,13 @@ async fn deleted(world: &World) -> Result<(), Failure> {
 async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
     begin(world).await?;
     let application = Application::new(NAME)?;
-    let restore = async { finished(world, &ask(world, &request(true, keep_name)).await?).await };
+    let all = backups::all(world)?.into_iter();
+    let mut manual = all.filter_map(|it| it.manifest.filter(|it| it.requester.is_some()));
+    let replacing = RestoreRequest {
+        backup: Some(manual.next_back().context("no manual backup")?.backup),
+        ..request(true, keep_name)
+    };
+    let restore = async { finished(world, &ask(world, &replacing).await?).await };
     application.during(world, restore).await?;
     never_missed(&application)?;
     let kept = &restored_ids(world, IN_BACKUP).await? | &former_ids(world).await?;
@@ -218,10 +224,8 @@ async fn replace(world: &World, keep_name: bool) -> Result<(), Failure> {
     }
 
     let undo = undo_backup(world)?;
-    // Until a later backup is complete, a recovery may need the undo backup.
-    made(world).await?;
+    // Until the next scheduled backup is complete, a recovery may need the undo backup.
     command(&*world.leader()?, &["backup", "delete", &undo.to_string()]).await?;
-    made(world).await?;
     let is_gone = || {
         let all = backups::all(world).ok()?;
         let mut left = all.iter().filter(|it| it.manifest.is_some());
