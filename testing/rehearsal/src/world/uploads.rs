@@ -26,9 +26,10 @@ pub(crate) async fn until_all_have_ended(world: &World) -> Result<Vec<QueuedUplo
             .ok()
             .filter(|all| all.iter().all(|it| it.end.is_some()))
     };
-    let all = world
-        .aim("the end of every upload", timing::REPAIRED, ended)
-        .await?;
+    // They are restored one after the other.
+    let waiting = all(world)?.iter().filter(|it| it.end.is_none()).count();
+    let timeout = timing::REPAIRED * waiting.max(1) as u32;
+    let all = world.aim("the end of every upload", timeout, ended).await?;
     // The store has a success or a cancellation before the name opens.
     let is_open = async || {
         for task in world.ecs.running() {
