@@ -91,7 +91,6 @@ pub(crate) enum Command {
         owner: Option<String>,
     },
     /// List, create, verify, download, pin and delete backups.
-    #[command(alias = "snapshots")]
     Backup {
         #[command(subcommand)]
         command: BackupCommand,
@@ -145,16 +144,14 @@ pub(crate) enum BackupCommand {
         collection: String,
     },
     /// Verify the sizes, checksums and archive structure of backup files (read-only).
-    #[command(alias = "check")]
     Verify {
         /// Verify a copy of the store in this directory instead of the configured store.
         directory: Option<PathBuf>,
         /// Verify only this backup: its ID, or `latest`.
-        #[arg(long, alias = "set")]
+        #[arg(long)]
         backup: Option<BackupOrLatest>,
     },
     /// Request a backup now. Works on any node of the cluster.
-    #[command(alias = "take")]
     Create {
         /// Back up only this collection (default: all collections).
         #[arg(long)]
@@ -309,7 +306,7 @@ fn time(text: &str) -> Result<planner::time::Utc, String> {
 pub(crate) struct Restore {
     /// The backup ID, or `latest` for the newest backup that contains the requested collections. For a collection that is
     /// deleted or has lost shards, `latest` adds the write log.
-    #[arg(long, alias = "set", default_value = "latest")]
+    #[arg(long, default_value = "latest")]
     pub backup: BackupOrLatest,
     /// Restore the state at this time, from the write log: 2027-01-05T14:02:59Z, "10m ago", now, the output of `date`,
     /// or epoch seconds or milliseconds. It is rounded down to a whole second.
@@ -361,7 +358,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with_all = ["collection", "replace"])]
     pub accept_loss: bool,
     /// Cancel the running manual restore and delete the collections that it has created.
-    #[arg(long, visible_alias = "call-off", conflicts_with_all = ["new_name", "replace", "accept_loss", "dry_run", "wait"])]
+    #[arg(long, conflicts_with_all = ["new_name", "replace", "accept_loss", "dry_run", "wait"])]
     pub cancel: bool,
     /// Your name, recorded with the request (default: the current user).
     #[arg(long)]

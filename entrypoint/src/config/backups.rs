@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use super::error::{ConfigError, LogSafeText};
-use super::old_names::OLD_BACKUP_INTERVAL_NAME;
 use super::reader::Reader;
-use super::{BackupFormat, BackupInterval, Config, Password, StoreUrl, vars};
+use super::{BackupInterval, Config, Password, StoreUrl, vars};
 use anyhow::{Result, anyhow, bail};
 
 /// Network file systems, whose contents outlive this task.
@@ -17,12 +16,9 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
         StoreUrl::Bucket { .. } => true,
         StoreUrl::Directory(path) => config.cluster_size > 1 || is_on_network(path, mounts),
     };
-    if shared
-        && !reader.is_set(vars::BACKUP_INTERVAL.name)
-        && !reader.is_set(OLD_BACKUP_INTERVAL_NAME)
-    {
-        config.backups = BackupInterval::Every(Default::default());
-        reader.set_effective(vars::BACKUP_INTERVAL.name, &config.backups);
+    if shared {
+        let every = BackupInterval::Every(Default::default());
+        reader.apply_derived_default(&vars::BACKUP_INTERVAL, &mut config.backups, every);
     }
     for (password, file, variable, file_variable) in [
         (
@@ -64,15 +60,6 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
             problem: "ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS is set without a new password".into(),
             advice: "set the new password, or remove the previous one".into(),
         });
-    }
-    // A task definition that sets the old name `ENTRYPOINT_SETS` probably dates from the first release. Default to the
-    // archive format, so that the backups stay readable after a rollback to that release.
-    if reader.is_set(OLD_BACKUP_INTERVAL_NAME)
-        && !reader.is_set(vars::BACKUP_FORMAT.name)
-        && config.backup_password.is_none()
-    {
-        config.backup_format = BackupFormat::Archives;
-        reader.set_effective(vars::BACKUP_FORMAT.name, &config.backup_format);
     }
     if config.backup_password.is_some() && !config.uses_restic() {
         let line = "ENTRYPOINT_BACKUP_FORMAT=archives: new backups are not encrypted, though a password is set";

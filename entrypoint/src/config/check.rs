@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use planner::release::OLD_VARIABLE_NAMES;
-
-use super::{Config, EffectiveVariable, ValueSource, vars::ALL};
+use super::{Config, ValueSource, vars::ALL};
 
 /// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
 pub fn render_effective_config(config: &Config) -> String {
@@ -47,20 +45,8 @@ pub fn render_effective_config(config: &Config) -> String {
 
 /// The JSON form of [`render_effective_config`].
 pub(crate) fn effective_config_json(config: &Config) -> serde_json::Value {
-    // Include the old variable names too, because programs written for earlier releases look them up.
-    let aliases = OLD_VARIABLE_NAMES.iter().filter_map(|(old, new)| {
-        let effective = config
-            .effective
-            .iter()
-            .find(|effective| effective.name == *new)?;
-        Some(EffectiveVariable {
-            name: old,
-            ..effective.clone()
-        })
-    });
-    let variables: Vec<_> = config.effective.iter().cloned().chain(aliases).collect();
     serde_json::json!({
-        "variables": variables,
+        "variables": config.effective,
         "for_qdrant": BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned()),
         "warnings": config.warnings,
     })

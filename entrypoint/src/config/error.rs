@@ -24,16 +24,6 @@ pub enum ConfigError {
         /// The name in upper case.
         variable: LogSafeText,
     },
-    /// A variable is set to different values under its current name and its old name.
-    #[error(
-        "{old} is the old name of {variable}, and they are set to different values; remove {old}"
-    )]
-    ConflictsWithOldName {
-        /// The current name.
-        variable: &'static str,
-        /// The name in an earlier release.
-        old: &'static str,
-    },
     /// One of Qdrant's configuration files cannot be read or parsed.
     #[error("{file}: invalid Qdrant configuration file ({problem}); correct or remove it")]
     UnreadableQdrantConfig {
@@ -79,7 +69,6 @@ impl ConfigError {
             | Self::SetTwice { variable }
             | Self::NotUtf8 { variable } => variable.as_str(),
             Self::UnreadableQdrantConfig { .. } => "RUN_MODE",
-            Self::ConflictsWithOldName { old, .. } => old,
             Self::Invalid { variable, .. } | Self::Missing { variable, .. } => variable,
         }
     }

@@ -16,7 +16,6 @@ mod flags;
 mod known;
 mod names;
 mod nearest;
-mod old_names;
 mod parse;
 pub(crate) mod partition;
 pub(crate) mod patch_variables;

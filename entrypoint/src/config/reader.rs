@@ -6,8 +6,6 @@ use std::{
     ffi::{OsStr, OsString},
 };
 
-use planner::release::OLD_VARIABLE_NAMES;
-
 use super::{
     EffectiveVariable, URL_VARIABLE, ValueSource,
     declaration::{DocsSection, ENTRYPOINT_PREFIX, ErasedVar, QDRANT_PREFIX, Var},
@@ -16,7 +14,6 @@ use super::{
     files::{FileSetting, QdrantConfigFiles},
     known::{self, QdrantVariableClass},
     nearest::most_similar_name,
-    old_names::current_name,
     parse::{VariableType, parse_leniently, unquoted},
     qdrant::QDRANT_DEFAULTS,
 };
@@ -113,14 +110,14 @@ impl Reader {
         value
     }
 
-    /// Applies a default that is derived from other variables, unless `var` is set under its current or its old name.
+    /// Applies a default that is derived from other variables, unless `var` is set.
     pub(super) fn apply_derived_default<T: VariableType>(
         &mut self,
         var: &Var<T>,
         field: &mut T,
         value: T,
     ) {
-        if !self.is_set(self.name_in_use(var).unwrap_or(var.name)) {
+        if !self.is_set(var.name) {
             self.set_effective(var.name, &value);
             *field = value;
         }
@@ -155,35 +152,12 @@ impl Reader {
         }
     }
 
-    /// Returns the variable's name as the user wrote it, current or old, for use in error messages.
-    fn name_in_use<T: VariableType>(&self, var: &Var<T>) -> Result<&'static str, ConfigError> {
-        let meaning = |name: &str| {
-            let text = self.entries.get(OsStr::new(name))?.to_string_lossy();
-            Some(
-                parse_leniently::<T>(&text)
-                    .map(|value| value.show())
-                    .map_err(|error| error.to_string()),
-            )
-        };
-        let Some(&(old, variable)) = OLD_VARIABLE_NAMES.iter().find(|(_, new)| *new == var.name)
-        else {
-            return Ok(var.name);
-        };
-        match (meaning(old), meaning(variable)) {
-            (Some(_), None) => Ok(old),
-            (Some(one), Some(other)) if one != other => {
-                Err(ConfigError::ConflictsWithOldName { variable, old })
-            }
-            _ => Ok(variable),
-        }
-    }
-
     /// Returns the parsed value and, if it comes from a Qdrant configuration file, that file's name.
     fn parse<T: VariableType>(
         &mut self,
         var: &Var<T>,
     ) -> Result<Option<(T, Option<String>)>, ConfigError> {
-        let name = self.name_in_use(var)?;
+        let name = var.name;
         let (text, file) = match self.entries.get(OsStr::new(name)) {
             Some(raw) => {
                 let text = raw.to_str().ok_or_else(|| ConfigError::NotUtf8 {
@@ -254,7 +228,8 @@ impl Reader {
         });
     }
 
-    /// Warns of the settings in Qdrant's files that it ignores. Earlier releases start with them, so they are no errors.
+    /// Warns of the settings in Qdrant's files that it ignores. They are no errors, because a file
+    /// may be shared with a newer Qdrant.
     fn check_names_in_files(&mut self) {
         for (path, file) in self.files.paths() {
             let name = format!(
@@ -290,10 +265,9 @@ impl Reader {
             let meant = if upper.starts_with(ENTRYPOINT_PREFIX) {
                 let ours = self.declared.iter().map(|var| var.name());
                 let ours = ours.filter(|known| known.starts_with(ENTRYPOINT_PREFIX));
-                let old = OLD_VARIABLE_NAMES.iter().map(|(old, _)| *old);
-                match ours.clone().chain(old.clone()).any(|known| known == name) {
+                match ours.clone().any(|known| known == name) {
                     true => None,
-                    false => most_similar_name(&name, ours.chain(old)).map(current_name),
+                    false => most_similar_name(&name, ours),
                 }
             } else if upper.starts_with("QDRANT_") {
                 match known::classify(&upper, has_key) {

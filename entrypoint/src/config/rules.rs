@@ -213,7 +213,7 @@ impl Findings {
             .and_then(|effective| effective.value.as_deref())
             .unwrap_or_default();
         let problem: String = problem.into();
-        let error = ConfigError::Invalid {
+        self.errors.push(ConfigError::Invalid {
             variable: var.name(),
             value: LogSafeText::quoted(value),
             problem: match file {
@@ -221,12 +221,6 @@ impl Findings {
                 None => problem,
             },
             advice: advice.into(),
-        };
-        // Older images accepted any snapshots path in Qdrant's configuration files, so only warn, to avoid breaking
-        // upgrades.
-        match file.is_some() && var.name() == vars::QDRANT_SNAPSHOTS_PATH.name {
-            true => self.warnings.push(error.to_string()),
-            false => self.errors.push(error),
-        }
+        });
     }
 }

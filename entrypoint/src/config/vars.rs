@@ -186,7 +186,7 @@ variables! {
     min_replication_factor: MinReplicationFactor = COPIES with_dependent_default("ENTRYPOINT_REPLICATION_FACTOR", DocsSection::Common, || MinReplicationFactor::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
         "The minimum replication factor, capped at the number of tasks. The leader raises lower factors to this \
-         value, unless it is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
+         value, unless it is `off`.");
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", DocsSection::Common, || ms(20_000),
         "How long a peer must be unreachable to be [considered dead](development/architecture.md#dead-and-hung-peers).");
     lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", DocsSection::Common, || ms(900_000),

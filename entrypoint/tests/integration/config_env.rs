@@ -10,7 +10,6 @@ use std::{
 };
 
 use entrypoint::config::{Config, ConfigError, DnsType, Env, ValueSource, render_effective_config};
-use planner::release::OLD_VARIABLE_NAMES;
 
 type Map = BTreeMap<String, String>;
 
@@ -544,7 +543,7 @@ fn qdrants_files_are_read_in_its_order() {
     );
     write(
         "production.yaml",
-        "service:\n  api_key: secret\n  http_port: 7333\nstorage:\n  snapshots_path: ./storage/s\n",
+        "service:\n  api_key: secret\n  http_port: 7333\n",
     );
     let read = |pairs: &[(&str, &str)]| {
         let mut env = map(pairs);
@@ -562,13 +561,6 @@ fn qdrants_files_are_read_in_its_order() {
     ] {
         assert!(set.contains(&(name, value.to_owned())), "{name}: {set:?}");
     }
-    // Older images ignored these configuration files and accepted this snapshots path, so the path causes only a
-    // warning.
-    assert!(
-        config.warnings[0].contains("production.yaml"),
-        "{:?}",
-        config.warnings
-    );
     assert!(render_effective_config(&config).contains("config/production.yaml)"));
     assert_eq!(
         read(&[("QDRANT__SERVICE__HTTP_PORT", "7444")])
@@ -581,6 +573,14 @@ fn qdrants_files_are_read_in_its_order() {
         "storage:\n  collection:\n    replication_factor: 2\n",
     );
     assert_eq!(read(&[]).min_replication_factor.enforced(), Some(2));
+
+    write("local.yaml", "storage:\n  snapshots_path: ./storage/s\n");
+    let refused = Config::from_env(&EnvWithFiles(map(&[]), dir.path().to_owned()));
+    let line = refused.unwrap_err().to_string();
+    assert!(
+        line.contains("cleared") && line.contains("local.yaml"),
+        "{line}"
+    );
 }
 
 #[test]
@@ -781,14 +781,14 @@ fn collection_defaults_follow_the_cluster_size() {
     ] {
         let pairs = [
             ("ENTRYPOINT_CLUSTER_SIZE", "6"),
-            ("ENTRYPOINT_COPIES", copies),
+            ("ENTRYPOINT_REPLICATION_FACTOR", copies),
         ];
         assert_eq!(collection(&pairs), expected, "{copies}");
     }
     for (copies, expected) in [("1", "1 1 9"), ("2", "2 1 5"), ("9", "9 2 2")] {
         let pairs = [
             ("ENTRYPOINT_CLUSTER_SIZE", "9"),
-            ("ENTRYPOINT_COPIES", copies),
+            ("ENTRYPOINT_REPLICATION_FACTOR", copies),
         ];
         assert_eq!(collection(&pairs), expected, "{copies}");
     }
@@ -800,8 +800,14 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     let wanted = |pairs: &[(&str, &str)]| read(pairs).min_replication_factor.enforced();
     assert_eq!(wanted(&[]), Some(3));
     assert_eq!(wanted(&[factor("2")]), Some(2));
-    assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "off")]), None);
-    assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "4")]), Some(4));
+    assert_eq!(
+        wanted(&[factor("2"), ("ENTRYPOINT_REPLICATION_FACTOR", "off")]),
+        None
+    );
+    assert_eq!(
+        wanted(&[factor("2"), ("ENTRYPOINT_REPLICATION_FACTOR", "4")]),
+        Some(4)
+    );
     // A user-set replication factor of 2 gives a write consistency factor of 1.
     let given = given(&[factor("2")]);
     assert_eq!(given["STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR"], "1");
@@ -815,7 +821,7 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     );
     let warned = read(&[
         factor("1"),
-        ("ENTRYPOINT_COPIES", "2"),
+        ("ENTRYPOINT_REPLICATION_FACTOR", "2"),
         ("ENTRYPOINT_CLUSTER_SIZE", "3"),
         ("ENTRYPOINT_DNS_NAME", "qdrant.internal"),
     ]);
@@ -830,59 +836,20 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     error(&[factor("0")]);
 }
 
+/// Ignoring one of these could switch a backup setting off.
 #[test]
-fn both_names_of_the_replication_factor_override_its_derived_default() {
-    let qdrants = ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", "2");
-    for name in ["ENTRYPOINT_REPLICATION_FACTOR", "ENTRYPOINT_COPIES"] {
-        assert_eq!(
-            read(&[qdrants, (name, "4")])
-                .min_replication_factor
-                .enforced(),
-            Some(4),
-            "{name}"
-        );
-        assert_eq!(
-            read(&[(name, "off")]).min_replication_factor.enforced(),
-            None,
-            "{name}"
+fn a_name_that_no_longer_exists_is_refused() {
+    for name in [
+        "ENTRYPOINT_SETS",
+        "ENTRYPOINT_KEEP_DAILY",
+        "ENTRYPOINT_PROOF",
+    ] {
+        let line = error(&[(name, "1")]);
+        assert!(
+            line.starts_with(&format!("{name}: no such variable")),
+            "{line}"
         );
     }
-    let line = error(&[
-        ("ENTRYPOINT_REPLICATION_FACTOR", "4"),
-        ("ENTRYPOINT_COPIES", "5"),
-    ]);
-    assert!(
-        line.starts_with("ENTRYPOINT_COPIES is the old name"),
-        "{line}"
-    );
-}
-
-#[test]
-fn old_variable_names_still_work() {
-    let values = [
-        "1h", "8h", "5", "6", "7", "2m", "3s", "dry-run", "wait", "30s", "5",
-    ];
-    assert_eq!(values.len(), OLD_VARIABLE_NAMES.len());
-    for ((old, new), value) in OLD_VARIABLE_NAMES.iter().zip(values) {
-        for entries in [&[(*old, value)][..], &[(*old, value), (*new, value)]] {
-            let config = read(entries);
-            let found = config.effective.iter().find(|one| one.name == *new);
-            assert_eq!(found.unwrap().value.as_deref(), Some(value), "{old}");
-        }
-        assert!(error(&[(old, "nonsense")]).starts_with(&format!("{old}=")));
-    }
-    read(&[
-        ("ENTRYPOINT_SETS", "60m"),
-        ("ENTRYPOINT_BACKUP_INTERVAL", "1h"),
-    ]);
-    assert_eq!(
-        error(&[
-            ("ENTRYPOINT_SETS", "off"),
-            ("ENTRYPOINT_BACKUP_INTERVAL", "1h")
-        ]),
-        "ENTRYPOINT_SETS is the old name of ENTRYPOINT_BACKUP_INTERVAL, and they are set to different values; \
-         remove ENTRYPOINT_SETS"
-    );
 }
 
 #[test]
@@ -903,9 +870,7 @@ fn backups_are_on_where_the_store_is_shared() {
         ("AWS_REGION", "eu-west-1"),
         ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/role"),
     ]));
-    for interval in ["ENTRYPOINT_BACKUP_INTERVAL", "ENTRYPOINT_SETS"] {
-        assert!(!on(&[size, name, (interval, "off")]));
-    }
+    assert!(!on(&[size, name, ("ENTRYPOINT_BACKUP_INTERVAL", "off")]));
 }
 
 #[test]
@@ -921,14 +886,6 @@ fn the_summary_of_a_dry_run_lists_repairs_as_disabled_and_backups_as_enabled() {
     assert!(on.contains("backups") && off.contains("repairs"), "{on}");
     let [on, ..] = summary("act");
     assert!(on.contains("repairs"), "{on}");
-}
-
-#[test]
-fn a_task_definition_of_the_first_release_defaults_to_archives() {
-    let old = ("ENTRYPOINT_SETS", "1h");
-    assert!(!read(&[old]).uses_restic());
-    assert!(read(&[old, ("ENTRYPOINT_BACKUP_FORMAT", "restic")]).uses_restic());
-    assert!(read(&[("ENTRYPOINT_BACKUP_INTERVAL", "1h")]).uses_restic());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What differs between releases: Qdrant's versions and patches, and the names of our variables.
+//! What differs between releases: Qdrant's versions and patches.
 //!
 //! Qdrant opens files written by its own or an earlier version. It does not guarantee to open those of a later one, so
 //! data moves from a newer to an older version only where that has been tested.
@@ -12,21 +12,6 @@ use semver::Version;
 pub use self::build::{Build, UnexpectedVersionOutput};
 use crate::ids::TaskId;
 use crate::obstacle::Obstacle;
-
-/// Pairs of an old variable name and its current name.
-pub const OLD_VARIABLE_NAMES: &[(&str, &str)] = &[
-    ("ENTRYPOINT_SETS", "ENTRYPOINT_BACKUP_INTERVAL"),
-    ("ENTRYPOINT_KEEP_ALL", "ENTRYPOINT_BACKUP_KEEP_ALL"),
-    ("ENTRYPOINT_KEEP_HOURLY", "ENTRYPOINT_BACKUP_KEEP_HOURLY"),
-    ("ENTRYPOINT_KEEP_DAILY", "ENTRYPOINT_BACKUP_KEEP_DAILY"),
-    ("ENTRYPOINT_KEEP_MONTHLY", "ENTRYPOINT_BACKUP_KEEP_MONTHLY"),
-    ("ENTRYPOINT_PROOF", "ENTRYPOINT_BACKUP_VERIFY"),
-    ("ENTRYPOINT_BEAT", "ENTRYPOINT_HEARTBEAT"),
-    ("ENTRYPOINT_HEAL", "ENTRYPOINT_REPAIR"),
-    ("ENTRYPOINT_REQUORUM", "ENTRYPOINT_QUORUM_RECOVERY"),
-    ("ENTRYPOINT_GONE_TIMEOUT", "ENTRYPOINT_DEAD_TIMEOUT"),
-    ("ENTRYPOINT_COPIES", "ENTRYPOINT_REPLICATION_FACTOR"),
-];
 
 /// The placeholder for an unknown version, which is not comparable with any other.
 pub const UNKNOWN_VERSION: &str = "unknown";

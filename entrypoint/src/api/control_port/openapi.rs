@@ -60,13 +60,6 @@ pub(super) fn document() -> Value {
     api.merge(restore_routes::RestoreApiDoc::openapi());
     // Cargo.toml names no authors, which would otherwise appear as an empty contact.
     api.info.contact = None;
-    if let Some(mut alias) = api.paths.paths.get("/v1/backups").cloned() {
-        for operation in [&mut alias.get, &mut alias.post].into_iter().flatten() {
-            operation.operation_id = operation.operation_id.take().map(|id| id + "_as_set");
-            operation.deprecated = Some(utoipa::openapi::Deprecated::True);
-        }
-        api.paths.paths.insert("/v1/sets".to_owned(), alias);
-    }
     let mut document = json!(api);
     for route in routes::all() {
         let pointer = operation_pointer(&route.method, route.path);

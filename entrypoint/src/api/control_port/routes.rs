@@ -67,9 +67,6 @@ pub(super) fn all() -> Vec<Route> {
         post("/v1/verifications", Manage, catalog_routes::verify),
         get("/v1/backups", Read, catalog_routes::requested_backup),
         post("/v1/backups", Manage, catalog_routes::request_backup),
-        // The first release's name for `/v1/backups`.
-        get("/v1/sets", Read, catalog_routes::requested_backup),
-        post("/v1/sets", Manage, catalog_routes::request_backup),
         get("/v1/backup-requests/{token}", Read, catalog_routes::request_progress),
         get("/v1/restores", Read, restore_routes::progress),
         post("/v1/restores", Manage, restore_routes::start),

@@ -269,13 +269,7 @@ async fn the_read_only_key_allows_only_reads() {
     assert_eq!(get(format!("{base}/v1/peers"), reader).await.0, 503);
     assert_eq!(get(format!("{base}/v1/hello"), reader).await.0, 401);
     let pause = r#"{"owner":"o","reason":"r","seconds":60}"#;
-    for path in [
-        "/v1/pause",
-        "/v1/canary",
-        "/v1/backups",
-        "/v1/sets",
-        "/v1/restores",
-    ] {
+    for path in ["/v1/pause", "/v1/canary", "/v1/backups", "/v1/restores"] {
         let (code, _) = post(format!("{base}{path}"), "reader", pause).await;
         assert_eq!(code, 401, "{path}");
     }
@@ -451,7 +445,7 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         let qdrant = Standins::with_notes().await;
         let client = qdrant.client.clone();
         let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, env).await;
-        let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
+        let (code, text) = post(format!("{base}/v1/backups"), "", ALL).await;
         assert_eq!(code, expected, "{text}");
         assert!(text.contains(says), "{text}");
         assert_eq!(operations(&qdrant), usize::from(code == 202));
@@ -463,12 +457,12 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
     qdrant.set_key("entrypoint.pause", &paused).await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
     let (base, _board) = serve_with(shared_status(), &[], TIMEOUT, client, &env).await;
-    let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
+    let (code, text) = post(format!("{base}/v1/backups"), "", ALL).await;
     assert_eq!(code, 409, "{text}");
     assert!(text.contains("ops") && text.contains("a move"), "{text}");
     // While Qdrant is unreachable, a backup request cannot be validated.
     let (base, _board) = start(shared_status(), &[], TIMEOUT).await;
-    assert_eq!(post(format!("{base}/v1/sets"), "", ALL).await.0, 503);
+    assert_eq!(post(format!("{base}/v1/backups"), "", ALL).await.0, 503);
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! The status of this task, written by the reconcile loop and the jobs, and read by the control port for
 //! `/v1/status`, `/v1/hello`, `/readyz` and `/livez`.
 
-mod alarm_fields;
 mod backups;
 mod canary;
 mod jobs;
@@ -98,9 +97,10 @@ pub struct Status {
     /// The texts of the active alarms.
     #[serde(rename = "alarms")]
     pub alarm_texts: Vec<String>,
-    /// The active alarms with their names.
-    #[serde(flatten, with = "alarm_fields")]
-    #[schema(value_type = alarm_fields::Fields)]
+    /// The `name` and `text` of each active alarm.
+    // Never read back, so that a command can show the status of a newer task, with alarms that it does not know.
+    #[serde(rename = "raised", skip_deserializing)]
+    #[schema(value_type = Vec<Object>)]
     pub active_alarms: Vec<ActiveAlarm>,
     /// The task's memory, disk and other resource usage.
     #[serde(default)]

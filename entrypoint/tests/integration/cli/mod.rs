@@ -78,17 +78,6 @@ fn an_unknown_command_or_variable_exits_with_64() {
 }
 
 #[test]
-fn check_config_lists_a_variable_under_its_released_name_too() {
-    let output = entrypoint(&["check-config", "--json"], &[("ENTRYPOINT_COPIES", "4")]);
-    let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
-    for name in ["ENTRYPOINT_COPIES", "ENTRYPOINT_REPLICATION_FACTOR"] {
-        let mut variables = shown["variables"].as_array().unwrap().iter();
-        let variable = variables.find(|variable| variable["name"] == name);
-        assert_eq!(variable.unwrap()["value"], "4", "{name}");
-    }
-}
-
-#[test]
 fn json_may_come_before_a_command_and_starts_no_task() {
     let output = entrypoint(&["--json", "check-config"], &[]);
     assert!(
@@ -101,7 +90,7 @@ fn json_may_come_before_a_command_and_starts_no_task() {
 
 #[test]
 fn prune_without_dry_run_is_refused_in_one_line() {
-    let output = entrypoint(&["snapshots", "prune"], &[]);
+    let output = entrypoint(&["backup", "prune"], &[]);
     assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
     let message = stderr(&output);
     assert!(
@@ -114,8 +103,8 @@ fn prune_without_dry_run_is_refused_in_one_line() {
 #[test]
 fn a_pin_needs_a_reason_and_a_backup() {
     for args in [
-        ["snapshots", "pin", "20260228T091500Z"].as_slice(),
-        ["snapshots", "pin", "yesterday", "--reason", "r"].as_slice(),
+        ["backup", "pin", "20260228T091500Z"].as_slice(),
+        ["backup", "pin", "yesterday", "--reason", "r"].as_slice(),
     ] {
         let output = entrypoint(args, &[]);
         assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
@@ -126,7 +115,7 @@ fn a_pin_needs_a_reason_and_a_backup() {
 fn verify_fails_if_it_finds_no_backup() {
     let empty = tempfile::tempdir().unwrap();
     for folder in [empty.path().to_path_buf(), empty.path().join("typo")] {
-        let output = entrypoint(&["snapshots", "check", folder.to_str().unwrap()], &[]);
+        let output = entrypoint(&["backup", "verify", folder.to_str().unwrap()], &[]);
         assert_eq!(output.status.code(), Some(69), "{}", stderr(&output));
         let message = stderr(&output);
         assert!(message.contains("nothing was checked"), "{message}");
@@ -164,7 +153,7 @@ fn the_list_of_backups_is_a_table_or_json() {
     );
     assert_eq!(head.find("STATE"), first.find("empty"), "{table}");
 
-    let output = entrypoint(&["snapshots", "list", "--json"], &env);
+    let output = entrypoint(&["backup", "list", "--json"], &env);
     let sets: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(sets[1]["set"], "20260228T093000Z");
     assert!(sets[1]["kept"].is_boolean(), "{sets}");
@@ -195,24 +184,6 @@ fn local_requests_bypass_the_proxy() {
     );
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     assert!(alive.join().unwrap() > 0);
-}
-
-#[test]
-fn command_names_of_the_first_release_still_work() {
-    for (old, new) in [
-        ("snapshots take", "backup create"),
-        ("snapshots check --set 20260228T091500Z", "backup verify"),
-        ("restore --set latest", "restore"),
-    ] {
-        let args: Vec<_> = old.split(' ').chain(["--help"]).collect();
-        let output = entrypoint(&args, &[]);
-        let help = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            help.contains(&format!("entrypoint {new} ")),
-            "{old}: {}",
-            stderr(&output)
-        );
-    }
 }
 
 #[test]

@@ -143,14 +143,13 @@ async fn pruned(world: &World) -> Result<(), Failure> {
     let mut released = older::image(&world.qdrant, world.folder())?;
     released
         .env
-        .insert("ENTRYPOINT_KEEP_ALL".to_owned(), "600s".to_owned());
+        .insert("ENTRYPOINT_BACKUP_KEEP_ALL".to_owned(), "600s".to_owned());
     world.ecs.deploy(released);
     let points = begin(world).await?;
     let pinned = scheduled_backups::next(world).await?;
     let id = pinned.id.to_string();
     command(
         world,
-        OLD_NAMES,
         &["pin", &id, "--reason", "to stay", "--owner", "rehearsal"],
     )
     .await?;
@@ -173,47 +172,27 @@ async fn pruned(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Checks that this version's commands, under their new and old names, read the released version's backup.
+/// Checks that this version's commands read the released version's backup.
 async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failure> {
-    for names in [NEW_NAMES, OLD_NAMES] {
-        for verb in ["list", "verify"] {
-            let output = command(world, names, &[verb]).await?;
-            if !output.contains(&backup.id.to_string()) {
-                return Err(Failure::new(
-                    "the released version's backup is readable",
-                    format!("{} {verb}: {output}", names.command),
-                ));
-            }
+    for verb in ["list", "verify"] {
+        let output = command(world, &[verb]).await?;
+        if !output.contains(&backup.id.to_string()) {
+            return Err(Failure::new(
+                "the released version's backup is readable",
+                format!("backup {verb}: {output}"),
+            ));
         }
     }
     Ok(())
 }
 
-/// The names that one entrypoint version uses for the backup command and the backup interval variable.
-#[derive(Clone, Copy)]
-struct Names {
-    command: &'static str,
-    interval: &'static str,
-}
-
-const NEW_NAMES: Names = Names {
-    command: "backup",
-    interval: "ENTRYPOINT_BACKUP_INTERVAL",
-};
-
-/// Both versions accept these names.
-const OLD_NAMES: Names = Names {
-    command: "snapshots",
-    interval: "ENTRYPOINT_SETS",
-};
-
 /// Runs the backup command with the leader's entrypoint binary and returns its standard output.
-async fn command(world: &World, names: Names, arguments: &[&str]) -> Result<String, Failure> {
+async fn command(world: &World, arguments: &[&str]) -> Result<String, Failure> {
     let (program, store) = (&world.leader()?.program, world.efs.records());
     let mut command = tokio::process::Command::new(program);
-    command.arg(names.command).args(arguments).env_clear();
+    command.arg("backup").args(arguments).env_clear();
     command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
-    command.env(names.interval, "24h");
+    command.env("ENTRYPOINT_BACKUP_INTERVAL", "24h");
     command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
     let output = command.output().await.context("run the entrypoint")?;
     match output.status.success() {

@@ -215,15 +215,6 @@ impl World {
                 .map(|(name, value)| ((*name).into(), value.clone())),
         );
         env.extend(plan.env.iter().cloned());
-        if setup.released.is_some() {
-            // Released versions of the entrypoint refuse to start with an unknown variable, so pass only the names that
-            // they support.
-            env.remove("ENTRYPOINT_CANARY");
-            for (old, new) in planner::release::OLD_VARIABLE_NAMES {
-                let value = env.remove(*new);
-                env.extend(value.map(|value| ((*old).to_owned(), value)));
-            }
-        }
         let zones = (0..plan.zones)
             .map(|zone| char::from(b'a' + zone as u8).to_string())
             .collect();
