@@ -29,31 +29,6 @@ pub trait BlobWriter: Send {
     fn finish(self: Box<Self>) -> Result<(), StoreError>;
 }
 
-/// A [`BlobWriter`] for a blob whose checksum is recorded.
-pub struct HashingWriter {
-    writer: Box<dyn BlobWriter>,
-    sum: StreamDigest,
-}
-
-impl HashingWriter {
-    pub fn new(writer: Box<dyn BlobWriter>) -> Self {
-        let sum = StreamDigest::default();
-        Self { writer, sum }
-    }
-
-    /// As [`BlobWriter::write`].
-    pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.sum.add(bytes);
-        self.writer.write(bytes)
-    }
-
-    /// As [`BlobWriter::finish`].
-    pub fn finish(self) -> Result<StoredBlob, StoreError> {
-        self.writer.finish()?;
-        Ok(self.sum.finish())
-    }
-}
-
 /// A sequential reader for one blob.
 pub trait BlobReader: Send {
     /// The size in bytes at the time the blob was opened.

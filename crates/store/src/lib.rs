@@ -36,7 +36,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 pub use blob::{
-    BlobReader, BlobWriter, HashingWriter, ListedBlob, StoredBlob, StreamDigest, UnfinishedBlob,
+    BlobReader, BlobWriter, ListedBlob, StoredBlob, StreamDigest, UnfinishedBlob,
     read_and_checksum, remove_unfinished_blobs, sha256,
 };
 pub use directory::DirectoryStore;

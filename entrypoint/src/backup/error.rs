@@ -5,7 +5,7 @@ use std::time::Duration;
 use planner::records::backup::refusal;
 
 use crate::store::blocking::NotStartedReason;
-use crate::store::{HungCall, Op, StoreError, StoredBlob};
+use crate::store::{HungCall, Op, StoreError};
 
 /// Why an operator's request about a backup is rejected. Any other error means that the store is unavailable.
 #[derive(Debug, thiserror::Error)]
@@ -65,17 +65,7 @@ impl BackupStoreError {
 pub enum FileError {
     /// An error of the underlying store. The file may exist if [`StoreError::may_have_succeeded`] is true.
     #[error(transparent)]
-    Store(StoreError),
-    /// The file already exists: this task was restarted during the backup, or an earlier attempt that hung has
-    /// completed.
-    #[error(
-        "backup file {path} already exists and is not overwritten; it is used only if its upload was recorded as \
-         complete"
-    )]
-    AlreadyExists {
-        /// The file's path in the store.
-        path: String,
-    },
+    Store(#[from] StoreError),
     /// The data received is not a complete shard snapshot. Nothing was published.
     #[error("the data received for {path} is not a complete shard snapshot and was discarded")]
     InvalidSnapshot {
@@ -84,19 +74,6 @@ pub enum FileError {
         /// The defect and its position in the archive.
         #[source]
         refusal: archive::ArchiveDefect,
-    },
-    /// The data read back from the store differs from the data written. The file exists.
-    #[error(
-        "backup file {path} was written with {} bytes ({}) but reads back with {} ({}), so it is not used; check the store's volume",
-        written.size, written.sha256, read.size, read.sha256
-    )]
-    ReadBackMismatch {
-        /// The file's path in the store.
-        path: String,
-        /// The size and hash of the data written.
-        written: StoredBlob,
-        /// The size and hash of the data read back.
-        read: StoredBlob,
     },
     /// An operation made no progress within its timeout. A file that was being published may still appear later.
     #[error("{op} of backup file {path} has hung for {since:?}; check that the store is reachable")]
@@ -169,14 +146,5 @@ impl From<HungCall> for FileError {
         }: HungCall,
     ) -> Self {
         Self::TimedOut { op, path, since }
-    }
-}
-
-impl From<StoreError> for FileError {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::AlreadyExists { path } => Self::AlreadyExists { path },
-            other => Self::Store(other),
-        }
     }
 }

@@ -62,7 +62,6 @@ pub(crate) struct FinalBackup {
     pub mode: FinalBackupMode,
     /// The on-disk record of which store and generation this task's data belongs to.
     pub data_label: DataLabel,
-    pub use_restic_repository: bool,
     /// Qdrant's storage directory.
     pub storage_dir: std::path::PathBuf,
     pub scheduled_backup_interval: Interval,
@@ -85,7 +84,6 @@ impl FinalBackup {
                 &self.task,
             ),
             storage_dir: &self.storage_dir,
-            use_restic_repository: self.use_restic_repository,
             data_label: Some(label),
             // Reject an incomplete backup only if several tasks take part: a retry can then use other replicas, and
             // older complete backups exist as a fallback.
@@ -103,7 +101,9 @@ impl FinalBackup {
         };
         let trigger = Trigger::Shutdown(closed_to_clients_durations(&self.participants));
         let plan = run.plan(backup, &trigger, &catalog, failed, seen).await?;
-        run.prepare_repository(&plan, self.time_left / 4).await?;
+        self.backup_store
+            .find_repository_damage(self.time_left / 4)
+            .await?;
         let begun = run
             .store_plan(&plan)
             .await

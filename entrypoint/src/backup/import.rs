@@ -67,7 +67,7 @@ impl Import<'_> {
                 path: layout::shard_file_path(INDEX, *shard, PEER),
                 bytes: stored.full_snapshot_bytes,
                 sha256: None,
-                restic_tree_id: stored.restic_tree,
+                restic_tree_id: Some(stored.restic_tree),
                 shard: *shard,
                 source_peer: PEER,
                 source_task: UPLOADED.into(),

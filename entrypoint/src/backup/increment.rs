@@ -315,8 +315,6 @@ impl Composer {
 }
 
 fn invalid_manifest(why: &str) -> Error {
-    let line = format!(
-        "cannot use Qdrant's {MANIFEST} for an incremental backup ({why}); set ENTRYPOINT_BACKUP_FORMAT=archives"
-    );
+    let line = format!("cannot use Qdrant's {MANIFEST} for an incremental backup ({why})");
     Error::Files(line.into())
 }

@@ -74,7 +74,6 @@ pub(super) struct BackupRun<'a> {
     pub(super) provenance: BackupProvenance,
     /// Qdrant's storage directory.
     pub(super) storage_dir: &'a Path,
-    pub(super) use_restic_repository: bool,
     /// Whether to fail instead of omitting a shard that another attempt could include.
     pub(super) must_be_complete: bool,
     /// Set for a final backup, which can begin before its generation is published, and has no successor to make up for that.
@@ -156,19 +155,6 @@ impl BackupRun<'_> {
     ) -> Option<&'m MissingShardOrCollection> {
         let is_required = self.must_be_complete && !given_up.contains(name);
         (missing.iter()).find(|it| is_required && could_retry_include_missing(view, name, it))
-    }
-
-    /// Checks the repository for lost files for at most `timeout`, so that the backup does not depend on any. Fails
-    /// only if the password is wrong.
-    pub(super) async fn prepare_repository(
-        &self,
-        plan: &BackupPlan,
-        timeout: Duration,
-    ) -> Result<(), StoreError> {
-        match plan.format == RESTIC_BACKUP_RECORD_FORMAT {
-            true => self.backup_store.find_repository_damage(timeout).await,
-            false => Ok(()),
-        }
     }
 
     /// Stores the plan, from which the source tasks learn which shards to upload.
@@ -310,7 +296,6 @@ impl BackupRun<'_> {
                 &accepted,
             ),
             provenance,
-            prefers_restic_repository: self.use_restic_repository,
             now: seen.now,
             collections_being_restored,
             uuids: collection_uuids(self.storage_dir, view),

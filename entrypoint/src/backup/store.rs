@@ -454,38 +454,26 @@ impl BackupStore {
         folded.await
     }
 
-    /// Starts writing one peer's replica of a shard: into the repository if `repository` is set, otherwise as a plain
-    /// file. Files are written one at a time, and the call waits up to the file timeout for its turn.
+    /// Starts writing one peer's replica of a shard into the repository. Files are written one at a time, and the call
+    /// waits up to the file timeout for its turn.
     ///
     /// # Errors
-    /// [`FileError::AlreadyExists`] before any data is streamed; [`FileError::EarlierFileHangs`] immediately while an earlier
-    /// file's thread hangs; [`FileError::TooManyOpenFiles`]; [`FileError::TimedOut`]; or a store error.
+    /// [`FileError::EarlierFileHangs`] immediately while an earlier file's thread hangs; [`FileError::TooManyOpenFiles`];
+    /// [`FileError::TimedOut`]; or a store error.
     pub async fn begin_shard_upload(
         &self,
         backup: BackupId,
         index: CollectionDirectoryIndex,
         shard: ShardId,
         peer: PeerId,
-        repository: Option<LocalShard>,
+        local: LocalShard,
     ) -> Result<FileWriter, FileError> {
         let key = key(backup, BackupFolderEntry::ShardFile(index, shard, peer))
             .map_err(StoreError::from)?;
-        let Shared {
-            store,
-            written,
-            files,
-            restic,
-            ..
-        } = self.shared.as_ref();
-        let (target, files) = match repository {
-            Some(shard) => (
-                WriteDestination::Repository(Arc::clone(restic), shard),
-                PACK.max(*files),
-            ),
-            None => (WriteDestination::PlainFile(Arc::clone(store)), *files),
-        };
-        let call = Call::new(Op::WriteBlob, key.as_str(), files).with_queue_timeout(files);
-        FileWriter::begin(written, call, target, key, self.niceness).await
+        let (shared, longest) = (&self.shared, PACK.max(self.shared.files));
+        let call = Call::new(Op::WriteBlob, key.as_str(), longest).with_queue_timeout(longest);
+        let target = WriteDestination::Repository(Arc::clone(&shared.restic), local);
+        FileWriter::begin(&shared.written, call, target, key, self.niceness).await
     }
 
     /// Starts writing a shard of a client's snapshot into the repository. `name` appears in errors.

@@ -68,6 +68,10 @@ enum UploadError {
     Qdrant(#[from] qdrant_api::Error),
     #[error("cannot write the shard to the store")]
     File(#[from] FileError),
+    #[error(
+        "the backup was planned with archives, which this task does not write; remove ENTRYPOINT_BACKUP_FORMAT"
+    )]
+    PlanOfArchives,
     #[error("system time is out of range")]
     Clock,
 }
@@ -273,6 +277,10 @@ impl BackupWorker {
         shard: ShardId,
         peer: PeerId,
     ) -> Result<StoredShardSnapshot, UploadError> {
+        // A leader of 0.5.0 can plan those.
+        if plan.format != RESTIC_BACKUP_RECORD_FORMAT {
+            return Err(UploadError::PlanOfArchives);
+        }
         let name = collection.name.0.as_str();
         if plan.requester.as_ref().is_some_and(Requester::is_restore) {
             // The replica acknowledges writes until this node has applied the entry that closes its collection.
@@ -296,17 +304,17 @@ impl BackupWorker {
         let started = now_utc().ok_or(UploadError::Clock)?;
         // Open the destination file before the snapshot stream, because Qdrant holds the segments while the stream is
         // open.
-        let repository = (plan.format == RESTIC_BACKUP_RECORD_FORMAT).then(|| LocalShard {
+        let local = LocalShard {
             folder: folder.clone(),
             planned_at: plan.planned_at,
             is_scheduled: plan.trigger == BackupTrigger::Scheduled,
-        });
+        };
         let file = self.backup_store.begin_shard_upload(
             plan.backup,
             collection.directory_index,
             shard,
             peer,
-            repository,
+            local,
         );
         let mut file = file.await?;
         // A final backup has little time, and its next attempt chooses another replica.
@@ -329,28 +337,25 @@ impl BackupWorker {
         }
         let StoredShard {
             full_snapshot_bytes,
-            sha256,
             restic_tree,
             bytes_from_qdrant: read,
             bytes_added_to_store: added,
         } = file.finish().await?;
-        if restic_tree.is_some() {
-            tracing::info!(
-                event = events::BACKUP_ADDED,
-                added,
-                read,
-                of = full_snapshot_bytes,
-                "Backup {}: stored a shard of {name} in the repository",
-                plan.backup
-            );
-        }
+        tracing::info!(
+            event = events::BACKUP_ADDED,
+            added,
+            read,
+            of = full_snapshot_bytes,
+            "Backup {}: stored a shard of {name} in the repository",
+            plan.backup
+        );
         let ended = now_utc().ok_or(UploadError::Clock)?;
         let after = self.replica_status(replica).await?;
         let samples = sampler.unchanged_after_upload(sampled).await;
         Ok(StoredShardSnapshot {
             bytes: full_snapshot_bytes,
-            sha256,
-            restic_tree_id: restic_tree,
+            sha256: None,
+            restic_tree_id: Some(restic_tree),
             replica_state_before: before.state,
             replica_state_after: after.state,
             started,

@@ -61,10 +61,6 @@ pub(super) fn derive_defaults(config: &mut Config, reader: &mut Reader, mounts: 
             advice: "set the new password, or remove the previous one".into(),
         });
     }
-    if config.backup_password.is_some() && !config.uses_restic() {
-        let line = "ENTRYPOINT_BACKUP_FORMAT=archives: new backups are not encrypted, though a password is set";
-        reader.warnings.push(line.to_owned());
-    }
 }
 
 /// Reads the password as restic does: strips a byte order mark and surrounding whitespace.

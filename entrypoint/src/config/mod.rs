@@ -44,9 +44,9 @@ pub(crate) use self::parse::parse_duration;
 pub(crate) use self::qdrant::TELEMETRY_DISABLED;
 pub(crate) use self::reader::uppercase_if_qdrant_setting;
 pub use self::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
-    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    AdoptStore, AsciiWord, Auto, BackupInterval, DnsName, DnsType, JobInterval, ListenPort,
+    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
+    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
@@ -125,18 +125,11 @@ impl Config {
         below.iter().next().map(OsString::from)
     }
 
-    #[must_use]
-    pub fn uses_restic(&self) -> bool {
-        self.backup_format == BackupFormat::Restic
-    }
-
     /// How long the write log is kept; `None` if there is none.
     #[must_use]
     pub fn write_log_keep(&self) -> Option<std::time::Duration> {
         match (self.log_keep, self.backups) {
-            (JobInterval::Every(keep), BackupInterval::Every(_)) if self.uses_restic() => {
-                Some(keep)
-            }
+            (JobInterval::Every(keep), BackupInterval::Every(_)) => Some(keep),
             _ => None,
         }
     }

@@ -12,9 +12,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::schedule::Interval;
 
 use super::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
-    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    AdoptStore, AsciiWord, Auto, BackupInterval, DnsName, DnsType, JobInterval, ListenPort,
+    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
+    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 use store::Prefix;
 
@@ -526,8 +526,6 @@ macro_rules! words {
 words!(DnsType, "`a`, `srv`", "a or srv", "a" => DnsType::A, "srv" => DnsType::Srv);
 words!(AdoptStore, "`fresh`", "fresh, or remove the variable", "fresh" => AdoptStore::StartNewCluster);
 words!(QuorumRecoveryMode, "`auto`, `wait`", "auto or wait", "auto" => QuorumRecoveryMode::Auto, "wait" => QuorumRecoveryMode::WaitForOperator);
-words!(BackupFormat, "`archives`, `restic`", "archives or restic",
-    "archives" | "archive" => BackupFormat::Archives, "restic" => BackupFormat::Restic);
 words!(RestoreMode, "`auto`, `wait`", "auto or wait", "auto" => RestoreMode::Auto, "wait" => RestoreMode::WaitForOperator);
 words!(RepairMode, "`act`, `dry-run`", "act or dry-run", "act" => RepairMode::Execute, "dry-run" => RepairMode::DryRun);
 words!(Auto, "`auto`, `off`", "auto or off", "auto" | "on" | "true" | "yes" | "1" => Auto::Auto,

@@ -182,15 +182,6 @@ pub enum WriteOrdering {
     Weak,
 }
 
-/// How the shards of a backup are stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BackupFormat {
-    /// Each shard is a separate archive file.
-    Archives,
-    /// All shards share one deduplicating restic repository.
-    Restic,
-}
-
 /// The interval of a periodic job, such as backup verification or the canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobInterval {

@@ -14,9 +14,9 @@ use super::declaration::{
 };
 use super::reader::Reader;
 use super::types::{
-    AdoptStore, AsciiWord, Auto, BackupFormat, BackupInterval, DnsName, DnsType, JobInterval,
-    ListenPort, LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode,
-    RepairMode, RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
+    AdoptStore, AsciiWord, Auto, BackupInterval, DnsName, DnsType, JobInterval, ListenPort,
+    LogFormat, LogLevel, MinReplicationFactor, Password, QuorumRecoveryMode, RepairMode,
+    RestoreMode, SafeName, Secret, StoreUrl, WriteOrdering,
 };
 use super::{EffectiveVariable, QdrantFlags};
 
@@ -119,10 +119,7 @@ variables! {
     keep_monthly: u32 = KEEP_MONTHLY var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", DocsSection::Common, || 12,
         "The number of monthly backups to retain.");
     log_keep: JobInterval = LOG_KEEP var("ENTRYPOINT_WRITE_LOG_KEEP", DocsSection::Common, || JobInterval::Every(Duration::from_secs(86_400)),
-        "How long the [write log](write-log.md) is kept, and so how far back `restore --until` can go to the second. It \
-         needs backups in the `restic` format.");
-    backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", DocsSection::Common, || BackupFormat::Restic,
-        "`restic` reads and writes only changed data. `archives` copies every shard in full.");
+        "How long the [write log](write-log.md) is kept, and so how far back `restore --until` can go to the second.");
     backup_password: Option<Password> = BACKUP_PASSWORD optional_var("ENTRYPOINT_BACKUP_PASSWORD", DocsSection::Common, || None,
         "Encrypts the restic repository. Backups cannot be restored without it.");
     backup_password_file: Option<PathBuf> =

@@ -345,7 +345,6 @@ impl Cluster {
             shared_state: leader.state.clone(),
             mode: FinalBackupMode::WithAllStoppingTasks,
             data_label: serde_json::from_value::<DataLabel>(self.label()).unwrap(),
-            use_restic_repository: true,
             storage_dir: leader.storage.clone(),
             scheduled_backup_interval: config(&self.network).backup_interval().unwrap(),
             time_left: FINAL_BACKUP_TIME,

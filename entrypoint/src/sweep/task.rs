@@ -239,7 +239,6 @@ impl Task {
         let settings = scheduler::Settings {
             retention: retention_settings(config).unwrap(),
             task: task_id(number),
-            use_restic_repository: true,
             storage_dir: storage.clone(),
             final_backup_time_limit: config.stop_timeout,
         };

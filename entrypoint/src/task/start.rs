@@ -189,7 +189,6 @@ impl Task {
             let scheduled = scheduler::Settings {
                     retention,
                     task: settings.task.clone(),
-                    use_restic_repository: config.uses_restic(),
                     storage_dir: config.qdrant.storage_path.clone(),
                     final_backup_time_limit: stop_budget.hand_over_time_left(Duration::ZERO),
                 };

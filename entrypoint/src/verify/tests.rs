@@ -153,7 +153,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
         index,
         ShardId(0),
         sample::PEER,
-        Some(crate::backup::tests::repository::no_shard()),
+        crate::backup::tests::repository::no_shard(),
     );
     let mut file = file.await.unwrap();
     file.push(Bytes::copy_from_slice(&bytes)).await.unwrap();
@@ -162,7 +162,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
     manifest.format = RESTIC_BACKUP_RECORD_FORMAT;
     let file = &mut manifest.collections[0].files[0];
     (file.restic_tree_id, file.bytes, file.sha256) =
-        (kept.restic_tree, kept.full_snapshot_bytes, None);
+        (Some(kept.restic_tree), kept.full_snapshot_bytes, None);
     lay(bench, &manifest);
     assert_eq!(found(bench, &manifest).await, (VerificationLevel::L1, None));
 
@@ -178,7 +178,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
         let mut corrupt = intact.clone();
         corrupt[0] ^= 1;
         fs::write(&pack, corrupt).unwrap();
-        if repository.open_shard(kept.restic_tree.unwrap()).is_ok() {
+        if repository.open_shard(kept.restic_tree).is_ok() {
             return (manifest, pack, intact);
         }
         fs::write(&pack, intact).unwrap();

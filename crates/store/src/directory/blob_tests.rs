@@ -25,7 +25,7 @@ fn write(
     name: &str,
     content: &[u8],
 ) -> Result<crate::StoredBlob, StoreError> {
-    let mut writer = crate::HashingWriter::new(store.begin(&key(name))?);
+    let mut writer = crate::testing::HashingWriter::new(store.begin(&key(name))?);
     writer.write(content)?;
     writer.finish()
 }

@@ -212,7 +212,7 @@ fn every_record_carries_a_checksum() {
 fn a_large_blob_round_trips() {
     let Some(moto) = moto() else { return };
     let store: Arc<dyn Store> = Arc::new(store(&moto, &moto.bucket().unwrap(), "a"));
-    let mut writer = crate::HashingWriter::new(store.begin(&key("big")).unwrap());
+    let mut writer = crate::testing::HashingWriter::new(store.begin(&key("big")).unwrap());
     for n in 0..40_u8 {
         writer.write(&vec![n; 1_000_000]).unwrap();
     }

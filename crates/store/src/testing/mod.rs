@@ -12,11 +12,15 @@
 #[cfg(test)]
 pub(crate) mod conformance;
 mod faulty;
+#[cfg(test)]
+mod hashing;
 pub mod moto;
 
 use std::path::{Path, PathBuf};
 
 pub use faulty::{Chooser, Fault, FaultyStore, Gate};
+#[cfg(test)]
+pub(crate) use hashing::HashingWriter;
 
 use super::Key;
 

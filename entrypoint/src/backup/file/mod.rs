@@ -1,11 +1,11 @@
-//! Writes one shard into a backup. A write succeeds only once the file is durable and has been read back.
+//! Writes one shard into the restic repository. A write succeeds only once its data is durable and verified.
 //!
-//! The stream is validated as it arrives ([`archive`]), so a truncated snapshot never becomes visible.
-//! The file is then read back and compared. A file that differs stays visible but is harmless: no part record refers
-//! to it, and it is deleted with its backup.
+//! The stream is validated as it arrives ([`archive`]), so a truncated snapshot never becomes part of a backup.
 
 mod reader;
 mod target;
+#[cfg(test)]
+mod tests;
 mod work;
 
 use bytes::Bytes;
@@ -77,17 +77,6 @@ impl FileWriter {
         self.known.as_ref()
     }
 
-    #[cfg(test)]
-    pub(super) fn path(&self) -> &str {
-        self.job.watchdog.path()
-    }
-
-    /// How long the current store call has been running; zero while the thread waits for chunks.
-    #[cfg(test)]
-    pub(super) fn current_store_call_duration(&self) -> std::time::Duration {
-        self.job.watchdog.current_step().running_for
-    }
-
     /// Appends `bytes`, waiting while the queue is full.
     ///
     /// An error aborts the write. So does canceling this future, because a chunk may then be missing.
@@ -106,12 +95,10 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Ends the stream and waits until the file is durable, visible and read back. In the repository, only the new data
-    /// is verified.
+    /// Ends the stream and waits until the file is durable. Only its new data is verified.
     ///
     /// # Errors
-    /// As [`FileWriter::push`], plus [`FileError::ReadBackMismatch`], after which the file is visible. It may also be visible
-    /// after an indeterminate error, or become visible later after [`FileError::TimedOut`].
+    /// As [`FileWriter::push`].
     pub async fn finish(mut self) -> Result<StoredShard, FileError> {
         let chunks = self.take()?;
         self.send(&chunks, WriterThreadInput::Finish).await?;

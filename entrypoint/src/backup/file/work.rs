@@ -1,4 +1,4 @@
-//! The thread that writes one file and reads it back. If the store hangs, the thread is detached and exits when the
+//! The thread that writes one file. If the store hangs, the thread is detached and exits when the
 //! call returns.
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::target::{OpenShardWrite, StoredShard, WriteDestination};
 use crate::backup::FileError;
 use crate::store::blocking::StepWatchdog;
-use crate::store::{Key, Op, Store, StoreError, StoredBlob, read_and_checksum};
+use crate::store::{Key, Op};
 use archive::{ArchiveDefect, Verifier};
 
 /// Input for the writer thread. Closing the channel without `Finish` aborts the write.
@@ -30,7 +30,7 @@ impl WriteJob<'_> {
         mut inbox: mpsc::Receiver<WriterThreadInput>,
         begun: oneshot::Sender<Option<KnownFiles>>,
     ) -> Result<StoredShard, FileError> {
-        let mut writer = self.target.begin(self.key)?;
+        let mut writer = self.target.begin()?;
         self.progress.suspend_timeout();
         // If the caller is gone, the inbox is closed too, which aborts the write below.
         let _ = begun.send(writer.omittable_segment_files());
@@ -41,25 +41,7 @@ impl WriteJob<'_> {
             return Err(error);
         }
         self.progress.begin_step(Op::PublishBlob);
-        let written = writer.finish()?;
-        // Only a plain file is read back here. The restic repository verifies its new data itself.
-        let (WriteDestination::PlainFile(store), Some(sha256)) = (self.target, written.sha256)
-        else {
-            return Ok(written);
-        };
-        let stored = StoredBlob {
-            size: written.full_snapshot_bytes,
-            sha256,
-        };
-        let read = self.read_back(store.as_ref(), &|| !inbox.is_closed())?;
-        if read != stored {
-            return Err(FileError::ReadBackMismatch {
-                path: self.key.to_string(),
-                written: stored,
-                read,
-            });
-        }
-        Ok(written)
+        Ok(writer.finish()?)
     }
 
     /// Writes the incoming chunks and checks that they form a complete archive.
@@ -84,26 +66,6 @@ impl WriteJob<'_> {
                 None => return Err(self.given_up()),
             }
         }
-    }
-
-    /// Hashes the stored file. The archive needs no second validation, because equal hashes mean equal content.
-    fn read_back(
-        &self,
-        store: &dyn Store,
-        is_still_needed: &dyn Fn() -> bool,
-    ) -> Result<StoredBlob, FileError> {
-        self.progress.begin_step(Op::Read);
-        let reader = store.blob(self.key)?;
-        let mut reader = reader.ok_or_else(|| StoreError::MissingAfterCreate {
-            path: self.key.to_string(),
-        })?;
-        read_and_checksum(reader.as_mut(), |_| {
-            self.progress.begin_step(Op::Read);
-            match is_still_needed() {
-                true => Ok(()),
-                false => Err(self.given_up()),
-            }
-        })
     }
 
     fn refused(&self, refusal: ArchiveDefect) -> FileError {

@@ -96,7 +96,6 @@ impl BackupScheduler {
                 &self.settings.task,
             ),
             storage_dir: &self.settings.storage_dir,
-            use_restic_repository: self.settings.use_restic_repository,
             must_be_complete: false,
             data_label: None,
         }
@@ -149,8 +148,8 @@ impl BackupScheduler {
             },
         };
         if let Err(error) = self
-            .run(cluster)
-            .prepare_repository(&record, REPOSITORY_CHECK_TIMEOUT)
+            .backup_store
+            .find_repository_damage(REPOSITORY_CHECK_TIMEOUT)
             .await
         {
             self.failures.record_permanent_failure(&error_chain(&error));

@@ -69,7 +69,6 @@ pub(crate) struct Settings {
     pub retention: retention::RetentionSettings,
     /// This task's ID.
     pub task: TaskId,
-    pub use_restic_repository: bool,
     /// Qdrant's storage directory.
     pub storage_dir: std::path::PathBuf,
     /// The time available for the final backup during a shutdown.

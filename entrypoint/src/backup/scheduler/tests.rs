@@ -34,7 +34,6 @@ fn fixture() -> Fixture {
     let settings = Settings {
         retention: RetentionSettings::default(),
         task: "task-1".into(),
-        use_restic_repository: false,
         storage_dir: store.dir.path().to_owned(),
         final_backup_time_limit: STOP_LEAVES,
     };

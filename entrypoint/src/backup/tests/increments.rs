@@ -79,11 +79,11 @@ impl Shard {
     }
 
     async fn begin(&self, bench: &Bench) -> FileWriter {
-        let folder = Some(LocalShard {
+        let folder = LocalShard {
             folder: self.folder.path().to_owned(),
             planned_at: self.now,
             is_scheduled: self.is_scheduled,
-        });
+        };
         let store = &bench.backup_store;
         let file = store.begin_shard_upload(
             backup(SET),

@@ -4,7 +4,6 @@ mod ageing;
 mod backups;
 mod by_collection;
 mod check;
-pub(crate) mod files;
 mod increments;
 mod looking;
 mod pinning;

@@ -30,8 +30,7 @@ pub(crate) async fn take(
     backup_store: &BackupStore,
     bytes: &[u8],
 ) -> Result<StoredShard, FileError> {
-    let file =
-        backup_store.begin_shard_upload(backup(SET), INDEX, ShardId(0), PEER, Some(no_shard()));
+    let file = backup_store.begin_shard_upload(backup(SET), INDEX, ShardId(0), PEER, no_shard());
     let mut file = file.await?;
     file.push(Bytes::copy_from_slice(bytes)).await?;
     file.finish().await
@@ -42,7 +41,7 @@ pub(crate) fn manifest(kept: &StoredShard) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.format = RESTIC_BACKUP_RECORD_FORMAT;
     let file = &mut manifest.collections[0].files[0];
-    file.restic_tree_id = kept.restic_tree;
+    file.restic_tree_id = Some(kept.restic_tree);
     (file.bytes, file.sha256) = (kept.full_snapshot_bytes, None);
     manifest
 }

@@ -7,11 +7,11 @@ use planner::backup::folder::RecordRead;
 use planner::records::backup::layout::BackupFolderEntry;
 
 use super::LONG;
-use super::files::{begin, write};
+use super::repository::{manifest, read, take};
 use super::sample::{self, SET, backup};
 use crate::backup::{BackupStore, FileError};
 use crate::store::testing::moto::Moto;
-use crate::store::{CreateOutcome, Prefix, S3Store, sha256};
+use crate::store::{CreateOutcome, Prefix, S3Store};
 use archive::testing::small;
 
 #[tokio::test]
@@ -59,23 +59,19 @@ async fn backup_round_trips_through_s3() {
         [backup(SET)]
     );
 
-    // Large enough for a multipart upload, which must work on the I/O thread's small stack.
+    // The S3 client must work on the I/O thread's small stack.
     let bytes = small(17 << 20);
-    let stored = write(&backup_store, 0, &bytes).await.unwrap();
-    assert_eq!(
-        (stored.size, stored.sha256),
-        (bytes.len() as u64, sha256(&bytes))
-    );
-    let error = begin(&backup_store, 0).await.unwrap_err();
-    assert_matches!(error, FileError::AlreadyExists { .. });
-    let error = write(&backup_store, 1, &bytes[..bytes.len() - 512])
+    let stored = manifest(&take(&backup_store, &bytes).await.unwrap());
+    let read = read(&backup_store, &stored.collections[0].files[0]).await;
+    assert!(read.unwrap().unwrap() == bytes, "other bytes");
+    let error = take(&backup_store, &bytes[..bytes.len() - 512])
         .await
         .unwrap_err();
     assert_matches!(error, FileError::InvalidSnapshot { .. });
     let inside = backup_store.list_backup_files(backup(SET)).await.unwrap();
     assert_eq!(
         (inside.own_files.len(), inside.unrecognized_paths.len()),
-        (2, 0)
+        (1, 0)
     );
     for (entry, _) in inside.own_files {
         assert!(backup_store.remove_entry(backup(SET), entry).await.unwrap());

@@ -33,7 +33,6 @@ fn jobs(bench: &Bench, client: &Client) -> (BackupScheduler, VerificationSchedul
             ..RetentionSettings::default()
         },
         task: "task-1".into(),
-        use_restic_repository: true,
         storage_dir: bench.dir.path().to_owned(),
         final_backup_time_limit: LONG,
     };

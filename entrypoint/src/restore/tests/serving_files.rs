@@ -22,7 +22,6 @@ use crate::api::control_port::tests::{config, shared_status, watching};
 use crate::backup::BackupStore;
 use crate::backup::inventory::Inventory;
 use crate::backup::request::BackupRequests;
-use crate::backup::tests::files::arrival;
 use crate::backup::tests::sample::{self, PEER, SET, backup};
 use crate::backup::tests::{Bench, LONG, SHORT, bench};
 use crate::config::Secret;
@@ -567,4 +566,11 @@ async fn the_key_is_qdrants() {
         let (_, came, clean) = taken(port.get(&target(), Some(key)).await).await;
         assert!(clean && came == bytes);
     }
+}
+
+/// Waits until a store call reaches `gate`, without blocking the async runtime.
+async fn arrival(gate: &Gate) {
+    let gate = gate.clone();
+    let arrived = tokio::task::spawn_blocking(move || gate.wait_for_arrival());
+    arrived.await.unwrap();
 }

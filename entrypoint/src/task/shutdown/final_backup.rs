@@ -204,7 +204,6 @@ impl Task {
             shared_state: self.shared_state.clone(),
             mode,
             data_label: label.clone(),
-            use_restic_repository: self.config.uses_restic(),
             storage_dir: self.config.qdrant.storage_path.clone(),
             scheduled_backup_interval,
             time_left,

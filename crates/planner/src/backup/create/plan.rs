@@ -32,7 +32,7 @@ use crate::records::backup::check_manifest::validated_shard_ids;
 use crate::records::backup::ids::{BackupId, CollectionDirectoryIndex};
 use crate::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use crate::records::backup::{
-    BackupPlan, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription, FORMAT,
+    BackupPlan, BackupProvenance, BackupScope, BackupTrigger, CollectionDescription,
     ManifestCollection, PlannedCollection, RESTIC_BACKUP_RECORD_FORMAT, Requester, SourceNode,
 };
 use crate::time::Utc;
@@ -98,8 +98,6 @@ pub struct BackupPlanInput {
     pub scope: BackupScope,
     /// The cluster, generation and Qdrant version to record in the backup.
     pub provenance: BackupProvenance,
-    /// Whether to store shards in the restic repository. Applies only if every live task supports it.
-    pub prefers_restic_repository: bool,
     pub now: Utc,
     /// Collections that a manual restore is still filling. They are not backed up.
     pub collections_being_restored: BTreeSet<CollectionName>,
@@ -221,20 +219,8 @@ pub fn plan_backup(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
-    // Use the repository only if every live task supports it. Tasks of the first release would reject the plan, and
-    // could not restore the backup after a rollback to that release.
-    let mut alive = view
-        .peers
-        .values()
-        .filter(|peer| peer.liveness == Liveness::Alive);
-    let format = match order.prefers_restic_repository
-        && alive.all(|peer| peer.details.supports_restic_repository)
-    {
-        true => RESTIC_BACKUP_RECORD_FORMAT,
-        false => FORMAT,
-    };
     Ok(BackupPlan {
-        format,
+        format: RESTIC_BACKUP_RECORD_FORMAT,
         backup: order.backup,
         trigger: order.trigger,
         requester: order.requester.clone(),

@@ -5,64 +5,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use planner::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
-use planner::backup::create::plan::{BackupPlanInput, plan_backup};
 use planner::backup::prune::repository::{
     RepositoryPruneStep, next_repository_step, should_postpone_for_backup,
 };
 use planner::backup::schedule::Interval;
-use planner::ids::PeerId;
-use planner::records::backup::ids::Sha256;
+use planner::records::backup::BackupManifest;
 use planner::records::backup::missing::MissingReason;
 use planner::records::backup::read::read;
 use planner::records::backup::refusal::RecordFault;
-use planner::records::backup::{
-    BackupManifest, BackupPlan, ShardUploadOutcome, UploadResultRecord,
-};
 
 use crate::backup::sample::{
-    SLOT, backup_id, cluster, contents, described, made, order, parts, seen,
+    SLOT, backup_id, contents, made, parts, plan_of_archives, planned, seen,
 };
 
 const EARLIER: &str = "20260228T090000Z";
 
-fn planned(old: &[u64]) -> BackupPlan {
-    let mut view = cluster();
-    for (peer, entry) in &mut view.peers {
-        entry.details.supports_restic_repository = !old.contains(&peer.0);
-    }
-    let order = BackupPlanInput {
-        prefers_restic_repository: true,
-        ..order()
-    };
-    plan_backup(&order, &view, &described()).unwrap()
-}
-
-fn taken(plan: &BackupPlan) -> Vec<UploadResultRecord> {
-    let mut parts = parts(plan);
-    for part in &mut parts {
-        part.format = 2;
-        if let ShardUploadOutcome::Stored(taken) = &mut part.outcome {
-            (taken.sha256, taken.restic_tree_id) = (None, Some(Sha256([9; 32])));
-        }
-    }
-    parts
-}
-
-#[test]
-fn repository_is_used_only_if_every_task_supports_it() {
-    assert_eq!(planned(&[]).format, 2);
-    // All three peers are sources, and a task that runs the first release would reject a plan that uses the repository.
-    for old in [&[1][..], &[2], &[1, 2, 3]] {
-        assert_eq!(planned(old).format, 1, "{old:?}");
-    }
-    let peers: BTreeSet<PeerId> = cluster().peers.into_keys().collect();
-    assert!(peers.contains(&PeerId(3)));
-}
-
 #[test]
 fn repository_manifest_round_trips() {
-    let plan = planned(&[]);
-    let manifest = made(&plan, &taken(&plan));
+    let plan = planned();
+    let manifest = made(&plan, &parts(&plan));
     assert_eq!(manifest.format, 2);
     assert!(
         manifest
@@ -93,9 +54,9 @@ fn repository_manifest_round_trips() {
 
 #[test]
 fn part_in_another_format_is_rejected() {
-    let plan = planned(&[]);
-    let mut mixed = taken(&plan);
-    mixed[0] = parts(&plan).remove(0);
+    let plan = planned();
+    let mut mixed = parts(&plan);
+    mixed[0] = parts(&plan_of_archives()).remove(0);
     let manifest = made(&plan, &mixed);
     let lacks = &manifest.collections[0].missing_data[0].why;
     assert_matches!(lacks, MissingReason::ResultContradictsPlan { .. });

@@ -159,7 +159,6 @@ pub fn order() -> BackupPlanInput {
         requester: None,
         scope: BackupScope::AllCollections,
         provenance: source(),
-        prefers_restic_repository: false,
         now: at("2026-02-28T09:15:02Z"),
         collections_being_restored: BTreeSet::new(),
         previously_failed_replicas: BTreeSet::new(),
@@ -180,7 +179,7 @@ pub fn parts(plan: &BackupPlan) -> Vec<UploadResultRecord> {
     for collection in &plan.collections {
         for (shard, holder) in &collection.shard_sources {
             parts.push(UploadResultRecord {
-                format: 1,
+                format: plan.format,
                 backup: plan.backup,
                 generation: plan.provenance.generation.clone(),
                 collection_index: collection.directory_index,
@@ -189,8 +188,8 @@ pub fn parts(plan: &BackupPlan) -> Vec<UploadResultRecord> {
                 source_node: holder.clone(),
                 outcome: ShardUploadOutcome::Stored(StoredShardSnapshot {
                     bytes: 1000,
-                    sha256: Some(Sha256([7; 32])),
-                    restic_tree_id: None,
+                    sha256: (plan.format == 1).then_some(Sha256([7; 32])),
+                    restic_tree_id: (plan.format == 2).then_some(Sha256([9; 32])),
                     replica_state_before: "Active".to_owned(),
                     replica_state_after: "Active".to_owned(),
                     started: at("2026-02-28T09:15:04Z"),
@@ -211,8 +210,16 @@ pub fn parts(plan: &BackupPlan) -> Vec<UploadResultRecord> {
     parts
 }
 
+/// The plan of a backup in archives, which is still read.
+pub fn plan_of_archives() -> BackupPlan {
+    BackupPlan {
+        format: 1,
+        ..planned()
+    }
+}
+
 pub fn manifest() -> BackupManifest {
-    let plan = planned();
+    let plan = plan_of_archives();
     made(&plan, &parts(&plan))
 }
 

@@ -6,10 +6,11 @@ use std::sync::Barrier;
 use std::thread;
 
 use super::{Case, Opener};
+use crate::testing::HashingWriter;
 use crate::testing::key;
 use crate::{
-    CreateOutcome, HashingWriter, ListedBlob, MAX_RECORD_BYTES, Prefix, Store, StoreError,
-    StoredBlob, read_and_checksum, sha256,
+    CreateOutcome, ListedBlob, MAX_RECORD_BYTES, Prefix, Store, StoreError, StoredBlob,
+    read_and_checksum, sha256,
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
