@@ -1,10 +1,10 @@
-//! Validates a JSON Web Token as Qdrant 1.19 does (`src/common/auth`): with the same library and settings, as HS256,
+//! Validates a JSON Web Token as Qdrant does (`src/common/auth`): with the same library and settings, as HS256,
 //! signed with an API key.
 
 use std::collections::HashSet;
 
-use jsonwebtoken::crypto::{CryptoProvider, JwkUtils, JwtVerifier};
-use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
+use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, signature};
 use ring::hmac;
 use serde::Deserialize;
@@ -58,10 +58,10 @@ impl JwtVerifier for Hs256 {
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |_, key| {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, key.try_get_hmac_secret()?);
+        let key = hmac::Key::new(hmac::HMAC_SHA256, key.try_get_as_bytes()?);
         Ok(Box::new(Hs256(key)))
     },
-    jwk_utils: JwkUtils::new_unimplemented(),
+    key_utils: KeyUtils::new_unimplemented(),
 };
 
 /// Returns the token's access and its subject.
@@ -73,10 +73,11 @@ pub(super) fn validate(
     let mut rules = Validation::new(Algorithm::HS256);
     (rules.validate_aud, rules.leeway) = (false, LEEWAY);
     rules.required_spec_claims = HashSet::new();
-    let mut results = keys.iter().map(|key| {
-        let key = DecodingKey::from_secret(key.expose().as_bytes());
-        jsonwebtoken::decode::<Claims>(token, &key, &rules).map_err(|it| it.into_kind())
+    let results = keys.iter().map(|key| {
+        let key = DecodingKey::from_secret(key.expose().as_bytes())?;
+        jsonwebtoken::decode::<Claims>(token, &key, &rules)
     });
+    let mut results = results.map(|result| result.map_err(Error::into_kind));
     let claims = match results.find(|it| !matches!(it, Err(ErrorKind::InvalidSignature))) {
         Some(Ok(token)) => token.claims,
         Some(Err(ErrorKind::ExpiredSignature)) => return Err(CredentialError::JwtExpired),

@@ -373,12 +373,8 @@ impl RetentionTier {
             Self::Hour => of(3600),
             Self::Day => of(SECONDS_PER_DAY),
             Self::Month => {
-                let into = at
-                    .to_calendar()
-                    .day
-                    .saturating_sub(1)
-                    .saturating_mul(SECONDS_PER_DAY);
-                of(SECONDS_PER_DAY).minus(Duration::from_secs(into))
+                let earlier_days = u64::from(at.to_calendar().day().unsigned_abs()) - 1;
+                of(SECONDS_PER_DAY).minus(Duration::from_secs(earlier_days * SECONDS_PER_DAY))
             }
         }
     }

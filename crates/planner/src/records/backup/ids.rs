@@ -7,7 +7,7 @@ pub use checksum::{Malformed, Sha256};
 use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::time::{CalendarDateTime, Utc};
+use crate::time::Utc;
 
 /// A backup's id: the UTC time for which it was planned, as `YYYYMMDDTHHMMSSZ`. Ids sort chronologically.
 ///
@@ -29,21 +29,11 @@ impl BackupId {
 }
 
 /// The ISO 8601 basic format. It has no colons, which some file systems and shells do not accept.
-fn basic(civil: CalendarDateTime) -> String {
-    let CalendarDateTime {
-        year,
-        month,
-        day,
-        hour,
-        minute,
-        second,
-    } = civil;
-    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
-}
+const BASIC: &str = "%Y%m%dT%H%M%SZ";
 
 impl fmt::Display for BackupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&basic(self.0.to_calendar()))
+        write!(f, "{}", self.0.to_calendar().strftime(BASIC))
     }
 }
 
@@ -51,7 +41,7 @@ impl FromStr for BackupId {
     type Err = Malformed;
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
-        Utc::read(text, basic)
+        Utc::read(text, BASIC)
             .map(Self)
             .ok_or_else(|| Malformed::new(text, "the name of a backup, like 20260228T091500Z"))
     }

@@ -1,13 +1,11 @@
 //! Tests that times, IDs, hashes and paths each have exactly one valid text form.
 
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::records::backup::VerificationLevel;
 use planner::records::backup::ids::{BackupId, CollectionDirectoryIndex, Sha256};
 use planner::records::backup::layout::BackupFolderEntry;
-use planner::time::{CalendarDateTime, Utc};
+use planner::time::Utc;
 use proptest::prelude::*;
 
 use crate::backup::sample::{at, backup_id};
@@ -127,21 +125,8 @@ fn every_path_of_a_backup_is_read_back() {
 
 proptest! {
     #[test]
-    fn date_arithmetic_agrees_with_jiff(seconds in 0..=Utc::MAX.unix_seconds()) {
+    fn times_are_read_back(seconds in 0..=Utc::MAX.unix_seconds()) {
         let ours = Utc::from_unix(seconds).unwrap();
-        let theirs = jiff::Timestamp::from_second(i64::try_from(seconds).unwrap()).unwrap();
-        let theirs: DateTime = TimeZone::UTC.to_datetime(theirs);
-        let civil = ours.to_calendar();
-        let wide = |part: i8| u64::try_from(part).unwrap();
-        prop_assert_eq!(civil, CalendarDateTime {
-            year: u64::try_from(theirs.year()).unwrap(),
-            month: wide(theirs.month()),
-            day: wide(theirs.day()),
-            hour: wide(theirs.hour()),
-            minute: wide(theirs.minute()),
-            second: wide(theirs.second()),
-        });
-        prop_assert_eq!(Utc::from_calendar(civil), Some(ours));
         prop_assert_eq!(BackupId::from_time(ours).to_string().parse::<BackupId>().unwrap(), BackupId::from_time(ours));
         let json = serde_json::to_string(&ours).unwrap();
         prop_assert_eq!(serde_json::from_str::<Utc>(&json).unwrap(), ours);
@@ -162,16 +147,13 @@ proptest! {
 }
 
 #[test]
-fn every_day_of_three_centuries_follows_the_day_before() {
-    let mut day = at("1970-01-01T00:00:00Z");
-    let mut before = day.to_calendar();
-    for _ in 0..110_000 {
-        day = day.plus(std::time::Duration::from_secs(24 * 60 * 60));
-        let now = day.to_calendar();
-        let next = (now.year, now.month, now.day) > (before.year, before.month, before.day);
-        let tomorrow = now.day == before.day + 1 || now.day == 1;
-        assert!(next && tomorrow, "{before:?} {now:?}");
-        before = now;
+fn times_are_unix_times() {
+    for (text, seconds) in [
+        ("1970-01-01T00:00:00Z", 0),
+        ("2001-09-09T01:46:40Z", 1_000_000_000),
+        ("9999-12-31T23:59:59Z", Utc::MAX.unix_seconds()),
+    ] {
+        assert_eq!(at(text).unix_seconds(), seconds);
+        assert_eq!(at(text).to_string(), text);
     }
-    assert_eq!(before.year, 2271);
 }
