@@ -351,12 +351,7 @@ impl BackupCatalog {
         if let Some(why) = self.first_read_error() {
             return Observed::Unknown(why);
         }
-        let run = |it: &CatalogedBackup| {
-            Some((
-                it.ended()?,
-                Duration::from_secs(it.contents()?.duration_seconds),
-            ))
-        };
+        let run = |it: &CatalogedBackup| it.contents().map(|own| (own.ended, own.duration()));
         // A request may have waited for a backup that was then aborted.
         let newest = self.details.iter().max_by_key(|(id, _)| **id);
         let aborted = newest.and_then(|(id, it)| {

@@ -117,9 +117,7 @@ pub(crate) async fn publish(
         let now = now_utc().context(CLOCK)?;
         let backup =
             upload::backup_id(catalog.backups(), interval, now).context("no backup id is free")?;
-        let mut manifest = manifest(backup, now);
-        // The catalog counts the duration from the id. An end in the future would hold up the next undo backup.
-        manifest.started = manifest.started.max(backup.time());
+        let manifest = manifest(backup, now);
         store
             .create_restic_snapshot(&manifest, &ClusterSettings::default())
             .await?;

@@ -42,7 +42,7 @@ pub(super) struct CollectionToRestore<'a> {
     pub(super) manifest_entry: &'a ManifestCollection,
     pub(super) target_name: &'a CollectionName,
     /// For an upload: its undo backup, which has the shards that it lacks, and the backup that was downloaded ahead.
-    pub(super) kept_from: Option<&'a [BackupManifest]>,
+    pub(super) kept_from: &'a [BackupManifest],
     /// The peers that have downloaded its shards ahead, and others for the rest.
     pub(super) holders: Option<&'a ReplicaHolders>,
     /// Only the restore reads it, so it needs neither an index nor limits.
@@ -55,7 +55,7 @@ impl CollectionToRestore<'_> {
         &self,
         file: &ManifestSnapshotEntry,
     ) -> (&BackupManifest, &ManifestCollection) {
-        let kept = self.kept_from.into_iter().flatten().find_map(|other| {
+        let kept = self.kept_from.iter().find_map(|other| {
             let mut entries = other.collections.iter();
             Some((other, entries.find(|it| it.files.contains(file))?))
         });

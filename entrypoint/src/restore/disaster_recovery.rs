@@ -478,7 +478,7 @@ impl Restore<'_, RestoreProgress> {
                 manifest,
                 manifest_entry,
                 target_name,
-                kept_from: None,
+                kept_from: &[],
                 holders: None,
                 is_temporary: false,
             });

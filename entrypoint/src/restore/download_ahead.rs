@@ -112,7 +112,7 @@ impl Restore<'_, RestoreJob> {
                 manifest,
                 manifest_entry,
                 target_name,
-                kept_from: None,
+                kept_from: &[],
                 holders: None,
                 is_temporary: false,
             };

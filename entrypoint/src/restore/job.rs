@@ -156,7 +156,7 @@ impl Restore<'_, RestoreJob> {
                 manifest: &manifest,
                 manifest_entry,
                 target_name,
-                kept_from: Some(&other_backups),
+                kept_from: &other_backups,
                 holders: None,
                 is_temporary: self.record.put_back.is_some(),
             });

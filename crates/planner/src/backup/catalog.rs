@@ -66,9 +66,9 @@ pub struct BackupContents {
     pub bytes: u64,
     /// Whether the files are in the restic repository rather than in separate archives.
     pub is_in_restic_repository: bool,
-    /// How long after the time in its id it started. A requested backup can wait for minutes.
-    pub delay_seconds: u64,
-    pub duration_seconds: u64,
+    /// This need not be the time in its id: a requested backup can wait for minutes, and an upload begins earlier.
+    pub started: Utc,
+    pub ended: Utc,
 }
 
 /// The status of one collection within a backup.
@@ -94,6 +94,11 @@ impl BackedUpCollection {
 }
 
 impl BackupContents {
+    /// How long it took.
+    pub fn duration(&self) -> Duration {
+        self.ended.since(self.started)
+    }
+
     /// Summarizes a manifest and its verification records. `running` is the Qdrant version that a restore would use.
     pub fn from_manifest(
         manifest: &BackupManifest,
@@ -143,11 +148,8 @@ impl BackupContents {
             deleted_collections: deletions::from_record(&manifest.deleted_collections),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
             is_in_restic_repository,
-            delay_seconds: manifest.started.since(manifest.backup.time()).as_secs(),
-            duration_seconds: manifest
-                .ended
-                .unix_seconds()
-                .saturating_sub(manifest.started.unix_seconds()),
+            started: manifest.started,
+            ended: manifest.ended,
         }
     }
 
@@ -231,9 +233,7 @@ fn restored(
 impl CatalogedBackup {
     /// The second in which it ended, if it has contents.
     pub fn ended(&self) -> Option<Utc> {
-        let contents = self.contents()?;
-        let since_id = Duration::from_secs(contents.delay_seconds + contents.duration_seconds);
-        Some(self.id.time().plus(since_id))
+        Some(self.contents()?.ended)
     }
 
     /// The contents of the backup, if it belongs to this cluster and has a manifest and no tombstone.

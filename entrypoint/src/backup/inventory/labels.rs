@@ -37,8 +37,7 @@ fn state(backup: &CatalogedBackup) -> String {
             let complete = all.values().filter(|one| one.has_all_shards).count();
             let kind = match contents.kind.label() {
                 Some(label) if contents.kind == BackupKind::Upload => {
-                    let delay = std::time::Duration::from_secs(contents.delay_seconds);
-                    format!(", {label} at {}", backup.id.time().plus(delay))
+                    format!(", {label} at {}", contents.started)
                 }
                 Some(label) => format!(", {label}"),
                 None => String::new(),

@@ -155,7 +155,9 @@ type Parts = BTreeMap<Key, u64>;
 
 /// The current date in UTC.
 pub(crate) fn today() -> Date {
-    Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).date()
+    Timestamp::now()
+        .to_zoned_datetime(jiff::tz::TimeZone::UTC)
+        .date()
 }
 
 /// Reads and writes the saved points in the store.

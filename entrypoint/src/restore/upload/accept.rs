@@ -19,9 +19,9 @@ use planner::restore::upload::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::aliases;
 use super::leader::{LeaderLink, QueueRequest, Reply};
 use super::outcome::Receipt;
+use super::{aliases, resolve_alias};
 use crate::backup::BackupStore;
 use crate::backup::describe_collection::{Settings, describe_one};
 use crate::backup::import::{DoesNotLoad, Import};
@@ -199,8 +199,7 @@ impl Receiver<'_> {
         name: &CollectionName,
     ) -> Result<Option<CollectionDescription>, RequestError> {
         let qdrant = &self.leader.qdrant;
-        let aliases = aliases(qdrant).await?;
-        let name = aliases.get(name).unwrap_or(name);
+        let name = &resolve_alias(qdrant, name).await?;
         if !qdrant.collections().await?.contains(&name.0) {
             return Ok(None);
         }

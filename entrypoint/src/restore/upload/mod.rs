@@ -46,3 +46,12 @@ async fn aliases(
     });
     Ok(names.collect())
 }
+
+/// The collection behind `name` if that is an alias, and otherwise `name`.
+async fn resolve_alias(
+    qdrant: &Client,
+    name: &CollectionName,
+) -> Result<CollectionName, qdrant_api::Error> {
+    let collection = aliases(qdrant).await?.remove(name);
+    Ok(collection.unwrap_or_else(|| name.clone()))
+}

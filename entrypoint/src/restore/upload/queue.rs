@@ -17,8 +17,8 @@ use planner::restore::upload_queue::{
 use qdrant_api::{Client, Cluster};
 use tokio::sync::OwnedMutexGuard;
 
-use super::aliases;
 use super::leader::QueueRequest;
+use super::{aliases, resolve_alias};
 use crate::backup::BackupStore;
 use crate::clock;
 use crate::qdrant::{metadata, probe_commit};
@@ -134,11 +134,7 @@ impl<'a> UploadQueue<'a> {
         if let Some((own_name, _)) = job.as_ref().and_then(|job| closed_target(job, name)) {
             return Ok(own_name.clone());
         }
-        Ok(aliases(self.qdrant)
-            .await?
-            .get(name)
-            .unwrap_or(name)
-            .clone())
+        Ok(resolve_alias(self.qdrant, name).await?)
     }
 
     /// The upload that `job` restores, if it is one from the queue.

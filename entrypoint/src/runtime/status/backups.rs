@@ -65,7 +65,7 @@ pub(crate) fn summary(backups: &[CatalogedBackup]) -> Vec<Backup> {
                 all.filter(|standing| !standing.is_restorable()).count()
             }),
             bytes: contents.map(|contents| contents.bytes),
-            duration_seconds: contents.map(|contents| contents.duration_seconds),
+            duration_seconds: contents.map(|contents| contents.duration().as_secs()),
             origin: contents.map(|contents| contents.trigger),
             verified_level: contents.and_then(|contents| contents.verified_level()),
             is_corrupt: contents.is_some_and(|contents| {

@@ -329,3 +329,17 @@ fn a_quorum_recovery_continues_every_generation_since_the_last_disaster_recovery
     );
     assert_eq!(counted(None).len(), 4);
 }
+
+/// An end in the future would hold up the next undo backup.
+#[test]
+fn a_backup_that_began_before_the_time_of_its_id_ends_when_its_manifest_says() {
+    let mut upload = manifest();
+    upload.started = upload
+        .backup
+        .time()
+        .minus(std::time::Duration::from_secs(600));
+    let mut backup = crate::backup::sample::seen_at(upload.backup, &[]);
+    *crate::backup::sample::contents(&mut backup) =
+        BackupContents::from_manifest(&upload, &[], "1.19.0");
+    assert_eq!(backup.ended(), Some(upload.ended));
+}

@@ -104,8 +104,8 @@ fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<CatalogedBackup> {
                 deleted_collections: from_record(&deleted),
                 is_in_restic_repository: false,
                 bytes: 0,
-                delay_seconds: 0,
-                duration_seconds: 0,
+                started: id.time(),
+                ended: id.time(),
             })
         };
         let state = match draft.kind {
