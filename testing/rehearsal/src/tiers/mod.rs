@@ -21,8 +21,9 @@ use crate::scenario::Tier;
 use crate::tools::{self, ROOT};
 use crate::world::Plan;
 
-/// How much of a failed job's log is printed. A CI system may keep nothing but the output.
-const TAIL_LINES: usize = 60;
+/// How much of a failed job's log is printed. That comes last, because a CI system may keep nothing but the end of the
+/// output.
+const TAIL_LINES: usize = 30;
 
 /// Runs the tier and prints its table. Fails if a job has failed.
 pub(crate) fn run(tier: Tier, args: &Args, plan: &Plan) -> Result<ExitCode> {
@@ -57,10 +58,10 @@ pub(crate) fn run(tier: Tier, args: &Args, plan: &Plan) -> Result<ExitCode> {
         .iter()
         .map(|name| Ok((name.as_str(), results.get(name)?)));
     let all: Vec<(&str, JobResult)> = all.collect::<Result<_>>()?;
+    println!("\n{}", results::table(&all));
     for (name, _) in all.iter().filter(|(_, result)| !result.is_success()) {
         println!("\n{name} ended with:\n{}", tail(&results.log(name))?);
     }
-    println!("\n{}", results::table(&all));
     let is_green = all.iter().all(|(_, it)| it.is_success());
     Ok(ExitCode::from(u8::from(!is_green)))
 }
