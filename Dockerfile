@@ -185,7 +185,7 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 CMD ["/qd
 ENTRYPOINT ["/qdrant/entrypoint"]
 
 # A label cannot be read from a file, so this repeats the version in Cargo.toml. ci/image.sh compares them.
-ARG VERSION=0.4.0
+ARG VERSION=0.6.0
 ARG REVISION=
 ARG CREATED=
 ARG SOURCE=
