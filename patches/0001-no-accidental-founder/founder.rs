@@ -31,7 +31,7 @@ fn would_found(distributed: bool, bootstrap: bool, storage: &Path) -> bool {
 /// Whether this node has ever joined a cluster. A failed join leaves a state file with term 0, which does not count. An
 /// unreadable state file does count, so that Qdrant reports the error.
 fn has_been_in_a_cluster(storage: &Path) -> bool {
-    // Old releases use this file name, and write the file only after joining a cluster.
+    // Qdrant still migrates a state file of this name, which was written only after joining a cluster.
     if storage.join("raft_state").exists() {
         return true;
     }

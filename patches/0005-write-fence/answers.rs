@@ -23,13 +23,9 @@ const DECISION: Duration = Duration::from_secs(30);
 /// The delay before a retry. A replica that rejected the write because it was behind catches up in about this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The error for a write that must be retried although no replica has failed. Nodes of earlier releases match this text,
-/// so it must not change.
+/// The error for a write that must be retried although no replica has failed. [`is_again`] matches this text, also in
+/// an error from another node, so all nodes of a rolling update must agree on it.
 const AGAIN: &str = "The copies of this shard changed while it was written to";
-
-/// Part of the error for a write that timed out waiting for Raft. Nodes of earlier releases match this text, and without
-/// it would deactivate the healthy replica that reports it, so it must not change.
-const UNDECIDED: &str = "The cluster did not decide whether those are dead who do not answer";
 
 /// Whether the write has to be sent again because the replicas have changed.
 pub(super) fn is_again(error: &CollectionError) -> bool {
@@ -75,7 +71,7 @@ impl ShardReplicaSet {
     fn undecided(&self, peers: &[PeerId]) -> CollectionError {
         CollectionError::service_error(format!(
             "Timed out waiting for consensus to deactivate failed replicas on peers {peers:?} (shard {}:{}, timeout \
-             {DECISION:?}). {UNDECIDED}. Consistency of this update is not guaranteed. Please retry",
+             {DECISION:?}). Consistency of this update is not guaranteed. Please retry",
             self.collection_id, self.shard_id,
         ))
     }
@@ -215,8 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_keep_the_texts_that_earlier_releases_match() {
+    fn the_retry_error_keeps_the_text_that_other_nodes_match() {
         assert_eq!(AGAIN, "The copies of this shard changed while it was written to");
-        assert_eq!(UNDECIDED, "The cluster did not decide whether those are dead who do not answer");
     }
 }

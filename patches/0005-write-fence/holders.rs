@@ -184,7 +184,7 @@ fn wants(wanted: u64, applied: u64, collection: &str, shard: ShardId) -> Collect
     Err(refusal(wanted, collection, shard))
 }
 
-/// Runs [`check`] for the sender of the current request. Unpatched senders, which send no index, always pass.
+/// Runs [`check`] for the sender of the current request. A sender without an index, such as the entrypoint, passes.
 ///
 /// # Errors
 /// The sender must catch up and retry.
@@ -277,7 +277,7 @@ mod tests {
             })
         };
         assert!(!sender(Some("49")).await && sender(Some("50")).await);
-        assert!(sender(None).await, "nodes without the fence do not say how far they are");
+        assert!(sender(None).await, "the entrypoint sends no index");
 
         // The replica is already gone while the entry that removes it is being applied.
         set_applied(59);

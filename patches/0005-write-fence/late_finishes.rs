@@ -1,7 +1,7 @@
 //! Keeps a delayed `Finish` proposal from finishing a later, incomplete transfer between the same nodes.
 //!
 //! The source checks the entries that it has applied, and the leader checks the rest of its log before it appends the
-//! proposal. The meaning of entries does not change, so patched and unpatched nodes always apply the same operations.
+//! proposal. The meaning of entries does not change, so every node applies them as upstream does.
 
 use api::grpc::raft_position;
 use collection::shards::transfer::{ShardTransfer, ShardTransferKey};
@@ -151,7 +151,7 @@ mod tests {
         let late = |context: &[u8]| is_late(&raft, &proposing(context.to_vec(), &finish()));
         assert!(late(&2u64.to_be_bytes()));
         assert!(!late(&3u64.to_be_bytes()) && !late(&4u64.to_be_bytes()));
-        assert!(!late(&[]), "old nodes vouch for nothing");
+        assert!(!late(&[]), "a proposal without an index cannot be checked");
     }
 
     #[test]

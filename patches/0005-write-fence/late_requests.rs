@@ -33,7 +33,8 @@ static LANES: LazyLock<parking_lot::Mutex<Lanes>> = LazyLock::new(Default::defau
 /// Guard that prevents other requests in the same sequence ([`Lane`]) from changing the replica.
 pub type Turn = Option<OwnedMutexGuard<Newest>>;
 
-/// Waits for the earlier requests in the same sequence. Requests from unpatched nodes are unnumbered and do not wait.
+/// Waits for the earlier requests in the same sequence. A request that no other Qdrant has sent has no number, and does
+/// not wait.
 ///
 /// # Errors
 /// A later request has already arrived, or an earlier one does not finish in time. Both errors are transient, because
@@ -94,7 +95,7 @@ mod tests {
         assert!(send("batch", 7, 19, None).await.unwrap_err().is_transient());
         assert!(!taken(7, 19, Some(ClockTag::new(1, 0, 5).force(true))).await);
         assert!(taken(8, 1, None).await, "another source counts by itself");
-        assert!(turn("batch", 0, None, None).await.is_ok(), "old nodes count nothing");
+        assert!(turn("batch", 0, None, None).await.is_ok(), "a request without a number does not wait");
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! A node that was frozen or partitioned accepts writes again before it has caught up with Raft. Replicas can detect
 //! that only from the sender's applied index. Requests are also numbered, because an abandoned request may still
-//! arrive. Unpatched nodes send none of these headers.
+//! arrive.
 
 use std::future::Future;
 use std::sync::LazyLock;
@@ -23,7 +23,7 @@ pub const NUMBER_HEADER: &str = "x-request-number";
 /// The header with the [`Order`] of an ordered write.
 pub const ORDER_HEADER: &str = "x-write-order";
 
-/// The header with the [`Dispatch`] of a forwarded write. Earlier releases reject further numbers in [`ORDER_HEADER`].
+/// The header with the [`Dispatch`] of a forwarded write.
 pub const DISPATCH_HEADER: &str = "x-write-dispatch";
 
 /// The read-only methods of `PointsInternal`. Unknown methods count as writes.
@@ -126,7 +126,7 @@ impl Order {
     }
 }
 
-/// The fencing headers of a request. All fields are `None` if the sender is unpatched.
+/// The fencing headers of a request. All fields are `None` for a request of a client or of the entrypoint.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sender {
     /// The sender's applied Raft index.

@@ -1,8 +1,7 @@
 //! The errors that tell the sender of a write what to do next, and how they travel between nodes.
 //!
 //! Within a process, a verdict is an error of a certain kind with a fixed phrase, because upstream's error types have no
-//! room for more. Between nodes, it is gRPC metadata, so the message may be reworded or cut on the way. Nodes of earlier
-//! releases send and read only the phrases, so these must not change.
+//! room for more. Between nodes, it is gRPC metadata, so the message may be reworded or cut on the way.
 
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
@@ -101,12 +100,6 @@ mod tests {
         let failed = reworded(Code::Internal, &incomplete("c", 0, &refused)).unwrap();
         assert_eq!((refused_until(&failed), is_incomplete(&failed)), (None, true));
         assert!(reworded(Code::Internal, &CollectionError::service_error("disk")).is_none());
-    }
-
-    #[test]
-    fn the_phrase_of_an_earlier_release_is_understood() {
-        let status = Status::failed_precondition(refusal(7, "c", 0).to_string());
-        assert_eq!(refused_until(&status.into()), Some(7));
     }
 
     #[test]

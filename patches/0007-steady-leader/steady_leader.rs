@@ -6,9 +6,6 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{Config, INVALID_ID, Raft, Storage};
 
 /// Returns `config` with `pre_vote`, so that a node checks whether it could win before it starts an election.
-///
-/// `check_quorum` stays off: nodes with it ignore vote requests while they have a leader. During a rolling update, an
-/// unpatched node would then campaign forever and ignore the leader, whose term is lower than its own.
 pub fn kept(config: Config) -> Config {
     Config {
         pre_vote: true,

@@ -1,8 +1,8 @@
 //! Chooses the first replica of a shard, so that the nodes share the work of ordering and replicating writes.
 //!
-//! Upstream, and earlier versions of this patch, choose the highest peer id. All nodes keep that rule while Raft lists
-//! such a peer. A node announces the other rule in the version that it records in Raft, so the choice depends only on
-//! Raft's state. Nodes of different releases must agree on it: a change of the rule needs a new marker.
+//! A plain Qdrant chooses the highest peer id, and would forward a write back to a node that chose otherwise. So all nodes
+//! use upstream's rule while Raft lists such a peer. A patched node marks the version that it records in Raft, so the
+//! choice depends only on Raft's state. All nodes of a rolling update must agree: a change of the rule needs a new marker.
 
 use std::hash::Hasher as _;
 

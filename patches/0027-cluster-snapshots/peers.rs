@@ -54,14 +54,13 @@ impl Peers {
         }
     }
 
-    /// A peer of an earlier release names no port, and is taken to use this node's.
     async fn rest_port(&self, peer: PeerId) -> StorageResult<u16> {
         let response = self.channels.with_qdrant_client(peer, |mut client| async move {
             client.get_consensus_commit(GetConsensusCommitRequest {}).await
         });
         let response = response.boxed().await?;
         let port = response.metadata().get(PORT_HEADER).and_then(|port| port.to_str().ok()?.parse::<u16>().ok());
-        Ok(port.unwrap_or(self.channels.current_rest_port))
+        port.ok_or_else(|| StorageError::service_error(format!("peer {peer} did not name its REST port: its Qdrant is not patched")))
     }
 
     /// The URL with this path on `peer`. Each part of the path is escaped.

@@ -22,7 +22,7 @@ async fn forwards(peers: &[Peer; 3]) -> [usize; 2] {
     forwards.map(|mut forwards| forwards.so_far().len())
 }
 
-async fn first_replicas_are_spread_unless_an_earlier_release_is_a_peer(lab: Lab) {
+async fn first_replicas_are_spread_unless_a_plain_qdrant_is_a_peer(lab: Lab) {
     let peers = cluster::<3>(&lab).await;
     versions_known(&peers[0], 3).await;
     peers[0].create(3, 3, 30).await;
@@ -78,7 +78,7 @@ async fn a_rerouted_write_gets_a_term_from_after_the_change(lab: Lab) {
 }
 
 super::proofs!("ordered-writes": [
-    first_replicas_are_spread_unless_an_earlier_release_is_a_peer,
+    first_replicas_are_spread_unless_a_plain_qdrant_is_a_peer,
     a_node_that_is_upgraded_on_its_disk_records_the_marker,
     a_rerouted_write_gets_a_term_from_after_the_change,
 ]);
