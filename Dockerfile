@@ -61,11 +61,9 @@ COPY --from=entrypoint-binary /license[s] /licenses
 
 # Git verifies the fetched source against the pinned commit hash. Qdrant's build reads that hash from GIT_COMMIT_ID.
 FROM ${RUST_IMAGE} AS qdrant-fetched
-ARG QDRANT_PIN=upstream
 COPY qdrant-src/pin.toml /
 WORKDIR /source
-RUN pinned() { sed -n "/^\[$QDRANT_PIN]/,/^\[/s/^$1 = \"\(.*\)\"/\1/p" /pin.toml; }; commit="$(pinned commit)"; \
-    [ -n "$commit" ] || { echo "QDRANT_PIN=$QDRANT_PIN is not a release in qdrant-src/pin.toml" >&2; exit 1; }; \
+RUN pinned() { sed -n "s/^$1 = \"\(.*\)\"/\1/p" /pin.toml; }; commit="$(pinned commit)"; \
     git init --quiet && git fetch --quiet --depth 1 "$(pinned repository)" "$commit" && git checkout --quiet FETCH_HEAD \
     && rm -rf .git && mkdir -p .cargo && printf '[env]\nGIT_COMMIT_ID = "%s"\n' "$commit" >>.cargo/config.toml
 

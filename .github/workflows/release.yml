@@ -44,7 +44,7 @@ jobs:
             refuse "CHANGELOG.md has no section '## $ours': add it, then tag that commit"
           rustup update stable
           cargo ci pin check --release || refuse "the Dockerfile's images are not pinned: run cargo ci pin resolve"
-          qdrant="$(sed -n 's/^tag = "v\(.*\)"$/\1/p' qdrant-src/pin.toml | head -n 1)"
+          qdrant="$(sed -n 's/^tag = "v\(.*\)"$/\1/p' qdrant-src/pin.toml)"
           echo "version=$qdrant-$ours" >>"$GITHUB_OUTPUT"
       - uses: aws-actions/configure-aws-credentials@e6de054238d6b7531b4efff3b6587d9aade6a06c # v6.2.3
         with:

@@ -46,7 +46,7 @@ jobs:
             # Some proofs attach strace to a running Qdrant.
             sudo sysctl kernel.yama.ptrace_scope=0
           fi
-          pinned() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" qdrant-src/pin.toml | head -n 1; }
+          pinned() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" qdrant-src/pin.toml; }
           mirror="$RUNNER_TEMP/qdrant.git"
           git clone --quiet --mirror "$(pinned repository)" "$mirror"
           # Upstream's tag names are untrusted input, so accept only those in release format.
@@ -92,7 +92,7 @@ jobs:
           rustup update stable
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends clang cmake libprotobuf-dev libunwind-dev pkg-config protobuf-compiler
-          repository="$(sed -n 's/^repository = "\(.*\)"$/\1/p' qdrant-src/pin.toml | head -n 1)"
+          repository="$(sed -n 's/^repository = "\(.*\)"$/\1/p' qdrant-src/pin.toml)"
           git clone --quiet --depth 1 --branch "$RELEASE" "$repository" "$RUNNER_TEMP/qdrant"
           cargo ci patch apply --any-release --tree "$RUNNER_TEMP/qdrant"
           cargo build --locked --package entrypoint --bin entrypoint

@@ -1,29 +1,26 @@
-//! Checks that a directory is a complete, unmodified copy of a pinned Qdrant release.
+//! Checks that a directory is a complete, unmodified copy of the pinned Qdrant release.
 
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
 
-use crate::pin::Release;
+use crate::pin::Pin;
 use crate::run;
 
-/// Compares the tree hash of the files in `folder` with the pinned ones, ignoring any git history.
+/// Compares the tree hash of the files in `folder` with the pinned one, ignoring any git history.
 ///
 /// # Errors
-/// The directory matches none of `releases`, or cannot be read.
-pub fn verify(folder: &Path, releases: &[&Release]) -> anyhow::Result<()> {
+/// The directory does not match `pin`, or cannot be read.
+pub fn verify(folder: &Path, pin: &Pin) -> anyhow::Result<()> {
     let tree = tree_of(folder)?;
-    if releases.iter().any(|release| release.tree == tree) {
+    if tree == pin.tree {
         return Ok(());
     }
-    let pinned: Vec<String> = releases
-        .iter()
-        .map(|release| format!("{} for {}", release.tree, release.tag))
-        .collect();
     bail!(
-        "{} has tree hash {tree}, expected {}: files are missing, changed or added: use a complete, unmodified checkout",
+        "{} has tree hash {tree}, expected {} for {}: files are missing, changed or added: use a complete, unmodified checkout",
         folder.display(),
-        pinned.join(", ")
+        pin.tree,
+        pin.tag
     );
 }
 

@@ -2,28 +2,14 @@
 
 use segment::common::operation_error::OperationResult;
 use shard::operations::{CollectionUpdateOperations, FieldIndexOperations, VectorNameOperations};
-
-/// A shim for v1.18, where the flush mode is a `bool`. In later releases, Qdrant's own `FlushMode` shadows this type.
-#[allow(dead_code)]
-struct FlushMode;
-
-#[allow(dead_code, non_upper_case_globals)]
-impl FlushMode {
-    const Sync: bool = true;
-}
+use shard::segment_holder::{FlushMode, SegmentHolder};
 
 /// Flushes all segments, and waits for it.
-pub(super) fn flush(segments: &shard::segment_holder::SegmentHolder) -> OperationResult<()> {
-    #[allow(unused_imports)]
-    use shard::segment_holder::*;
-
+pub(super) fn flush(segments: &SegmentHolder) -> OperationResult<()> {
     segments.flush_all(FlushMode::Sync, false).map(drop)
 }
 
-pub(super) fn before(
-    segments: &shard::segment_holder::SegmentHolder,
-    operation: &CollectionUpdateOperations,
-) -> OperationResult<()> {
+pub(super) fn before(segments: &SegmentHolder, operation: &CollectionUpdateOperations) -> OperationResult<()> {
     if matches!(
         operation,
         CollectionUpdateOperations::VectorNameOperation(VectorNameOperations::DeleteVectorName(_))

@@ -4,9 +4,7 @@
 //! the source afterwards. It would decline them whole, and the source does not wait for that result. A vector that
 //! the segments lack is a deleted one, because a target that is behind has caught up before it logs the write.
 
-use std::collections::HashSet;
-
-use segment::types::{SegmentConfig, VectorNameBuf};
+use segment::types::SegmentConfig;
 use shard::operations::point_ops::{
     BatchVectorStructPersisted, PointInsertOperationsInternal, PointOperations, VectorStructPersisted,
 };
@@ -15,14 +13,6 @@ use shard::operations::{CollectionUpdateOperations, OperationWithClockTag};
 use shard::segment_holder::locked::LockedSegmentHolder;
 
 use crate::collection::written_vectors::{Schema, check_named};
-
-/// A shim for v1.18, which has no raw points. In later releases, Qdrant's own method shadows this one.
-#[allow(dead_code)]
-trait RawPoints {
-    fn retain_vector_names(&mut self, _names: &HashSet<VectorNameBuf>) {}
-}
-
-impl RawPoints for CollectionUpdateOperations {}
 
 /// Whether a transfer delivers this write, and it can name vectors. A client's write has a clock that is not forced.
 pub(crate) fn is_transferred(write: &OperationWithClockTag) -> bool {

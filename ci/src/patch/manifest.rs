@@ -35,8 +35,6 @@ pub struct Manifest {
     /// The names of the earlier patches whose code this one uses.
     #[serde(default)]
     pub needs: Vec<String>,
-    /// The Qdrant releases that the patch is known to apply to.
-    pub covers: Vec<String>,
     /// The `cargo test` selections that run the patch's own tests.
     #[serde(default)]
     pub test: Vec<Test>,
@@ -426,7 +424,7 @@ mod tests {
         let test = |target: &str, filter: &str| {
             let text = format!(
                 "name = \"a\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-                 drop_when = \"d\"\ncovers = []\n\
+                 drop_when = \"d\"\n\
                  [[test]]\npackage = \"storage\"\ntarget = {target:?}\nfilter = {filter:?}\n"
             );
             check("0001-a", &toml::from_str(&text).unwrap())

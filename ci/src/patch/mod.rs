@@ -76,7 +76,7 @@ pub struct Apply {
     /// Allow uncommitted changes in this tracked file, provided that no patch touches it. May be repeated.
     #[arg(long, value_name = "FILE")]
     allow_changed: Vec<String>,
-    /// Accept a source tree without git history even if it does not match a release in pin.toml.
+    /// Accept a source tree without git history even if it does not match the release in pin.toml.
     #[arg(long)]
     any_release: bool,
     /// Apply only the patches' tests, not their fixes, to confirm that the regression tests fail.
@@ -114,7 +114,7 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
             // Without git history, only the pinned hash can show that the tree is unmodified. Skip this check if the
             // tree is already patched, which its state file shows.
             if !options.any_release && !tree.has_history() && State::of(&tree)?.is_none() {
-                source::verify(tree.root(), &pin::read(root)?.releases()).context(
+                source::verify(tree.root(), &pin::read(root)?).context(
                     "nothing applied; pass --any-release to patch a release that is not pinned",
                 )?;
             }
@@ -242,10 +242,8 @@ fn list(patches: &[Patch], tree: Option<&Path>) -> anyhow::Result<()> {
                 "required"
             };
             println!(
-                "{folder}: {} ({kind}; covers {})\n    drop when: {}",
-                manifest.summary,
-                manifest.covers.join(", "),
-                manifest.drop_when
+                "{folder}: {} ({kind})\n    drop when: {}",
+                manifest.summary, manifest.drop_when
             );
         }
         return Ok(());

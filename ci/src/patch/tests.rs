@@ -61,7 +61,7 @@ fn write_patch(folder: &Path, hooks: &str) {
         patch.join("patch.toml"),
         format!(
             "name = \"flush\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-             drop_when = \"d\"\ncovers = [\"v1.0.0\"]\n\
+             drop_when = \"d\"\n\
              [[file]]\nfrom = \"ours.rs\"\nto = \"src/ours.rs\"\n{hooks}"
         ),
     )
@@ -451,7 +451,7 @@ fn with_extra(extra: &str) -> anyhow::Result<Vec<Patch>> {
         patch.join("patch.toml"),
         format!(
             "name = \"extra\"\nsummary = \"Extra\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-             drop_when = \"d\"\ncovers = []\n{extra}\n\
+             drop_when = \"d\"\n{extra}\n\
              [[file]]\nfrom = \"extra.rs\"\nto = \"src/extra.rs\"\n\
              [[hook]]\nid = \"declare\"\nfile = \"src/main.rs\"\nappend = \"mod extra;\"\n"
         ),
@@ -517,7 +517,7 @@ fn a_patch_cannot_need_one_that_may_be_absent() {
             fs::create_dir(folder.path().join(patch)).unwrap();
             let text = format!(
                 "name = \"{name}\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-                 drop_when = \"d\"\ncovers = []\n{key}\n"
+                 drop_when = \"d\"\n{key}\n"
             );
             fs::write(folder.path().join(patch).join("patch.toml"), text).unwrap();
         }

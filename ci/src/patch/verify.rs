@@ -96,7 +96,7 @@ mod tests {
         let patch = folder.path().join("patches/0001-ours");
         let mut manifest = format!(
             "name = \"ours\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-             drop_when = \"d\"\ncovers = []\n\
+             drop_when = \"d\"\n\
              [[file]]\nfrom = \"ours.rs\"\nto = \"src/ours.rs\"\n\
              [[hook]]\nid = \"declare\"\nfile = \"{into}\"\nappend = \"mod ours;\"\n"
         );

@@ -143,7 +143,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let pin = super::super::read(&root).unwrap();
         assert_eq!(
-            findings(&read(&root).unwrap(), &pin.upstream.tag, false),
+            findings(&read(&root).unwrap(), &pin.tag, false),
             Vec::<String>::new()
         );
     }

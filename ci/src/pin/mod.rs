@@ -34,26 +34,10 @@ pub enum Command {
     Resolve,
 }
 
-/// The contents of pin.toml.
+/// The contents of pin.toml: the release of Qdrant that the image is built from.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pin {
-    /// The release that the image is built from.
-    pub upstream: Release,
-    /// An older release that the patches are known to apply to.
-    pub fallback: Release,
-}
-
-impl Pin {
-    pub fn releases(&self) -> [&Release; 2] {
-        [&self.upstream, &self.fallback]
-    }
-}
-
-/// One release of Qdrant.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Release {
     /// The git repository to fetch from.
     pub repository: String,
     pub tag: String,
@@ -71,14 +55,14 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     let pin = read(root)?;
     match command {
         Command::Check { release } => {
-            let findings = images::findings(&images::read(root)?, &pin.upstream.tag, *release);
+            let findings = images::findings(&images::read(root)?, &pin.tag, *release);
             if !findings.is_empty() {
                 bail!("{}", findings.join("\n       "));
             }
-            println!("pin: {} at {}", pin.upstream.tag, pin.upstream.commit);
+            println!("pin: {} at {}", pin.tag, pin.commit);
             Ok(())
         }
-        Command::Set { tag, from } => set::run(root, &pin.upstream, tag, from.as_deref()),
+        Command::Set { tag, from } => set::run(root, &pin, tag, from.as_deref()),
         Command::Resolve => images::resolve(root),
     }
 }

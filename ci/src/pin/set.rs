@@ -5,14 +5,14 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use super::{Release, images};
+use super::{Pin, images};
 use crate::run;
 
 /// Fetches the tag and updates pin.toml and the Dockerfile of the workspace at `root`.
 ///
 /// # Errors
 /// The tag cannot be fetched or has no usable Dockerfile. Both files are then unchanged.
-pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow::Result<()> {
+pub fn run(root: &Path, old: &Pin, tag: &str, from: Option<&str>) -> anyhow::Result<()> {
     let from = from.unwrap_or(&old.repository);
     let folder = tempfile::tempdir().context("create a temporary directory")?;
     let git = |arguments: &[&str]| {
@@ -44,8 +44,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
         (&old.commit, commit.as_str()),
         (&old.tree, tree.as_str()),
     ] {
-        // Replace only the first occurrence of the value, which is in the [upstream] table of pin.toml.
-        pin = pin.replacen(&format!("\"{old}\""), &format!("\"{new}\""), 1);
+        pin = pin.replace(&format!("\"{old}\""), &format!("\"{new}\""));
     }
     let dockerfile = images::with_tag(&dockerfile, "qdrant/qdrant", tag)?;
     let dockerfile = images::with_tag(&dockerfile, "rust", &format!("{rust}-bookworm"))?;
@@ -83,7 +82,7 @@ mod tests {
         let ours = "FROM rust:1.97.1-bookworm@sha256:00 AS rust\nFROM qdrant/qdrant:v9.8.7@sha256:01 AS official\n";
         fs::write(root.path().join("Dockerfile"), ours).unwrap();
         let from = upstream.path().to_str();
-        let old = super::super::read(root.path()).unwrap().upstream;
+        let old = super::super::read(root.path()).unwrap();
 
         let error = run(root.path(), &old, "v9.9.1", from).unwrap_err();
         assert!(error.to_string().contains("no such tag"), "{error:#}");
@@ -91,10 +90,9 @@ mod tests {
 
         run(root.path(), &old, "v9.9.0", from).unwrap();
         let new = super::super::read(root.path()).unwrap();
-        assert_eq!(new.upstream.tag, "v9.9.0");
-        assert_eq!(new.upstream.commit, git(&["rev-parse", "HEAD"]));
-        assert_eq!(new.upstream.tree, git(&["rev-parse", "HEAD^{tree}"]));
-        assert_eq!(new.fallback.tag, "v9.7.6");
+        assert_eq!(new.tag, "v9.9.0");
+        assert_eq!(new.commit, git(&["rev-parse", "HEAD"]));
+        assert_eq!(new.tree, git(&["rev-parse", "HEAD^{tree}"]));
         assert_eq!(
             images::read(root.path()).unwrap(),
             "FROM rust:1.98.2-bookworm AS rust\nFROM qdrant/qdrant:v9.9.0 AS official\n"
@@ -102,7 +100,7 @@ mod tests {
 
         let newer = ours.replace("1.97.1", "1.100.1");
         fs::write(root.path().join("Dockerfile"), newer).unwrap();
-        run(root.path(), &new.upstream, "v9.9.0", from).unwrap();
+        run(root.path(), &new, "v9.9.0", from).unwrap();
         assert_eq!(
             images::read(root.path()).unwrap(),
             "FROM rust:1.100.1-bookworm@sha256:00 AS rust\nFROM qdrant/qdrant:v9.9.0 AS official\n"

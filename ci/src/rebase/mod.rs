@@ -47,7 +47,7 @@ pub struct Options {
 /// Some or all of the checks could not run.
 pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let pin = pin::read(root)?;
-    let pinned_tag = &pin.upstream.tag;
+    let pinned_tag = &pin.tag;
     let wanted = Source::new(&options.tree, &options.tag)?;
     let tree = Tree::open(wanted.path())?;
     let pinned = match (&options.pinned, &wanted) {
@@ -197,7 +197,7 @@ mod tests {
                 (
                     "patches/0001-one/patch.toml",
                     "name = \"one\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-                     drop_when = \"d\"\ncovers = []\n\
+                     drop_when = \"d\"\n\
                      [[hook]]\nid = \"h\"\nfile = \"src/main.rs\"\nfind = \"start()\"\nbefore = \"ours();\"\n",
                 ),
                 (

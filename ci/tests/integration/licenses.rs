@@ -15,7 +15,7 @@ struct Notices {
 }
 
 #[derive(Deserialize)]
-struct Release {
+struct Pin {
     tag: String,
 }
 
@@ -38,18 +38,13 @@ fn of_entrypoint() -> Licenses {
 }
 
 fn of_qdrant() -> Licenses {
-    let pins: BTreeMap<String, Release> =
-        toml::from_str(include_str!("../../../qdrant-src/pin.toml")).unwrap();
-    let recorded: BTreeMap<String, Vec<String>> =
+    let Pin { tag } = toml::from_str(include_str!("../../../qdrant-src/pin.toml")).unwrap();
+    let mut recorded: BTreeMap<String, Vec<String>> =
         toml::from_str(include_str!("../../../qdrant-src/licenses.toml")).unwrap();
-    let mut licenses = Licenses::new();
-    for Release { tag } in pins.values() {
-        let missing = format!("add {tag} to qdrant-src/licenses.toml, as its comment says");
-        assert!(recorded.contains_key(tag), "{missing}");
-        let expressions = recorded.get(tag).into_iter().flatten().cloned();
-        licenses.extend(expressions.map(|license| (license, format!("a crate of Qdrant {tag}"))));
-    }
-    licenses
+    let missing = format!("add {tag} to qdrant-src/licenses.toml, as its comment says");
+    assert!(recorded.contains_key(&tag), "{missing}");
+    let expressions = recorded.remove(&tag).into_iter().flatten();
+    Licenses::from_iter(expressions.map(|license| (license, format!("a crate of Qdrant {tag}"))))
 }
 
 /// The licenses that `accepted` does not satisfy.
