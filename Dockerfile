@@ -71,15 +71,12 @@ FROM scratch AS qdrant-src
 COPY --from=qdrant-fetched /source /
 
 FROM ours AS qdrant-patched
-ARG QDRANT_PATCHED=1
-ARG QDRANT_SKIP_PATCHES=
 COPY --from=qdrant-src / /qdrant
 # Not the entrypoint's caches: Qdrant's build would wait for their lock while one core compiles the entrypoint.
 RUN --mount=type=cache,id=patcher-registry,target=/usr/local/cargo/registry \
     --mount=type=cache,id=patcher,target=/target,sharing=locked \
     find . -type f -exec touch {} + \
-    && { [ "$QDRANT_PATCHED" = 0 ] \
-        || cargo ci patch apply --any-release --tree /qdrant ${QDRANT_SKIP_PATCHES:+--skip "$QDRANT_SKIP_PATCHES"}; } \
+    && cargo ci patch apply --any-release --tree /qdrant \
     && cargo ci patch changes --tree /qdrant >/CHANGES.md
 
 # COPY is cached by content, so Qdrant is rebuilt only when the patched source changes.

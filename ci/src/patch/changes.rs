@@ -1,5 +1,7 @@
 //! `cargo ci patch changes`: the statement of our changes to Qdrant that the image includes with Qdrant's license.
 
+use anyhow::Context as _;
+
 use super::manifest::Patch;
 use super::plan::Parts;
 use super::state::State;
@@ -9,14 +11,12 @@ use super::verify;
 /// Describes the patches in `tree` and lists the files that they add or modify, as Markdown.
 ///
 /// # Errors
-/// The tree has other patches than `patches`, or was modified afterwards.
+/// The tree is not patched, has other patches than `patches`, or was modified afterwards.
 pub fn statement(patches: &[Patch], tree: &Tree) -> anyhow::Result<String> {
-    const TITLE: &str = "# Changes to Qdrant";
-    let Some(state) = State::of(tree)? else {
-        return Ok(format!(
-            "{TITLE}\n\nqdrant-ecs has applied no patches to this build of Qdrant.\n"
-        ));
-    };
+    let state = State::of(tree)?.with_context(|| {
+        let root = tree.root().display();
+        format!("{root} is not patched: run `cargo ci patch apply` first")
+    })?;
     let applied = verify::check_unmodified(patches, Parts::All, tree, &state)?;
     let item = |patch: &Patch| format!("* `{}`: {}.\n", patch.folder, patch.manifest.summary);
     let items: String = applied.iter().map(item).collect();
@@ -26,7 +26,7 @@ pub fn statement(patches: &[Patch], tree: &Tree) -> anyhow::Result<String> {
         .map(|path| format!("* `{path}`\n"))
         .collect();
     Ok(format!(
-        "{TITLE}\n\nqdrant-ecs has modified this build of Qdrant with the following patches. `qdrant --version` prints \
+        "# Changes to Qdrant\n\nqdrant-ecs has modified this build of Qdrant with the following patches. `qdrant --version` prints \
          their fingerprint, {}.\n\n{items}\n## Added and modified files\n\n{files}",
         state.fingerprint
     ))

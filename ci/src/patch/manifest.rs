@@ -29,9 +29,6 @@ pub struct Manifest {
     /// The first release that makes the patch needless. It is not applied from that release on.
     #[serde(default)]
     pub fixed_in: Option<String>,
-    /// Whether the build continues without the patch if it does not apply. Never set for a patch that guards data.
-    #[serde(default)]
-    pub optional: bool,
     /// The names of the earlier patches whose code this one uses.
     #[serde(default)]
     pub needs: Vec<String>,
@@ -193,6 +190,9 @@ pub struct Hook {
     /// Whether the hook only declares tests, in which case `--tests-only` applies it too.
     #[serde(default)]
     pub test: bool,
+    /// Why no proof fails without this hook. Never set for a hook that guards data.
+    #[serde(default)]
+    pub unproven: Option<String>,
 }
 
 fn one() -> usize {
@@ -215,9 +215,9 @@ pub enum Action<'a> {
 }
 
 impl Hook {
-    /// Whether the hook edits upstream's code, as opposed to declaring a module or a test.
-    pub fn changes_behavior(&self) -> bool {
-        self.find.is_some() && !self.test
+    /// Whether a proof must fail without the hook. One that only declares a module or a test needs none.
+    pub fn needs_proof(&self) -> bool {
+        self.find.is_some() && !self.test && self.unproven.is_none()
     }
 
     /// The hook's single edit.
@@ -296,8 +296,8 @@ fn check_needs(patch: &Patch, earlier: &[Patch]) -> anyhow::Result<()> {
     for name in &patch.manifest.needs {
         let mut earlier = earlier.iter().map(|other| &other.manifest);
         ensure!(
-            earlier.any(|other| other.name == *name && !other.optional && other.fixed_in.is_none()),
-            "{} needs {name}, which must be an earlier patch without `optional` and `fixed_in`",
+            earlier.any(|other| other.name == *name && other.fixed_in.is_none()),
+            "{} needs {name}, which must be an earlier patch without `fixed_in`",
             patch.folder
         );
     }

@@ -22,7 +22,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 
 use manifest::Patch;
-use plan::{Parts, Plan, Status};
+use plan::{Parts, Plan};
 use state::State;
 use tree::Tree;
 
@@ -31,7 +31,7 @@ use crate::{pin, source};
 /// The subcommands of `cargo ci patch`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Apply the patches to a source tree. If a required one fails, nothing is changed; an optional one is skipped.
+    /// Apply the patches to a source tree. If one fails, nothing is changed.
     Apply(Apply),
     /// Check that a source tree has exactly this repository's patches, and optionally run their tests.
     Verify(Verify),
@@ -44,7 +44,7 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         plain: PathBuf,
     },
-    /// Build Qdrant without each hook of the required patches in turn, and check that its proof fails.
+    /// Build Qdrant without each hook in turn, and check that its proof fails.
     Mutate {
         /// An unpatched checkout of Qdrant's source. It is not changed.
         #[arg(long, value_name = "DIR")]
@@ -82,9 +82,6 @@ pub struct Apply {
     /// Apply only the patches' tests, not their fixes, to confirm that the regression tests fail.
     #[arg(long)]
     tests_only: bool,
-    /// Leave out these optional patches, by directory name.
-    #[arg(long, value_name = "PATCH", value_delimiter = ',')]
-    skip: Vec<String>,
 }
 
 /// The options of `cargo ci patch verify`.
@@ -126,7 +123,7 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
             println!(
                 "{}",
                 apply(
-                    &without(patches, &options.skip)?,
+                    &patches,
                     &tree,
                     parts,
                     &options.allow_changed,
@@ -160,20 +157,6 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     }
 }
 
-/// Removes the patches named in `skip`, which must be optional.
-fn without(mut patches: Vec<Patch>, skip: &[String]) -> anyhow::Result<Vec<Patch>> {
-    let optional = patches.iter().filter(|patch| patch.manifest.optional);
-    let optional: Vec<&str> = optional.map(|patch| patch.folder.as_str()).collect();
-    if let Some(name) = skip.iter().find(|name| !optional.contains(&name.as_str())) {
-        bail!(
-            "cannot skip {name}: the optional patches are {}",
-            optional.join(", ")
-        );
-    }
-    patches.retain(|patch| !skip.contains(&patch.folder));
-    Ok(patches)
-}
-
 /// Applies `patches` to `tree` and returns a summary line.
 fn apply(
     patches: &[Patch],
@@ -197,12 +180,6 @@ fn apply(
     if !plan.applies() {
         bail!("{}", refusals(&plan));
     }
-    for one in plan.refusals(Status::Skipped) {
-        eprintln!(
-            "warning: skipping the optional patch {}: {}, {}: {}",
-            one.patch, one.hook, one.file, one.detail
-        );
-    }
     let state = State::after(parts, &plan);
     let mut files = plan.files.clone();
     files.insert(state::FILE.to_owned(), state.text()?);
@@ -216,10 +193,10 @@ fn apply(
     ))
 }
 
-/// One line for each hook of a required patch that does not apply.
+/// One line for each hook that does not apply.
 fn refusals(plan: &Plan) -> String {
     let lines: Vec<String> = plan
-        .refusals(Status::Failed)
+        .refusals()
         .map(|one| {
             format!(
                 "{}, {}, {}: {}; the tree is unchanged",
@@ -236,13 +213,8 @@ fn list(patches: &[Patch], tree: Option<&Path>) -> anyhow::Result<()> {
             folder, manifest, ..
         } in patches
         {
-            let kind = if manifest.optional {
-                "optional"
-            } else {
-                "required"
-            };
             println!(
-                "{folder}: {} ({kind})\n    drop when: {}",
+                "{folder}: {}\n    drop when: {}",
                 manifest.summary, manifest.drop_when
             );
         }

@@ -10,7 +10,7 @@ use super::proof::Outcome;
 use super::tree::Tree;
 use super::workshop::Workshop;
 
-/// Checks the hooks of the required patches whose `PATCH/HOOK` starts with `only`, and prints a line for each.
+/// Checks the hooks whose `PATCH/HOOK` starts with `only`, and prints a line for each.
 ///
 /// # Errors
 /// Leaving out a hook goes unnoticed, or a build or test fails with all hooks.
@@ -29,13 +29,8 @@ pub fn run(
     workshop.write(&complete)?;
     let patched = workshop.must_build("patched")?;
     let (mut checked, mut unnoticed) = (0, Vec::new());
-    for patch in complete.applied.iter().filter(|it| !it.manifest.optional) {
-        for hook in patch
-            .manifest
-            .hook
-            .iter()
-            .filter(|it| it.changes_behavior())
-        {
+    for patch in &complete.applied {
+        for hook in patch.manifest.hook.iter().filter(|it| it.needs_proof()) {
             let name = format!("{}/{}", patch.folder, hook.id);
             if !name.starts_with(only) {
                 continue;
@@ -69,7 +64,7 @@ pub fn run(
     }
     ensure!(
         checked > 0,
-        "no hook of a required patch starts with {only:?}"
+        "no hook that needs a proof starts with {only:?}"
     );
     ensure!(
         unnoticed.is_empty(),
@@ -122,7 +117,7 @@ mod tests {
             "[proofs]\nprints = [\"defines\", \"guards\", \"needless\"]\n".to_owned(),
         ];
         let mut patches = patches(&hooks.concat());
-        patches[0].manifest.hook.retain(|it| it.changes_behavior());
+        patches[0].manifest.hook.retain(|it| it.needs_proof());
         let prints = |binary: &Path, _: &str| match Command::new(binary).output()?.stdout.as_slice()
         {
             b"guarded\n" => Ok(Outcome::Passed),

@@ -50,9 +50,7 @@ pub enum Status {
     Applied,
     /// The release has the fix.
     Retired,
-    /// The patch is optional and does not apply, so none of it is written.
-    Skipped,
-    /// The patch is required and does not apply, so no patch is written.
+    /// The patch does not apply, so no patch is written.
     Failed,
 }
 
@@ -80,18 +78,15 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether every required patch applies.
+    /// Whether every patch applies or is retired.
     pub fn applies(&self) -> bool {
         self.outcomes.iter().all(|one| one.status != Status::Failed)
     }
 
-    /// What does not apply in the patches with this status.
-    pub fn refusals(&self, status: Status) -> impl Iterator<Item = &Assessment> {
-        self.assessments.iter().filter(move |assessment| {
-            let mut outcomes = self.outcomes.iter();
-            assessment.verdict != Verdict::Applied
-                && outcomes.any(|one| one.patch == assessment.patch && one.status == status)
-        })
+    /// The assumptions, new files and hooks that do not apply.
+    pub fn refusals(&self) -> impl Iterator<Item = &Assessment> {
+        let assessments = self.assessments.iter();
+        assessments.filter(|one| one.verdict != Verdict::Applied)
     }
 }
 
@@ -122,23 +117,20 @@ pub fn fingerprint(patches: &[Patch], parts: Parts) -> String {
 /// The tree cannot be read, an upstream file or a patched file is not valid Rust, or a pattern is invalid.
 pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan> {
     let mut plan = Plan::default();
-    let mut marked = Vec::new();
     for patch in patches {
         let status = match select::for_tree(patch, tree)? {
             Some(selected) => one_patch(selected, tree, parts, &mut plan)?,
             None => Status::Retired,
         };
-        // The entrypoint reports the effect of each patch that the build marker omits. A retired one has no such effect.
-        if matches!(status, Status::Applied | Status::Retired) {
-            marked.push(patch.manifest.name.as_str());
-        }
         plan.outcomes.push(Outcome {
             patch: patch.folder.clone(),
             status,
             drop_when: patch.manifest.drop_when.clone(),
         });
     }
-    let (names, fingerprint) = (marked.join(","), fingerprint(&plan.applied, parts));
+    // The marker also names the retired patches, because the entrypoint takes one that it omits for missing.
+    let names = Vec::from_iter(patches.iter().map(|patch| patch.manifest.name.as_str())).join(",");
+    let fingerprint = fingerprint(&plan.applied, parts);
     for file in plan.applied.iter().flat_map(|patch| &patch.manifest.file) {
         if let Some(text) = plan.files.get_mut(&file.to) {
             *text = text
@@ -156,9 +148,9 @@ pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan
     Ok(plan)
 }
 
-/// Adds a patch to the plan. The edits of an optional patch are kept only if all of them apply.
+/// Adds a patch to the plan.
 fn one_patch(patch: Patch, tree: &Tree, parts: Parts, plan: &mut Plan) -> anyhow::Result<Status> {
-    let (files_before, first) = (plan.files.clone(), plan.assessments.len());
+    let first = plan.assessments.len();
     let assessment = |hook: String, file: &str, problem: Option<String>| Assessment {
         patch: patch.folder.clone(),
         hook,
@@ -201,9 +193,6 @@ fn one_patch(patch: Patch, tree: &Tree, parts: Parts, plan: &mut Plan) -> anyhow
     Ok(if assessments.all(|one| one.verdict == Verdict::Applied) {
         plan.applied.push(patch);
         Status::Applied
-    } else if patch.manifest.optional {
-        plan.files = files_before;
-        Status::Skipped
     } else {
         Status::Failed
     })

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn every_patch_and_every_hook_of_a_required_patch_has_a_proof_that_exists() {
+    fn every_patch_and_every_hook_has_a_proof_that_exists() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut sources = String::new();
         for folder in ["conformance", "conformance/patches"] {
@@ -221,9 +221,9 @@ mod tests {
                 assert!(sources.contains(&format!("async fn {test}(")), "{test}");
             }
             let proven = BTreeSet::from_iter(manifest.proofs.values().flatten());
-            for hook in manifest.all_hooks().filter(|it| it.changes_behavior()) {
+            for hook in manifest.all_hooks().filter(|it| it.needs_proof()) {
                 let id = &hook.id;
-                assert!(manifest.optional || proven.contains(id), "{name}/{id}");
+                assert!(proven.contains(id), "{name}/{id}");
             }
         }
     }

@@ -11,13 +11,9 @@ fn with_status(patches: &[Outcome], status: Status) -> Option<String> {
 
 /// Whether the patches apply, in a few words.
 pub fn verdict(patches: &[Outcome]) -> String {
-    match (
-        with_status(patches, Status::Failed),
-        with_status(patches, Status::Skipped),
-    ) {
-        (Some(failed), _) => format!("blocked by {failed}"),
-        (None, Some(skipped)) => format!("the patches apply, except for the optional {skipped}"),
-        (None, None) => "all patches apply".to_owned(),
+    match with_status(patches, Status::Failed) {
+        Some(failed) => format!("blocked by {failed}"),
+        None => "all patches apply".to_owned(),
     }
 }
 
@@ -28,11 +24,6 @@ pub fn actions(patches: &[Outcome]) -> String {
             Status::Failed,
             "Adapt",
             "the image does not build until the failures below are fixed (patches/README.md)",
-        ),
-        (
-            Status::Skipped,
-            "Adapt or do without",
-            "the image builds, and `/v1/status` lists what is missing",
         ),
         (Status::Retired, "No action for", "this release has the fix"),
     ];
@@ -77,7 +68,6 @@ fn row(one: &Outcome) -> String {
     let status = match one.status {
         Status::Applied => "applies",
         Status::Retired => "retired",
-        Status::Skipped => "**skipped**",
         Status::Failed => "**fails**",
     };
     format!(

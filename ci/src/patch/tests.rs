@@ -11,7 +11,7 @@ use super::manifest::{self, Patch};
 use super::plan::{self, Parts, Verdict};
 use super::tree::Tree;
 use super::write::RealDisk;
-use super::{apply, changes, state, without};
+use super::{apply, changes, state};
 
 const STORE: &str = "\
 pub struct Store;
@@ -369,7 +369,6 @@ fn a_tree_without_history_must_match_the_pin() {
                 allow_changed: vec![],
                 any_release,
                 tests_only: false,
-                skip: vec![],
             }),
         )
     };
@@ -474,56 +473,46 @@ fn marker(tree: &Tree) -> String {
 }
 
 #[test]
-fn an_optional_patch_that_does_not_fit_leaves_no_trace_and_a_required_one_stops_all() {
-    let (folder, skipped) = tree(STORE);
+fn one_patch_that_does_not_fit_stops_all() {
+    let (folder, tree) = tree(STORE);
     let before = contents(folder.path());
-    let error = put(&with_extra(MISFIT).unwrap(), &skipped).unwrap_err();
+    let error = put(&with_extra(MISFIT).unwrap(), &tree).unwrap_err();
     assert!(
         error.to_string().starts_with("0002-extra, misfit"),
         "{error}"
     );
     assert_eq!(contents(folder.path()), before);
-
-    let optional = with_extra(&format!("optional = true\n{MISFIT}")).unwrap();
-    assert!(
-        put(&optional, &skipped)
-            .unwrap()
-            .starts_with("applied 1 of 2")
-    );
-    let (other, plain) = tree(STORE);
-    put(&patches(HOOK), &plain).unwrap();
-    assert_eq!(contents(folder.path()), contents(other.path()));
-    assert_eq!(marker(&skipped), "flush");
-    assert!(put(&optional, &skipped).unwrap().contains("nothing to do"));
-    // A tree may lack only optional patches.
-    assert!(put(&with_extra(MISFIT).unwrap(), &skipped).is_err());
 }
 
 #[test]
-fn only_an_optional_patch_can_be_left_out() {
-    let skip = |name: &str| without(with_extra("optional = true").unwrap(), &[name.to_owned()]);
-    assert_eq!(skip("0002-extra").unwrap()[0].folder, "0001-flush");
-    assert_eq!(skip("0002-extra").unwrap().len(), 1);
-    assert!(skip("0001-flush").is_err() && skip("0003-unknown").is_err());
+fn a_tree_that_lacks_a_patch_is_refused() {
+    let (_folder, tree) = tree(STORE);
+    let both = with_extra("").unwrap();
+    let error = changes::statement(&both, &tree).unwrap_err();
+    assert!(error.to_string().contains("is not patched"), "{error}");
+    put(&patches(HOOK), &tree).unwrap();
+    let error = put(&both, &tree).unwrap_err();
+    assert!(error.to_string().contains("other patches"), "{error}");
 }
 
 #[test]
 fn a_patch_cannot_need_one_that_may_be_absent() {
     with_extra("needs = [\"flush\"]").unwrap();
     assert!(with_extra("needs = [\"extra\"]").is_err());
-    for key in ["optional = true", "fixed_in = \"v2.0.0\""] {
-        let folder = tempfile::tempdir().unwrap();
-        for (patch, name, key) in [("0001-a", "a", key), ("0002-b", "b", "needs = [\"a\"]")] {
-            fs::create_dir(folder.path().join(patch)).unwrap();
-            let text = format!(
-                "name = \"{name}\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
-                 drop_when = \"d\"\n{key}\n"
-            );
-            fs::write(folder.path().join(patch).join("patch.toml"), text).unwrap();
-        }
-        let error = manifest::read_all(folder.path()).unwrap_err();
-        assert!(error.to_string().starts_with("0002-b needs a,"), "{error}");
+    let folder = tempfile::tempdir().unwrap();
+    for (patch, name, key) in [
+        ("0001-a", "a", "fixed_in = \"v2.0.0\""),
+        ("0002-b", "b", "needs = [\"a\"]"),
+    ] {
+        fs::create_dir(folder.path().join(patch)).unwrap();
+        let text = format!(
+            "name = \"{name}\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
+             drop_when = \"d\"\n{key}\n"
+        );
+        fs::write(folder.path().join(patch).join("patch.toml"), text).unwrap();
     }
+    let error = manifest::read_all(folder.path()).unwrap_err();
+    assert!(error.to_string().starts_with("0002-b needs a,"), "{error}");
 }
 
 #[test]

@@ -34,8 +34,8 @@ pub fn run(
     Ok(())
 }
 
-/// Checks that the tree has these patches, and that no patched file was modified afterwards. Retired and optional
-/// patches may be absent. Returns the patches that the tree has.
+/// Checks that the tree has these patches, and that no patched file was modified afterwards. Returns the patches
+/// that the tree has: all but the retired ones.
 ///
 /// # Errors
 /// The tree has different patches, or a patched file was modified.
@@ -47,9 +47,7 @@ pub fn check_unmodified(
 ) -> anyhow::Result<Vec<Patch>> {
     let mut applied = Vec::new();
     for patch in patches {
-        if !patch.manifest.optional || state.patches.contains(&patch.folder) {
-            applied.extend(select::for_tree(patch, tree)?);
-        }
+        applied.extend(select::for_tree(patch, tree)?);
     }
     let wanted = fingerprint(&applied, parts);
     if state.fingerprint != wanted {

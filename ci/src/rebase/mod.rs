@@ -13,7 +13,7 @@ use clap::Args;
 use tempfile::TempDir;
 
 use crate::patch::manifest::{self, Patch};
-use crate::patch::plan::{self, Parts, Plan, Status};
+use crate::patch::plan::{self, Parts, Plan};
 use crate::patch::tree::Tree;
 use crate::patch::workshop::{PROFILE, Workshop};
 use crate::patch::{proof, unit_tests};
@@ -166,12 +166,9 @@ fn test(root: &Path, tree: &Tree, patches: &[Patch], plan: &Plan) -> anyhow::Res
     let profile = PROFILE.map(str::to_owned);
     let unit_tests =
         unit_tests::run(&plan.applied, &workshop.copy, &profile).map_err(Failure::from);
-    // The proofs of a retired patch must pass too, but those of a skipped one are known to fail.
-    let patches = patches.iter().zip(&plan.outcomes);
-    let patches = patches.filter(|(_, outcome)| outcome.status != Status::Skipped);
-    let patches = Vec::from_iter(patches.map(|(patch, _)| patch.clone()));
+    // The proofs of a retired patch must pass too.
     let run = |binary: &Path, test: &str| proof::run_one(root, binary, test);
-    let proofs = proof::assess(&patches, [&patched, &plain], run)?;
+    let proofs = proof::assess(patches, [&patched, &plain], run)?;
     Ok(Tests { unit_tests, proofs })
 }
 

@@ -329,18 +329,6 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_patch_is_reported_first_but_does_not_block() {
-        let mut report = report();
-        report.patches = vec![patch("0001-flush", Status::Skipped)];
-        report.probes.truncate(1);
-        assert!(!report.passed());
-        let markdown = report.markdown();
-        let head = "# Qdrant v2.0.0 against our pin v1.0.0: the patches apply, except for the optional 0001-flush\n\n\
-                    * Adapt or do without 0001-flush: the image builds";
-        assert!(markdown.starts_with(head), "{markdown}");
-    }
-
-    #[test]
     fn the_proofs_decide_the_verdict_and_the_advice() {
         let mut report = report();
         report.patches = vec![patch("0001-flush", Status::Applied)];
