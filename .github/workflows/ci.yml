@@ -161,7 +161,7 @@ jobs:
           rustup toolchain install "$rust" --profile minimal
           MODEL_LONG=1 cargo "+$rust" test --locked --package planner
 
-  # Lints the workflows and shell scripts. The runner has every tool except actionlint and zizmor.
+  # Lints the workflows. `.ci/run` lints everything else.
   lint:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -171,6 +171,5 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: shellcheck --severity warning .ci/run ci/*.sh
       - run: go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: pipx run --spec zizmor==1.33.1 zizmor --offline .github/workflows
