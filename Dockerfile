@@ -64,6 +64,7 @@ FROM ${RUST_IMAGE} AS qdrant-fetched
 COPY qdrant-src/pin.toml /
 WORKDIR /source
 RUN pinned() { sed -n "s/^$1 = \"\(.*\)\"/\1/p" /pin.toml; }; commit="$(pinned commit)"; \
+    [ -n "$commit" ] || { echo 'qdrant-src/pin.toml has no line commit = "HASH"' >&2; exit 1; }; \
     git init --quiet && git fetch --quiet --depth 1 "$(pinned repository)" "$commit" && git checkout --quiet FETCH_HEAD \
     && rm -rf .git && mkdir -p .cargo && printf '[env]\nGIT_COMMIT_ID = "%s"\n' "$commit" >>.cargo/config.toml
 
