@@ -2,11 +2,10 @@
 // The alarms, and the buttons that remedy them.
 
 /**
- * The alarms that the verdict explains, and that therefore have no card. An earlier release does not mark them.
+ * The alarms that the verdict explains, and that therefore have no card.
  * @param {Overview} overview
  */
-const alarmsInVerdict = ({ alarms, verdict }) =>
-  alarms.filter(({ in_verdict, title }) => in_verdict ?? (title && verdict?.title.startsWith(title)));
+const alarmsInVerdict = ({ alarms }) => alarms.filter(({ in_verdict }) => in_verdict);
 
 /** @param {string} action */
 const actionLine = (action) => para(el('strong', null, 'Action: '), words(action));
@@ -47,7 +46,7 @@ function drawAlarms(overview) {
     const [alarm] = alike;
     return div(
       `card alarm ${alarm.severity === 'critical' ? 'bad' : 'warn'}`,
-      alarm.title && el('h3', null, alarm.title),
+      el('h3', null, alarm.title),
       alarm.meaning && para(words(alarm.meaning)),
       alike.map(({ text }) => soft(words(text))),
       alarm.action && actionLine(alarm.action),
@@ -55,6 +54,6 @@ function drawAlarms(overview) {
     );
   };
   draw('alarms', [others, awaitingShardRestore(), state.access], () =>
-    [...groupBy(others, ({ name, title }) => title || name).values()].map(card),
+    [...groupBy(others, ({ title }) => title).values()].map(card),
   );
 }

@@ -34,14 +34,10 @@ async function refusal(response, changes) {
   const { status, headers } = response;
   // A load balancer answers with an HTML page.
   const text = headers.get('content-type')?.includes('html') ? '' : (await response.text()).trim();
-  if ((status === 404 && !text) || status === 405 || status === 422) {
-    const message = `The node does not support this request (${text || `HTTP ${status}`}). It may run an earlier version: try again after the rolling update.`;
-    return new ApiError(message, status, true);
-  }
   const message = text || `HTTP ${status}`;
   if (changes && (status === 502 || status === 504))
     return new ApiError(`${message}. ${UNKNOWN_OUTCOME}`, status, false);
-  // An earlier version answers 401 to a JWT.
+  // During a key rotation, another task may accept the key.
   return new ApiError(message, status, status === 401 || (status === 503 && headers.has('retry-after')));
 }
 

@@ -130,12 +130,12 @@ function calendar({ kept, making, says, verification }, now) {
   if (!kept) {
     return soft(
       says ||
-        (state.overview?.verdict?.state === 'needs_decision'
+        (state.overview?.verdict.state === 'needs_decision'
           ? 'There is no leader yet. “Choose a backup”, above, lists the backups in the store.'
           : 'No backup data: backups are disabled (ENTRYPOINT_BACKUP_INTERVAL), or the leader has not listed them yet.'),
     );
   }
-  const backups = (kept.all ?? []).filter((backup) => !backup.going).sort((a, b) => a.at - b.at);
+  const backups = kept.all.filter((backup) => !backup.going).sort((a, b) => a.at - b.at);
   const period = selectedPeriod ?? isoTime(backups.at(-1)?.at ?? now).slice(0, 10);
   return [
     !backups.length && para('There are no backups yet.'),
@@ -158,10 +158,10 @@ function calendar({ kept, making, says, verification }, now) {
 function drawCalendar({ backups, now }) {
   const minute = Math.floor(unixSeconds(now) / 60) * 60;
   const shown = [backups.kept, backups.making, backups.says, backups.verification];
-  draw('backups', [shown, minute, state.overview?.verdict?.state, selectedPeriod, selectedBackup?.id], () =>
+  draw('backups', [shown, minute, state.overview?.verdict.state, selectedPeriod, selectedBackup?.id], () =>
     calendar(backups, minute),
   );
-  const newest = backups.kept?.all?.find((backup) => backup.id === backups.kept?.newest);
+  const newest = backups.kept?.all.find((backup) => backup.id === backups.kept?.newest);
   const summary = [
     newest && `the latest is ${duration(unixSeconds(now) - newest.at)} old, ${backupState(newest)[1]}`,
     backups.making && 'one is in progress',

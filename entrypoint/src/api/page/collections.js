@@ -17,7 +17,7 @@ const collectionSource = slowSource('overview/collections', COLLECTIONS_REFRESH_
 function outdatesCollections(before, after) {
   /** @param {Overview} overview */
   const key = (overview) => {
-    const ended = overview.backups.kept?.all?.filter(({ complete }) => complete !== null);
+    const ended = overview.backups.kept?.all.filter(({ complete }) => complete !== null);
     const collections = collectionsOf(overview)?.map(({ name, restoring }) => [name, restoring]);
     return JSON.stringify([collections, ended?.length, ended?.at(-1)?.id]);
   };
@@ -29,7 +29,7 @@ function outdatesCollections(before, after) {
  * @param {Overview} overview
  */
 function hasAllPoints(overview) {
-  const recovery = overview.verdict?.recovery;
+  const recovery = overview.verdict.recovery;
   if (recovery && !recovery.acknowledge) return false;
   return Boolean(collectionsOf(overview)?.every(({ restoring }) => !restoring));
 }

@@ -65,7 +65,7 @@ function loadView(tasks, now) {
 }
 
 /** @param {Overview} overview */
-function drawLoad({ links = [], now }) {
+function drawLoad({ links, now }) {
   const { value, problem, version } = loadSource.current();
   draw('load', [version, loadHours, darkScheme.matches], () => [
     problem && soft(`Cannot read the load: ${problem}`),

@@ -8,7 +8,7 @@ const CHANGES_REFRESH_MS = 15000;
 const STALE_SECONDS = 15;
 /** A load balancer sends some requests to dead tasks until its health checks have failed. */
 const MOST_UNANSWERED = 5;
-/** One task may refuse a key that the others accept, during a key rotation or if it predates JWT access. */
+/** One task may refuse a key that the others accept during a key rotation. */
 const MOST_REFUSALS = 3;
 
 /** @returns {State} */
@@ -36,7 +36,7 @@ function render() {
   const { overview, outage } = state;
   $('known').hidden = !overview;
   if (outage) drawVerdict(outage, []);
-  else if (overview) drawVerdict(overview.verdict ?? EARLIER_RELEASE, alarmsInVerdict(overview));
+  else if (overview) drawVerdict(overview.verdict, alarmsInVerdict(overview));
   showFreshness();
   if (!overview) return;
   setText('name', overview.service);
@@ -62,7 +62,7 @@ function render() {
   drawChanges();
   draw('support', state.access, () => actionButton('Support bundle', supportBundleAction));
   const { task, controller, version } = overview.told_by;
-  const reporter = `node ${nodeName({ task })}${controller ? ' (leader)' : ''}${version ? `, version ${version}` : ''}`;
+  const reporter = `node ${nodeName({ task })}${controller ? ' (leader)' : ''}, version ${version}`;
   const generation = overview.generation === null ? '' : `Generation ${overview.generation}. `;
   setText('foot', `${generation}Reported by ${reporter}.${state.access === 'read' ? ' This key is read-only.' : ''}`);
 }
@@ -93,7 +93,7 @@ function askForKey(problem) {
 async function pollAccess(session) {
   /** @type {{access: string, reason?: string} | null} */
   const answer = await poll('access').catch(() => null);
-  // Without an answer, as from a task of an earlier release, the last known access stands.
+  // Without an answer, the last known access stands.
   if (answer) session.access = answer.access;
   render();
   return answer;
@@ -116,7 +116,7 @@ async function pollChanges(session) {
     session.changes = await poll('changes');
     session.changesError = '';
   } catch (error) {
-    if (!hasStatus(error, 404)) session.changesError = messageOf(error);
+    session.changesError = messageOf(error);
   }
   render();
 }

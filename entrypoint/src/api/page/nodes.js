@@ -40,10 +40,10 @@ function usageBar(name, used, size) {
  */
 function nodeCard(node, replicas, showsRevision) {
   const [tone, problem] = NODE_STATES[node.state] ?? ['none', node.state];
-  const { disk_size, disk_free, memory_limit, memory_used } = node.room ?? {};
+  const { disk_size, disk_free, memory_limit, memory_used } = node.room;
   const diskUsed = disk_size && disk_free !== undefined ? disk_size - disk_free : null;
   const facts = [node.qdrant && `Qdrant ${node.qdrant}`, showsRevision && node.revision];
-  const alarmTags = (node.own_alarms ?? []).map(({ name, critical }) =>
+  const alarmTags = node.own_alarms.map(({ name, critical }) =>
     runbookLink(name, name.replaceAll('_', ' '), `tag ${critical ? 'bad' : 'warn'}`),
   );
   return div(
@@ -100,7 +100,7 @@ function nodeAction(task, name, verb) {
 
 /** @param {Overview} overview */
 function drawZones(overview) {
-  const copies = collectionsOf(overview)?.flatMap(({ shards = [] }) => shards.flatMap((shard) => shard.copies));
+  const copies = collectionsOf(overview)?.flatMap(({ shards }) => shards.flatMap((shard) => shard.copies));
   const nodes = overview.nodes.map((node, index) => ({
     node,
     replicas: copies ? copies.filter(([holder]) => holder === index).length : null,

@@ -10,9 +10,7 @@ let operations = [];
 function loadOperations() {
   /** @type {Operation[]} */
   const saved = JSON.parse(savedOperations.get() ?? '[]');
-  // An earlier release has saved a disaster recovery as an operation, too.
-  const kept = saved.filter(({ id }) => !id.startsWith('recovery '));
-  operations = kept.map((operation) => {
+  operations = saved.map((operation) => {
     if (!operation.running || operation.kind !== 'stream') return operation;
     const lines = [`${operation.title}: the page was reloaded before the result arrived. Start it again.`];
     return { id: operation.id, kind: 'result', tone: 'warn', title: 'Result unknown', lines };
@@ -80,7 +78,7 @@ function operationButtons({ id, kind, title, running }) {
     setOperations(operations.filter((operation) => operation.id !== id));
     $('operations').focus();
   };
-  // A backup runs on without this tab, and its progress may stay unreadable after a rollback.
+  // A backup runs on without this tab.
   if (!running || kind === 'backup') return [button('Dismiss', dismiss, { 'aria-label': `Dismiss: ${title}` })];
   return kind === 'restore' ? [actionButton('Cancel restore', cancelRestoreAction)] : [];
 }

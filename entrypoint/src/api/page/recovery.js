@@ -13,7 +13,7 @@ function recoveryNeedsDecision() {
   const { restores, overview } = state;
   if (!restores?.everything || restores.everything.finished) return false;
   if (restores.from_leader) return Boolean(restores.needs_decision);
-  // A task of an earlier release, or one that cannot reach the leader, does not say.
+  // A task that cannot reach the leader does not say.
   return overview?.alarms.some((alarm) => alarm.name === 'restore_fails') ?? false;
 }
 
@@ -28,14 +28,14 @@ const decisionButtons = () => [
  * @returns {Promise<Plan>}
  */
 async function planDecision(decision, verb) {
-  const { wish, deletes = [], does, loses } = await dryRunRestore(decision);
+  const { wish, deletes = [], does, costs } = await dryRunRestore(decision);
   if (!wish) throw new Error('The disaster recovery has finished, so there is nothing to decide.');
   const names = [...new Set([...wish.lost, ...deletes.map(({ name }) => name)])].sort();
   const destructive = names.length > 0 || 'accept_loss' in decision;
   const typed = names.length === 1 ? names[0] : state.overview?.service || 'accept';
   return {
     does,
-    loses,
+    loses: costs,
     verb,
     typed: destructive ? typed : undefined,
     subject: names,

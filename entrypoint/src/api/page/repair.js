@@ -8,7 +8,7 @@ function transferLines(overview) {
   /** @param {number | null} index */
   const name = (index) =>
     index !== null && overview.nodes[index] ? nodeName(overview.nodes[index]) : 'an unknown node';
-  return (collectionsOf(overview) ?? []).flatMap(({ name: collection, transfers = [] }) =>
+  return (collectionsOf(overview) ?? []).flatMap(({ name: collection, transfers }) =>
     transfers.map(
       ({ shard, from, to, moves }) =>
         `${collection}/${shard}: ${name(from)} → ${name(to)} (${moves ? 'moving' : 'replicating'})`,
@@ -29,7 +29,7 @@ function repairView(overview) {
     plan.withheld && para(tag('warn', 'blocked'), ' ', plan.withheld),
   ]);
   // The steps of a recovery say what is being waited for.
-  const isTold = overview.verdict?.recovery && !overview.verdict.recovery.acknowledge;
+  const isTold = overview.verdict.recovery && !overview.verdict.recovery.acknowledge;
   /** @param {string} wait */
   const isOnACard = (wait) =>
     overview.nodes.some(({ state: liveness, says }) => liveness !== 'alive' && wait.includes(`has been ${says}`));
@@ -43,7 +43,7 @@ function repairView(overview) {
 /** @param {Overview} overview */
 function drawRepair(overview) {
   const { cluster, plan } = overview;
-  const data = [plan, cluster?.paused, transferLines(overview), overview.verdict?.recovery];
+  const data = [plan, cluster?.paused, transferLines(overview), overview.verdict.recovery];
   draw('repair', data, () => repairView(overview));
   // Without a leader, neither would be accepted.
   const paused = cluster && Boolean(cluster.paused);

@@ -76,7 +76,7 @@ function diskLine({ task, qdrant, set_aside, is_current, quarantined }) {
 }
 
 /** @param {Overview} overview */
-function drawRescue({ disks = [], cluster }) {
+function drawRescue({ disks, cluster }) {
   // Beside a working leader, quarantined data is the normal result of a rebuild.
   const shown = disks.filter(
     (disk) =>

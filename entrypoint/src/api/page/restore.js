@@ -14,14 +14,14 @@ const isOver = ({ state: phase }) => phase === 'finished' || (typeof phase === '
 /** @param {Restores} restores */
 function acceptRestores(restores) {
   const now = Date.now();
-  const known = [restores.job?.token, ...(restores.operations ?? []).map(({ id }) => id)];
+  const known = [restores.job?.token, ...restores.operations.map(({ id }) => id)];
   if (now < ownRestore.trustedUntil && !known.includes(ownRestore.token)) return;
   if (restores.from_leader) leaderTrustedUntil = now + TRUST_MS;
   else if (now < leaderTrustedUntil) return;
   state.restores = restores;
   // The verdict tells the restore of lost shards that no operator has asked for.
   const isInVerdict =
-    restores.job?.by === LEADER && !findOperation(`restore ${restores.job.token}`) && state.overview?.verdict?.recovery;
+    restores.job?.by === LEADER && !findOperation(`restore ${restores.job.token}`) && state.overview?.verdict.recovery;
   const current = restores.job && !isInVerdict ? restoreOperation(restores.job, restores) : null;
   if (current) {
     const shown = findOperation(current.id);
@@ -32,7 +32,7 @@ function acceptRestores(restores) {
   if (!restores.from_leader) return;
   for (const { id, kind, running } of operations) {
     if (!running || kind !== 'restore' || id === `restore ${restores.job?.token}`) continue;
-    const record = restores.operations?.find((operation) => `restore ${operation.id}` === id);
+    const record = restores.operations.find((operation) => `restore ${operation.id}` === id);
     const lines = [
       record?.outcome ?? 'The cluster no longer has the record of this restore. See the changes and events.',
     ];
@@ -91,7 +91,7 @@ function restoreOperation(job, { activity = '', bytes: count, until = job.until,
     };
   }
   const lines = [`Restore of ${what}`, phase.failed ?? phase.undoing ?? ''];
-  // The first release wrote "called off".
+  // The cluster metadata can still hold a job that 0.1.0 or 0.2.0 has "called off".
   if (/^(cancelled|called off) by /.test(phase.failed ?? ''))
     return { ...base, tone: 'none', title: 'Restore cancelled', lines };
   if ('failed' in phase) return { ...base, tone: 'bad', title: 'Restore failed', lines };

@@ -1,26 +1,11 @@
 // @ts-check
 // The dialogs that start a manual restore. The cluster words each plan, and reads the times.
 
-/**
- * @param {Record<string, unknown>} fields
- * @returns {Promise<RestoreAnswer & Pick<Plan, 'does' | 'loses'>>}
- */
-function dryRunRestore(fields) {
-  const body = { ...fields, owner: dryRunOwner(), dry_run: true };
-  return withRetries(async () => {
-    /** @type {RestoreAnswer} */
-    const answer = await (await send('POST', 'restores', body, AbortSignal.timeout(REQUEST_TIMEOUT_MS))).json();
-    const { does, costs } = answer;
-    if (does && costs) return { ...answer, does, loses: costs };
-    const why =
-      'A node of an earlier release answered, and does not say what would be lost. Try again, or use the restore command.';
-    throw new ApiError(why, 200, true);
-  });
-}
+/** @type {(fields: Record<string, unknown>) => Promise<RestoreAnswer>} */
+const dryRunRestore = (fields) => requestJson('POST', 'restores', { ...fields, owner: dryRunOwner(), dry_run: true });
 
 /**
- * Adds the page's form of `--newer-qdrant`, which appears once the cluster has asked for it. The field is sent only if
- * set, because the first release rejects it.
+ * Adds the page's form of `--newer-qdrant`, which appears once the cluster has asked for it.
  * @param {Omit<Action, 'plan'> & {plan(consent: {newer_qdrant?: true}): Promise<Plan>}} action
  * @returns {Action}
  */
@@ -171,15 +156,13 @@ function restoreToTimeAction(collection) {
  * @returns {Promise<Plan & {until?: string}>}
  */
 async function planRestore({ replace, ...target }) {
-  const answer = await dryRunRestore({ ...target, replace });
-  const { job, does, loses } = answer;
+  const { job, does, costs, until } = await dryRunRestore({ ...target, replace });
   if (!job) throw new Error('A disaster recovery is in progress. Wait until it has finished.');
-  const until = target.until && (answer.until ?? target.until);
   const [restored] = Object.values(job.pieces);
   const replaced = typeof restored.then === 'object' ? (restored.present ?? restored.from) : undefined;
   return {
     does,
-    loses,
+    loses: costs,
     until,
     verb: replaced ? 'Replace' : job.put_back ? 'Put back' : 'Restore',
     typed: replaced,

@@ -8,7 +8,7 @@
 const collectionsOf = ({ cluster }) => (Array.isArray(cluster?.collections) ? cluster.collections : null);
 
 /** @param {Collection} collection */
-const hasLostShard = ({ shards = [] }) => shards.some((shard) => shard.lost);
+const hasLostShard = ({ shards }) => shards.some((shard) => shard.lost);
 
 /**
  * @param {Shard} shard

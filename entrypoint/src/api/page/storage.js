@@ -46,7 +46,7 @@ function setApiKey(key, remember) {
   rememberedKey.set(remember ? key : null);
 }
 
-/** Earlier releases kept the key in local storage without asking. Moves such a key to this tab. */
+/** A browser can still hold the key that the page of 0.2.0 stored without asking. Moves such a key to this tab. */
 function migrateApiKey() {
   const earlier = storedValue('localStorage', 'qdrant-cluster-key');
   if (apiKey() === null) tabKey.set(earlier.get());

@@ -27,15 +27,13 @@ function replicasTile({ cluster, repair }) {
 }
 
 /** @type {(overview: Overview) => Tile} */
-function recoverableTile({ backups: { enabled, kept, recoverable_until }, now }) {
+function recoverableTile({ backups: { enabled, kept, recoverable_until: until }, now }) {
   const name = 'Latest restore point';
-  const newest = kept?.all?.find((backup) => backup.id === kept.newest);
-  const until = recoverable_until ?? (newest && isoTime(newest.at));
   if (until) {
     const age = duration(unixSeconds(now) - unixSeconds(until));
     return { name, value: utcText(until), detail: `${age} ago, checked every minute` };
   }
-  if (enabled === false) return { name, value: 'none', detail: 'backups are off' };
+  if (!enabled) return { name, value: 'none', detail: 'backups are off' };
   if (kept) return { name, value: 'no backup yet', detail: '' };
   const restored = isRestoringAll() && state.restores?.everything?.set;
   return { name, value: 'not known yet', detail: restored ? `backup ${restored} is being restored` : '' };
@@ -61,7 +59,7 @@ function drawTiles(overview) {
  * port of the same host, which is unknown if the ports are published under other numbers.
  * @param {Overview} overview
  */
-function drawDashboardLink({ ports = { http: 6333, control: 6336 } }) {
+function drawDashboardLink({ ports }) {
   draw('dashboard', ports, () => {
     const url = new URL('dashboard', location.href);
     if (url.port === String(ports.control)) url.port = String(ports.http);

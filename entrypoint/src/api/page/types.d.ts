@@ -1,5 +1,5 @@
 // The responses of the management API as far as the page reads them, and the page's own types. A field is optional if
-// a task of an earlier release omits it.
+// a task can omit it. That includes any field that the previous release lacks, whose tasks answer in a rolling update.
 
 type Tone = 'ok' | 'warn' | 'bad' | 'busy' | 'hole' | 'none';
 type Child = Node | string | number | false | null | undefined | Child[];
@@ -17,17 +17,17 @@ interface Overview {
   generation: number | null;
   past_recovery?: string;
   unknown?: string;
-  verdict?: Verdict;
-  links?: { name: string; url: string }[];
-  ports?: { http: number; control: number };
-  told_by: { task: string; version?: string; controller: boolean; ready: boolean; reason: string };
+  verdict: Verdict;
+  links: { name: string; url: string }[];
+  ports: { http: number; control: number };
+  told_by: { task: string; version: string; controller: boolean; ready: boolean; reason: string };
   alarms: Alarm[];
-  lacks_capacity?: boolean;
+  lacks_capacity: boolean;
   nodes: ClusterNode[];
-  disks?: TaskDisk[];
+  disks: TaskDisk[];
   cluster: {
     wanted_tasks: number | null;
-    scale_out_limit?: string | null;
+    scale_out_limit: string | null;
     paused: { owner: string; reason: string } | null;
     copies: { wanted: number; active: number };
     shards: { all: number; incomplete: number };
@@ -36,10 +36,10 @@ interface Overview {
   plan: { why?: string; dry_run?: boolean; actions?: string[]; withheld?: string | null; waiting_on?: string[] } | null;
   repair: { running_seconds: number | null; last_seconds: number | null };
   backups: {
-    enabled?: boolean;
-    kept: { newest: string | null; all?: Backup[] } | null;
+    enabled: boolean;
+    kept: { newest: string | null; all: Backup[] } | null;
     making: string | null;
-    recoverable_until?: string | null;
+    recoverable_until: string | null;
     says: string;
     verification: string;
   };
@@ -64,8 +64,8 @@ interface RecoveryStep {
 }
 
 interface Alarm {
-  in_verdict?: boolean;
-  title?: string;
+  in_verdict: boolean;
+  title: string;
   name: string;
   severity: string;
   text: string;
@@ -83,28 +83,28 @@ interface ClusterNode {
   ready: boolean;
   leads: boolean;
   leaving: boolean;
-  wants_replacement?: boolean;
-  own_alarms?: { name: string; critical: boolean }[];
+  wants_replacement: boolean;
+  own_alarms: { name: string; critical: boolean }[];
   revision: string | null;
   qdrant: string | null;
-  room?: { disk_size?: number; disk_free?: number; memory_limit?: number; memory_used?: number };
+  room: { disk_size?: number; disk_free?: number; memory_limit?: number; memory_used?: number };
 }
 
 interface Collection {
   name: string;
   unknown?: string;
-  factor?: number;
-  bytes?: number | null;
-  resharding?: boolean;
-  restoring?: boolean;
-  shards?: Shard[];
-  transfers?: { shard: number; from: number | null; to: number | null; moves: boolean }[];
+  factor: number;
+  bytes: number | null;
+  resharding: boolean;
+  restoring: boolean;
+  shards: Shard[];
+  transfers: { shard: number; from: number | null; to: number | null; moves: boolean }[];
 }
 
 interface Shard {
   id: number;
-  key?: string | number | null;
-  lost?: boolean;
+  key: string | null;
+  lost: boolean;
   copies: [node: number | null, state?: string][];
 }
 
@@ -112,7 +112,7 @@ interface Backup {
   id: string;
   at: number;
   complete: boolean | null;
-  missing?: number | null;
+  missing: number | null;
   verified: string | null;
   bad: boolean;
   pinned: boolean;
@@ -156,7 +156,7 @@ interface CollectionBackup {
   bytes: number;
   restorable: boolean;
   drops_to: number | null;
-  label?: string | null;
+  label: string | null;
 }
 
 /** `GET /v1/overview/deletions` */
@@ -270,8 +270,8 @@ interface BackupDetails {
   set: string;
   qdrant: string;
   bytes: number;
-  manual?: boolean;
-  expires?: string | null;
+  manual: boolean;
+  expires: string | null;
   pin: { by: string; why: string } | null;
   collections: BackedUpCollection[];
 }
@@ -309,11 +309,11 @@ interface Restores {
   job: RestoreJob | null;
   /** The time that `job` was asked for. The job itself loses it once the log is folded. */
   until?: string;
-  needs_decision?: string | null;
-  activity?: string;
-  bytes?: ByteCount | null;
-  from_leader?: boolean;
-  operations?: OperationRecord[];
+  needs_decision: string | null;
+  activity: string;
+  bytes: ByteCount | null;
+  from_leader: boolean;
+  operations: OperationRecord[];
 }
 
 interface OperationRecord {
@@ -374,8 +374,8 @@ interface RestoreAnswer {
   job?: RestoreJob;
   wish?: { lost: string[] };
   deletes?: DeletedCollection[];
-  does?: string[];
-  costs?: string[];
+  does: string[];
+  costs: string[];
   until?: string;
 }
 

@@ -5,15 +5,6 @@
 const LEVEL_TONES = { ok: 'ok', warning: 'warn', critical: 'bad' };
 const BUSY_STATES = ['restoring', 'draining'];
 
-/** @type {Verdict} */
-const EARLIER_RELEASE = {
-  state: 'unknown',
-  level: 'unknown',
-  title: 'The cluster’s status is unavailable',
-  detail: 'The node that responds runs an earlier release.',
-  action: null,
-};
-
 /**
  * @param {number} lastAnswer In milliseconds, or 0.
  * @returns {Verdict}
@@ -58,18 +49,12 @@ const stepItem = ({ title, state: progress, text }) =>
 function drawVerdict(verdict, alarms) {
   const { state: name, level, title, detail, action, recovery } = verdict;
   const tone = BUSY_STATES.includes(name) ? 'busy' : (LEVEL_TONES[level] ?? 'none');
-  const own = !recovery && alarms.find((alarm) => alarm.title && title.startsWith(alarm.title));
+  const own = !recovery && alarms.find((alarm) => title.startsWith(alarm.title));
   /** @param {string} text */
   const unlessInDetail = (text) =>
     !detail.toLowerCase().includes(text.toLowerCase().replace(/\.$/, '')) && para(words(text));
   const needsDecision = !state.outage && recoveryNeedsDecision();
-  const data = [
-    verdict,
-    alarms,
-    awaitingShardRestore(),
-    needsDecision && state.restores?.needs_decision,
-    needsDecision,
-  ];
+  const data = [verdict, alarms, awaitingShardRestore(), needsDecision];
   draw('verdict', [data, state.access], () => {
     showInTab(`${title} · ${state.overview?.service ?? 'Qdrant cluster'}`, tone);
     const acknowledge = recovery?.acknowledge;
@@ -83,8 +68,6 @@ function drawVerdict(verdict, alarms) {
       para(words(detail)),
       own && unlessInDetail(own.text),
       recovery && el('ol', { class: 'recovery', 'aria-label': 'Steps of the recovery' }, recovery.steps.map(stepItem)),
-      // The verdict of an earlier release has no steps, which would give the reason.
-      needsDecision && !recovery && unlessInDetail(sentence(state.restores?.needs_decision ?? '')),
       action && actionLine(action),
       (buttons.length > 0 || alarms.length > 0) && div('row spaced', buttons, runbookLinks(alarms)),
     ];

@@ -89,21 +89,22 @@ async function aRelativeTimeDoesNotMoveBeforeItIsConfirmed() {
   assertEqual(sent.splice(0), [REQUEST]);
 }
 
-async function aPlanWithoutItsCostsCannotBeConfirmed() {
-  routes['POST v1/restores'] = () => ({ job: job('c', 'nothing', 'running') });
-  await click('Restore to a time');
-  await see('does not say what would be lost');
-  assertEqual([shows('This action loses no data'), findButton('Confirm')?.disabled], [false, true]);
-  await click('Close');
-}
-
 async function aLostShardIsRestoredWithoutReplacingTheCollection() {
   const { cluster } = await (await serverFetch('v1/overview')).json();
   const [title, action] = ['A shard is lost', 'Restore it.'];
+  const shards = [{ id: 1, lost: true, copies: [] }];
+  const lost = {
+    name: 'shard_lost',
+    severity: 'critical',
+    title,
+    text: 'shard notes/1',
+    meaning: 'Reads fail.',
+    action,
+  };
   Object.assign(overviewFields, {
-    cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, shards: [{ id: 1, lost: true, copies: [] }] }] },
+    cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, shards, transfers: [] }] },
     alarms: [
-      { name: 'shard_lost', severity: 'critical', title, text: 'shard notes/1', meaning: 'Reads fail.', action },
+      { ...lost, in_verdict: true },
       { name: 'copies_missing', severity: 'warning', title: 'Replicas are missing', text: '', meaning: '', action: '' },
     ],
     verdict: { state: 'alarm', level: 'critical', title, detail: 'Shard notes/1.', action },
@@ -145,7 +146,7 @@ async function aCountFromTheMiddleOfARestoreIsNoDrop() {
   const report = (restoring, recovery) => {
     const title = JSON.stringify([restoring, recovery]);
     Object.assign(overviewFields, {
-      cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, restoring, shards: [] }] },
+      cluster: { ...cluster, collections: [{ name: 'notes', factor: 1, restoring, shards: [], transfers: [] }] },
       verdict: { state: 'recovering', level: 'ok', title, detail: '', action: null, recovery },
     });
     return see(title);
@@ -208,7 +209,6 @@ routes['GET v1/access'] = () => ({ access: 'manage' });
 run([
   aDeletionIsFoundAndUndone,
   aRelativeTimeDoesNotMoveBeforeItIsConfirmed,
-  aPlanWithoutItsCostsCannotBeConfirmed,
   aLostShardIsRestoredWithoutReplacingTheCollection,
   anUploadIsShownWhileItRunsAndAfterwards,
   aCountFromTheMiddleOfARestoreIsNoDrop,

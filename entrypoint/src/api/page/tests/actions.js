@@ -30,7 +30,7 @@ async function allowNewerQdrant() {
   box.click();
 }
 
-async function aKeyOfAnEarlierReleaseMovesToTheTab() {
+async function aKeyThatWasStoredWithoutAskingMovesToTheTab() {
   await see('vectors');
   assertEqual([localStorage.length, sessionStorage.getItem('qdrant-cluster-key')], [0, 'secret']);
 }
@@ -46,10 +46,11 @@ async function theReadOnlyKeySeesNoButtons() {
   routes['GET v1/access'] = () => ({ access: 'manage' });
 }
 
-async function aDeletedCollectionIsRestoredDespiteAnEarlierTask() {
+async function aDeletedCollectionIsRestoredAlthoughOneTaskCannotAct() {
   let refusals = 1;
+  const noLeader = () => new Response('no leader', { status: 503, headers: { 'retry-after': '1' } });
   routes['POST v1/restores'] = (body) =>
-    body.dry_run || refusals-- <= 0 ? { ...HARMLESS, job: job('a', 'name', 'running') } : null;
+    body.dry_run || refusals-- <= 0 ? { ...HARMLESS, job: job('a', 'name', 'running') } : noLeader();
   await click('Restore notes');
   await see('This action loses no data.');
   assertEqual(shows('newer Qdrant'), false);
@@ -140,7 +141,10 @@ async function anAlarmOpensItsRunbookSection() {
 }
 
 async function aBackupIsChosenBeforeAClusterForms() {
-  overviewFields.alarms = [{ name: 'restore_waits', severity: 'critical', text: 'lost', meaning: '', action: '' }];
+  const title = 'The restore waits';
+  overviewFields.alarms = [
+    { name: 'restore_waits', severity: 'critical', title, text: 'lost', meaning: '', action: '' },
+  ];
   routes['POST v1/restores'] = () => ({ ...HARMLESS, wish: { lost: [] } });
   await see('Runbook: restore_waits');
   await click('Choose a backup');
@@ -171,7 +175,13 @@ async function everyVerdictIsShownAsItIs() {
 async function theLastGoodBackupIsOneClickAway() {
   const backup = { backup: SET, name: 'tenant-150', points: 1200, bytes: 9728, restorable: true, drops_to: 3 };
   /** @type {(name: string) => ListedCollection} */
-  const listed = (name) => ({ name, exists: false, points: null, aliases: [EVIL], backups: [backup] });
+  const listed = (name) => ({
+    name,
+    exists: false,
+    points: null,
+    aliases: [EVIL],
+    backups: [{ ...backup, label: null }],
+  });
   const all = Array.from({ length: 1000 }, (_, index) => listed(`tenant-${index}`));
   routes['GET v1/overview/collections'] = ({ name }) => ({ collections: name ? [all[150]] : all, problems: [] });
   await click('Refresh the collections');
@@ -221,9 +231,9 @@ routes[`GET v1/catalog/${SET}`] = () => {
 };
 
 run([
-  aKeyOfAnEarlierReleaseMovesToTheTab,
+  aKeyThatWasStoredWithoutAskingMovesToTheTab,
   theReadOnlyKeySeesNoButtons,
-  aDeletedCollectionIsRestoredDespiteAnEarlierTask,
+  aDeletedCollectionIsRestoredAlthoughOneTaskCannotAct,
   replacingNeedsTheNameAndAnUnchangedPlan,
   aRequestWithoutAnAnswerIsNotRepeated,
   aVerificationThatIsCutOffIsNoSuccess,

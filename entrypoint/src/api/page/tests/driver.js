@@ -7,7 +7,7 @@ export const SET = '20261222T214500Z';
 
 /** @typedef {Record<string, unknown>} Body */
 /**
- * The answers by method and path. Any other route is missing, as on a task of an earlier release.
+ * The answers by method and path. Any other route gets 404.
  * @type {Record<string, (body: Body) => unknown>}
  */
 export const routes = {};
@@ -98,7 +98,7 @@ export const job = (token, then, phase) => ({
 
 /** @param {Body} fields */
 export function reportRestores(fields) {
-  routes['GET v1/restores'] = () => ({ everything: null, job: null, from_leader: true, ...fields });
+  routes['GET v1/restores'] = () => ({ everything: null, job: null, from_leader: true, operations: [], ...fields });
 }
 
 /** @type {string[]} */

@@ -28,6 +28,7 @@ const nodes = [...'abcdef'].map((letter, index) => ({
   leads: index === 0,
   revision: 'vectors:12',
   qdrant: '1.19.0',
+  own_alarms: [],
   room: { disk_size: 200 * GIB, disk_free: 120 * GIB, memory_limit: 16 * GIB, memory_used: 5 * GIB },
 }));
 const shards = nodes.map((_, id) => ({ id, copies: [0, 1, 2].map((step) => [(id + step) % 6]) }));
@@ -36,6 +37,7 @@ const collections = ['articles', 'images', 'notes', 'products', 'tags'].map((nam
   factor: 3,
   bytes: GIB,
   shards,
+  transfers: [],
 }));
 const sample = { at: Date.parse(NOW) / 1000, requests: 0, errors: 0, latency_ms: null, cpu: 9, memory: 31, disk: 40 };
 
