@@ -31,12 +31,13 @@ fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
 fn overview() -> Value {
     json!({
         "format": 1, "now": "2026-12-22T22:00:00Z", "service": "vectors", "generation": 3,
-        "told_by": { "task": "first", "controller": true, "phase": "member", "reason": "in the cluster",
-                     "ready": true, "ready_reason": "ready" },
+        "told_by": { "task": "first", "version": "1.0.0", "controller": true, "phase": "member",
+                     "reason": "in the cluster", "ready": true, "ready_reason": "ready" },
         "verdict": { "state": "repairing", "level": "warning", "title": "The cluster is repairing itself",
                      "detail": "1 node not responding, 1 of 1 shard under-replicated.", "action": EVIL },
-        "alarms": [{ "name": "node_silent", "severity": "warning", "text": EVIL, "meaning": "m", "action": "a" }],
-        "lacks_capacity": true,
+        "alarms": [{ "name": "node_silent", "severity": "warning", "title": "A node is unreachable", "text": EVIL,
+                     "meaning": "m", "action": "a", "in_verdict": false }],
+        "lacks_capacity": true, "disks": [], "links": [], "ports": { "http": 6333, "control": 6336 },
         "nodes": [node("first", Some("a"), "alive"), node("second", Some("b"), "dead"), node("third", None, "alive")],
         "cluster": {
             "at": "2026-12-22T22:00:00Z", "wanted_tasks": 3, "paused": null,
@@ -46,12 +47,13 @@ fn overview() -> Value {
             "collections": [
                 { "name": EVIL, "factor": 2, "resharding": false, "transfers": [],
                   "shards": [{ "id": 0, "key": EVIL, "lost": false, "copies": [[0], [1]] }] },
-                { "name": "unread", "unknown": "timed out" }
+                { "name": "unread", "unknown": "timed out", "factor": 0, "shards": [], "transfers": [] }
             ]
         },
         "plan": { "actions": [], "withheld": null, "waiting_on": ["waits for the replacement task"] },
         "divergence": null, "repair": { "running_seconds": 9, "last_seconds": null },
-        "backups": { "kept": null, "making": null, "says": "", "verification": "", "proofs": null },
+        "backups": { "enabled": true, "kept": null, "making": null, "recoverable_until": null, "says": "",
+                     "verification": "", "proofs": null },
         "restore": "", "canary": { "last": null, "rests": "not all nodes are reachable" },
         "events": [{ "at": "2026-12-22T21:59:00Z", "level": "WARN", "event": "peer.gone", "text": EVIL }]
     })
