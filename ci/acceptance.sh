@@ -31,6 +31,6 @@ if ! is_finished_image; then
     build_image "$entrypoint" "$qdrant"
 fi
 
-container="$("$rehearsal" --template deploy/cluster.yaml --container)"
+container="$("$rehearsal" --template deploy/cluster-full.yaml --container)"
 IMAGE="$image" CONTAINER="$container" SCREENSHOTS="$screenshots" PYTHONPATH=deploy:deploy/tests PYTHONDONTWRITEBYTECODE=1 \
     "$python" -m pytest --verbose -rs -p no:cacheprovider testing/acceptance "$@"

@@ -5,8 +5,8 @@
 #   ci/image.sh --image IMAGE         tests a finished image of this version, with a real Qdrant
 #
 # If the `rehearsal` binary is next to ENTRYPOINT, or in target/debug for a finished image, it also runs the container
-# of deploy/cluster.yaml behind HAProxy. A missing prerequisite prints a line that starts with `skipped:` and is not an
-# error, except that a finished image is always started.
+# of deploy/cluster-full.yaml behind HAProxy. A missing prerequisite prints a line that starts with `skipped:` and is
+# not an error, except that a finished image is always started.
 set -euo pipefail
 # shellcheck source=ci/test_image.sh
 . "$(dirname "${BASH_SOURCE[0]}")/test_image.sh"
@@ -117,4 +117,4 @@ fi
 for program in "$rehearsal" haproxy python3; do
     command -v "$program" >/dev/null || skip "the load balancer test needs $program"
 done
-"$rehearsal" --template deploy/cluster.yaml --container | python3 deploy/tests/behind_balancer.py "$image"
+"$rehearsal" --template deploy/cluster-full.yaml --container | python3 deploy/tests/behind_balancer.py "$image"

@@ -1,6 +1,6 @@
 """Replaces every container of the template's service behind HAProxy, under load and with retries disabled.
 
-    cargo rehearse --template deploy/cluster.yaml --container | python3 deploy/tests/behind_balancer.py IMAGE
+    cargo rehearse --template deploy/cluster-full.yaml --container | python3 deploy/tests/behind_balancer.py IMAGE
 
 HAProxy is configured like an Application Load Balancer. All settings but AWS addresses come from the template.
 """

@@ -64,7 +64,7 @@ def test_the_previous_backup_password_is_readable_only_during_a_change(
 
 
 def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
-    stack, client = create("cluster.yaml", Tasks="12"), boto3.client("secretsmanager")
+    stack, client = create("cluster-full.yaml", Tasks="12"), boto3.client("secretsmanager")
     key = client.get_secret_value(SecretId=stack.outputs["ApiKeySecret"])["SecretString"]
     client.put_secret_value(SecretId=stack.outputs["ApiKeySecret"], SecretString="another")
     variables = _variables(stack)
@@ -72,7 +72,7 @@ def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
 
 
 def test_extra_variables_are_passed_without_a_shell(create: Create) -> None:
-    stack = create("cluster.yaml", Variables="QDRANT__LOG_LEVEL=DEBUG ENTRYPOINT_STACK=$(a);b")
+    stack = create("cluster-full.yaml", Variables="QDRANT__LOG_LEVEL=DEBUG ENTRYPOINT_STACK=$(a);b")
     expected = ["/usr/bin/env", "QDRANT__LOG_LEVEL=DEBUG", "ENTRYPOINT_STACK=$(a);b", "/qdrant/entrypoint"]
     assert _container(stack)["entryPoint"] == expected
 
@@ -80,7 +80,7 @@ def test_extra_variables_are_passed_without_a_shell(create: Create) -> None:
 @pytest.mark.parametrize("public", [False, True])
 def test_the_load_balancer_is_internal_unless_it_gets_public_subnets(create: Create, *, public: bool) -> None:
     subnets = [one["SubnetId"] for one in boto3.client("ec2").describe_subnets()["Subnets"]][:3]
-    create("cluster.yaml", ClientCidr="203.0.113.0/24", PublicSubnets=",".join(subnets) if public else "")
+    create("cluster-full.yaml", ClientCidr="203.0.113.0/24", PublicSubnets=",".join(subnets) if public else "")
     balancer = boto3.client("elbv2").describe_load_balancers()["LoadBalancers"][0]
     assert balancer["Scheme"] == ("internet-facing" if public else "internal")
     assert ({zone["SubnetId"] for zone in balancer["AvailabilityZones"]} == set(subnets)) == public

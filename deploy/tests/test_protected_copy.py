@@ -95,11 +95,9 @@ def test_the_bucket_keeps_old_versions_of_backups_but_not_of_heartbeats_or_the_l
 
 
 @pytest.mark.parametrize("store", ["efs", "s3"])
-@pytest.mark.parametrize(
-    ("template", "parameters"), [("cluster.yaml", {}), ("cluster-full.yaml", {"ProtectedCopyDays": "0"})]
-)
-def test_there_is_no_copy(template: str, parameters: dict[str, str], store: str) -> None:
-    assert not re.search("AWS::Backup::|VersioningConfiguration", str(_resources(template, Store=store, **parameters)))
+def test_the_copy_can_be_turned_off(store: str) -> None:
+    stack = _resources("cluster-full.yaml", Store=store, ProtectedCopyDays="0")
+    assert not re.search("AWS::Backup::|VersioningConfiguration", str(stack))
 
 
 def test_a_replicated_bucket_stays_versioned_without_a_copy() -> None:

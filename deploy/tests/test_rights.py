@@ -109,7 +109,7 @@ def test_the_schedule_role_allows_exactly_its_target_action(create: Create) -> N
 
 
 def test_a_shell_adds_the_channels_of_ecs_exec_and_nothing_else(create: Create) -> None:
-    allowed = _allowed(create("cluster.yaml", Store="s3", Shell="on"), "TaskRole")
+    allowed = _allowed(create("cluster-full.yaml", Store="s3", Shell="on"), "TaskRole")
     channels = {f"ssmmessages:{verb}{kind}Channel" for verb in ("Create", "Open") for kind in ("Control", "Data")}
     assert allowed == _ecs_actions() | _s3_actions() | channels
 

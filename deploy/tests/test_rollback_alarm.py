@@ -23,9 +23,9 @@ OPERATORS = {ast.GtE: operator.ge, ast.Eq: operator.eq}
 STEADY, STUCK = [(6, 0, 0)], [(6, 1, 0)]
 
 
-@pytest.fixture(scope="module", params=["cluster.yaml", "cluster-full.yaml"])
-def alarm(request: pytest.FixtureRequest) -> Value:
-    stack = resources(read(DEPLOY / request.param), {})
+@pytest.fixture(scope="module")
+def alarm() -> Value:
+    stack = resources(read(DEPLOY / "cluster-full.yaml"), {})
     (name,) = stack["Service"]["Properties"]["DeploymentConfiguration"]["Alarms"]["AlarmNames"]
     return stack[name["Ref"]]["Properties"]
 

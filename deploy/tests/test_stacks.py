@@ -13,11 +13,11 @@ from conftest import DEPLOY, Create, Stack
 from build import TEMPLATES, build, read
 
 FORMS = [
-    ("cluster.yaml", {}),
-    ("cluster.yaml", {"Store": "s3"}),
-    ("cluster.yaml", {"State": "stopped", "Tasks": "30"}),
-    ("cluster.yaml", {"Grpc": "on", "Shell": "on", "ReplicaRegion": "eu-west-1", "AlarmEmail": "a@example.com"}),
     ("cluster-full.yaml", {}),
+    ("cluster-full.yaml", {"Store": "s3"}),
+    ("cluster-full.yaml", {"State": "stopped", "Tasks": "30"}),
+    ("cluster-full.yaml", {"Grpc": "on", "Shell": "on", "ReplicaRegion": "eu-west-1", "AlarmEmail": "a@example.com"}),
+    ("cluster-full.yaml", {"ProtectedCopyDays": "0"}),
     ("cluster-full.yaml", {"Store": "s3", "ReplicaRegion": "eu-west-1", "ReplicaBucket": "replica"}),
     ("single.yaml", {}),
     ("single.yaml", {"AlarmEmail": "a@example.com"}),
@@ -62,7 +62,7 @@ def test_everything_is_created(create: Create, template: str, parameters: dict[s
         assert stack.outputs[name], name
 
 
-@pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
+@pytest.mark.parametrize("template", TEMPLATES)
 def test_it_has_every_alarm_of_the_list_and_no_other(create: Create, template: str) -> None:
     rules = yaml.safe_load((DEPLOY / "alarms" / "prometheus.yaml").read_text())["groups"][0]["rules"]
     alerts = [rule["alert"] for rule in rules]
@@ -97,7 +97,7 @@ def test_every_alarm_links_to_a_runbook_section(template: str) -> None:
 
 def test_the_dashboard_shows_what_the_tasks_send(create: Create) -> None:
     sent = set(re.findall(r"`(\w+)` ☁", (DEPLOY.parent / "docs" / "metrics.md").read_text()))
-    name = create("cluster.yaml").physical("Dashboard")
+    name = create("cluster-full.yaml").physical("Dashboard")
     body = json.loads(boto3.client("cloudwatch").get_dashboard(DashboardName=name)["DashboardBody"])
     shown = {metric[1] for widget in body["widgets"] for metric in widget["properties"].get("metrics", [])}
     ours = {metric for metric in shown if "_" in metric and not metric.startswith("HTTPCode")}
@@ -107,7 +107,7 @@ def test_the_dashboard_shows_what_the_tasks_send(create: Create) -> None:
 
 @pytest.mark.parametrize(("tls", "protocol"), [("off", "HTTP"), ("on", "HTTPS")])
 def test_the_load_balancer_uses_the_protocol_of_the_tasks(create: Create, tls: str, protocol: str) -> None:
-    stack = create("cluster.yaml", Tls=tls, Grpc="on")
+    stack = create("cluster-full.yaml", Tls=tls, Grpc="on")
     groups = boto3.client("elbv2").describe_target_groups()["TargetGroups"]
     assert [(group["Protocol"], group["HealthCheckProtocol"]) for group in groups] == [(protocol, protocol)] * 3
     switches = {"QDRANT__SERVICE__ENABLE_TLS", "QDRANT__CLUSTER__P2P__ENABLE_TLS"}
@@ -179,12 +179,12 @@ def test_the_stack_policy_fits_every_template() -> None:
 
 
 def test_scaling_keeps_the_task_definition() -> None:
-    assert "Tasks" not in json.dumps(_read("cluster.yaml")["Resources"]["TaskDefinition"])
+    assert "Tasks" not in json.dumps(_read("cluster-full.yaml")["Resources"]["TaskDefinition"])
 
 
 def test_a_hosted_zone_gives_the_certificate_and_the_name(create: Create) -> None:
     zone = boto3.client("route53").create_hosted_zone(Name="example.com", CallerReference="a")["HostedZone"]["Id"]
-    stack = create("cluster.yaml", HostedZoneId=zone.rsplit("/", 1)[1], DomainName="qdrant.example.com")
+    stack = create("cluster-full.yaml", HostedZoneId=zone.rsplit("/", 1)[1], DomainName="qdrant.example.com")
     assert stack.outputs["Url"] == "https://qdrant.example.com"
     listener = boto3.client("elbv2").describe_listeners(ListenerArns=[stack.physical("Listener")])["Listeners"][0]
     assert listener["Certificates"][0]["CertificateArn"] == stack.physical("Certificate")
@@ -207,7 +207,7 @@ def test_the_schedule_stops_and_starts_the_one_task(create: Create) -> None:
     assert counts == [0, 1]
 
 
-@pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
+@pytest.mark.parametrize("template", TEMPLATES)
 def test_topic_policy_statements_have_unique_ids(template: str) -> None:
     # SNS rejects the policy otherwise, and neither moto nor the linters check this.
     statements = _read(template)["Resources"]["AlarmsPolicy"]["Properties"]["PolicyDocument"]["Statement"]
@@ -225,4 +225,4 @@ def test_security_group_descriptions_use_only_characters_that_ec2_accepts(templa
 
 def test_an_existing_file_system_becomes_the_store(create: Create) -> None:
     given = boto3.client("efs").create_file_system(CreationToken="replica")["FileSystemId"]
-    assert given in create("cluster.yaml", FileSystemId=given).outputs["BackupStore"]
+    assert given in create("cluster-full.yaml", FileSystemId=given).outputs["BackupStore"]

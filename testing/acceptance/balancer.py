@@ -1,4 +1,4 @@
-"""HAProxy with TLS, configured from the listener rules and target groups of deploy/cluster.yaml."""
+"""HAProxy with TLS, configured from the listener rules and target groups of deploy/cluster-full.yaml."""
 
 # ruff: noqa: S603, S607 - runs HAProxy and OpenSSL
 
@@ -10,8 +10,9 @@ from pathlib import Path
 
 from build import DEPLOY, Value, read
 from containers import until
+from resolved import resources
 
-RESOURCES = read(DEPLOY / "cluster.yaml")["Resources"]
+RESOURCES = resources(read(DEPLOY / "cluster-full.yaml"), {})
 
 
 def _group(actions: Value) -> str:
@@ -29,8 +30,7 @@ def _expression(condition: Value) -> str:
 
 def _routes() -> list[tuple[str, str]]:
     """Returns each rule's path expression and target group by priority, then the default. gRPC is off by default."""
-    always = (one for one in RESOURCES.values() if "Condition" not in one)
-    rules = [one["Properties"] for one in always if one["Type"].endswith("::ListenerRule")]
+    rules = [one["Properties"] for one in RESOURCES.values() if one["Type"].endswith("::ListenerRule")]
     rules.sort(key=lambda rule: rule["Priority"])
     routes = [(_expression(*rule["Conditions"]), _group(rule["Actions"])) for rule in rules]
     return [*routes, (".*", _group(RESOURCES["Listener"]["Properties"]["DefaultActions"]))]

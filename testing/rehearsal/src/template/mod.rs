@@ -289,7 +289,7 @@ fn seconds(value: &Value, path: &str) -> Result<Duration> {
 mod tests {
     use super::*;
 
-    const CLUSTER: &str = include_str!("../../../../deploy/cluster.yaml");
+    const CLUSTER: &str = include_str!("../../../../deploy/cluster-full.yaml");
     const SINGLE: &str = include_str!("../../../../deploy/single.yaml");
 
     #[test]
@@ -354,8 +354,8 @@ mod tests {
             assert_ne!(changed, CLUSTER);
             format!("{:#}", Template::parse(&changed, &[]).unwrap_err())
         };
-        assert!(refused("{ContainerPort: 6336}", "{ContainerPort: 6337}").contains("ports"));
-        assert!(refused("[CMD,/qdrant/entrypoint,health]", "[CMD,curl]").contains("curl"));
+        assert!(refused("- ContainerPort: 6336", "- ContainerPort: 6337").contains("ports"));
+        assert!(refused("[CMD, /qdrant/entrypoint, health]", "[CMD, curl]").contains("curl"));
         let grpc = Template::parse(CLUSTER, &[("Grpc".into(), "on".into())]).unwrap_err();
         assert!(format!("{grpc:#}").contains("gRPC"), "{grpc:#}");
     }

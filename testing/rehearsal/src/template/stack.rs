@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::resolve::{Resolver, resource_of, text};
 use super::{at, list, number, string, yaml};
 
-const CLUSTER: &str = include_str!("../../../../deploy/cluster.yaml");
+const CLUSTER: &str = include_str!("../../../../deploy/cluster-full.yaml");
 /// Name prefixes of the resources that tasks need during shutdown, to write a final backup or to report its failure.
 const NEEDED_WHILE_STOPPING: [&str; 6] = [
     "AccessPoint",
@@ -23,7 +23,7 @@ const NEEDED_WHILE_STOPPING: [&str; 6] = [
 ];
 /// Resources that must outlive the stack: without them a new stack has no data, rejects its clients' API key, or has
 /// no logs to explain a loss.
-const NEEDED_AFTERWARDS: [&str; 4] = ["FileSystem", "Bucket", "ApiKey", "Logs"];
+const NEEDED_AFTERWARDS: [&str; 5] = ["FileSystem", "Bucket", "CopyVault", "ApiKey", "Logs"];
 
 /// A template with the values of its parameters.
 #[derive(Debug, Clone)]
@@ -50,10 +50,10 @@ pub(crate) struct Deletion {
 }
 
 impl Stack {
-    /// The stack of `deploy/cluster.yaml` with its default parameters.
+    /// The stack of `deploy/cluster-full.yaml` with its default parameters.
     ///
     /// # Errors
-    /// When `deploy/cluster.yaml` is invalid.
+    /// When `deploy/cluster-full.yaml` is invalid.
     pub(crate) fn default_cluster() -> Result<Self> {
         Ok(Self(Resolver::new(yaml::read(CLUSTER)?, &[])?))
     }

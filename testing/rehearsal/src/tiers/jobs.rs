@@ -16,11 +16,11 @@ const FAULTS: &str = "20";
 
 /// The scenarios that also run with a template's variables, timeouts and ports.
 const WITH_TEMPLATE: [(&str, &str, Tier); 6] = [
-    ("cold-start", "deploy/cluster.yaml", Tier::Gate),
-    ("rollout", "deploy/cluster.yaml", Tier::Full),
-    ("rollback", "deploy/cluster.yaml", Tier::Full),
-    ("scale-to-zero", "deploy/cluster.yaml", Tier::Full),
-    ("zone-loss", "deploy/cluster.yaml", Tier::Full),
+    ("cold-start", "deploy/cluster-full.yaml", Tier::Gate),
+    ("rollout", "deploy/cluster-full.yaml", Tier::Full),
+    ("rollback", "deploy/cluster-full.yaml", Tier::Full),
+    ("scale-to-zero", "deploy/cluster-full.yaml", Tier::Full),
+    ("zone-loss", "deploy/cluster-full.yaml", Tier::Full),
     ("daily-shutdown", "deploy/single.yaml", Tier::Full),
 ];
 
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_case_takes_as_many_cores_with_a_template() {
         let full = on_a_real_qdrant(Tier::Full);
-        for name in ["rollback/100-117", "rollback with deploy/cluster.yaml"] {
+        for name in ["rollback/100-117", "rollback with deploy/cluster-full.yaml"] {
             let job = full.iter().find(|job| job.name == name).unwrap();
             assert_eq!(job.load, Load::TwoCores, "{name}");
         }

@@ -334,7 +334,7 @@ impl World {
     /// The stack from `--template`, or the default stack if none was given.
     ///
     /// # Errors
-    /// When `deploy/cluster.yaml` is invalid.
+    /// When `deploy/cluster-full.yaml` is invalid.
     pub(crate) fn stack(&self) -> Result<Stack> {
         match &self.template {
             Some(template) => Ok(template.stack.clone()),
