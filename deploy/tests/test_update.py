@@ -1,4 +1,4 @@
-"""A stack from a released template updates to the current one and keeps its state and its addresses."""
+"""A stack of the previous release updates to the current templates, and keeps its state and its addresses."""
 
 import re
 import subprocess
@@ -10,17 +10,15 @@ from resolved import resources
 
 from build import Value, parse, read
 
-# A release, its template, and the template that the stack updates to. The release 452adb7 has no templates.
+# The commit of 0.5.0.
+PREVIOUS_RELEASE = "9fa22a44"
+# A template of that release, and the template that its stack updates to.
 UPDATES = [
-    ("ba80017", "cluster.yaml", "cluster.yaml"),
-    ("ba80017", "cluster.yaml", "cluster-full.yaml"),
-    ("ba80017", "single.yaml", "single.yaml"),
-    ("30ada13c", "cluster.yaml", "cluster.yaml"),
-    ("30ada13c", "cluster.yaml", "cluster-full.yaml"),
-    ("30ada13c", "cluster-full.yaml", "cluster-full.yaml"),
-    ("30ada13c", "single.yaml", "single.yaml"),
+    ("cluster.yaml", "cluster-full.yaml"),
+    ("cluster-full.yaml", "cluster-full.yaml"),
+    ("single.yaml", "single.yaml"),
 ]
-# Each form applies to the releases that have its parameters.
+# Each form applies to the templates that have its parameters.
 FORMS = [
     {},
     {"Store": "s3"},
@@ -44,8 +42,8 @@ ALSO_FIXED = {"AWS::SecretsManager::Secret": ["GenerateSecretString"], "AWS::Sch
 @pytest.fixture(scope="module", params=UPDATES, ids="-".join)
 def update(request: pytest.FixtureRequest) -> tuple[Value, Value]:
     """The released template and the current one."""
-    release, old, new = request.param
-    source = f"{release}:deploy/{old}"
+    old, new = request.param
+    source = f"{PREVIOUS_RELEASE}:deploy/{old}"
     shown = subprocess.run(["git", "show", source], cwd=DEPLOY, capture_output=True, check=False)  # noqa: S603, S607
     if shown.returncode:
         pytest.skip(f"{source} is not in this clone: {shown.stderr.decode().strip()}")
@@ -89,9 +87,6 @@ def _store(stack: Value) -> Value:
     (url,) = (
         one["Value"] for one in task["ContainerDefinitions"][0]["Environment"] if one["Name"] == "ENTRYPOINT_STORE"
     )
-    # The two ways to write the URL of the stack's own bucket.
-    if url == {"Fn::Sub": ["s3://${Name}/cluster", {"Name": {"Ref": "Bucket"}}]}:
-        url = {"Fn::Sub": "s3://${Bucket}/cluster"}
     return url, [one for one in task["Volumes"] if one["Name"] == "snapshots"]
 
 
