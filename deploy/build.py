@@ -1,13 +1,11 @@
-"""Builds cluster.yaml, single.yaml and the generated alarms in cluster-full.yaml. It needs PyYAML.
+"""Builds single.yaml, and the generated alarms in cluster-full.yaml. It needs PyYAML.
 
-cluster-full.yaml is the source. The other two templates are minified, because their users deploy them without an S3
-bucket, which limits a template to 51,200 bytes. cluster.yaml is cluster-full.yaml without the parameters in FULL_ONLY.
-single.yaml is source/single.yaml plus the parts of cluster-full.yaml that it names.
+single.yaml is source/single.yaml plus the parts of cluster-full.yaml that it names. It is minified, because the guide
+deploys it without an S3 bucket, which limits a template to 51,200 bytes.
 """
 
 import json
 import re
-import sys
 import textwrap
 from pathlib import Path
 from typing import Any
@@ -15,30 +13,7 @@ from typing import Any
 import yaml
 
 DEPLOY = Path(__file__).resolve().parent
-TEMPLATES = ("cluster-full.yaml", "cluster.yaml", "single.yaml")
-FULL_ONLY = {
-    "AccessLogBucket",
-    "AlarmTopicArn",
-    "BackupPasswordSecretArn",
-    "BucketName",
-    "ClientPrefixList",
-    "DeletionProtection",
-    "DirectSecurityGroup",
-    "IdleTimeout",
-    "KmsKeyArn",
-    "NamespaceId",
-    "NamespaceName",
-    "PermissionsBoundary",
-    "PreviousBackupPasswordSecretArn",
-    "ProtectedCopyDays",
-    "ReadOnlyKeySecretArn",
-    "ReplicaBucket",
-    "RestoreBucket",
-    "RestoreFileSystemId",
-    "RestorePasswordSecretArn",
-    "VolumeSize",
-    "WebAclArn",
-}
+TEMPLATES = ("cluster-full.yaml", "single.yaml")
 # These alarms would fire on every scheduled stop or start.
 NOT_FOR_SINGLE = ("QdrantNoTaskAnswers", "QdrantNoTaskReady", "QdrantNoTaskWanted")
 # These are created after the service is ready, so that they do not fire during the first start.
@@ -103,8 +78,6 @@ class _Fixed:
             case "Fn::If", [condition, *branches]:
                 decided, (yes, no) = self.condition(condition), map(self.value, branches)
                 return (yes if decided else no) if isinstance(decided, bool) else {name: [condition, yes, no]}
-            case "Fn::FindInMap", [mapping, {"Ref": parameter}, key] if parameter in self.parameters:
-                return self.template["Mappings"][mapping][self.parameters[parameter]][key]
             case "Fn::Equals" | "Fn::Not" | "Fn::And" | "Fn::Or", list():
                 return _logic(name, self.value(argument))
         return None
@@ -125,31 +98,22 @@ def _logic(name: str, operands: list[Value]) -> Value:
     return {name: unknown} if unknown[1:] else unknown[0]
 
 
-def _without(template: Value, parameters: dict[str, Value]) -> Value:
-    """Fixes these parameters at the given values, and removes whatever can then never exist."""
+def _with_fixed(template: Value, parameters: dict[str, Value]) -> Value:
+    """Fixes these parameters at the given values. A resource that then always exists loses its condition."""
     fixed = _Fixed(template, parameters)
     result = fixed.value(template)
-    result["Parameters"] = {name: one for name, one in result["Parameters"].items() if name not in parameters}
-    result["Rules"] = {name: rule for name, rule in result["Rules"].items() if rule.get("RuleCondition") is not False}
-    for section in (result["Resources"], result["Outputs"]):
-        for name, one in list(section.items()):
-            decided = fixed.condition(one["Condition"]) if "Condition" in one else None
-            if decided is True:
-                del one["Condition"]
-            elif decided is False:
-                del section[name]
+    for resource in result["Resources"].values():
+        if "Condition" in resource and fixed.condition(resource["Condition"]) is True:
+            del resource["Condition"]
     return result
 
 
-def _without_unused(template: Value) -> Value:
-    """Removes the conditions and mappings that nothing refers to."""
+def _without_unused_conditions(template: Value) -> Value:
     while True:
-        text = repr(template)
-        used = set(re.findall(r"(?:'Condition': |'Fn::If': \[|'Fn::FindInMap': \[)'(\w+)'", text))
-        for section in ("Conditions", "Mappings"):
-            template[section] = {name: one for name, one in template[section].items() if name in used}
-        if repr(template) == text:
+        used = set(re.findall(r"(?:'Condition': |'Fn::If': \[)'(\w+)'", repr(template)))
+        if template["Conditions"].keys() <= used:
             return template
+        template["Conditions"] = {name: one for name, one in template["Conditions"].items() if name in used}
 
 
 def _with_numbered_conditions(template: Value) -> Value:
@@ -196,7 +160,7 @@ def _minified(template: Value) -> str:
     lines = ["# Built by deploy/build.py."]
     for output in template["Outputs"].values():
         output.pop("Description", None)
-    for section, content in _with_numbered_conditions(_without_unused(template)).items():
+    for section, content in _with_numbered_conditions(_without_unused_conditions(template)).items():
         if isinstance(content, dict):
             lines += [f"{section}:", *(f" {key}: {_flow(value)}" for key, value in content.items())]
         else:
@@ -230,26 +194,10 @@ def _full(alarms: Value) -> str:
     return before + GENERATED + "\n".join(lines) + "\n" + rest[rest.index("\nOutputs:\n") :]
 
 
-def _cluster(full: Value) -> Value:
-    defaults = {name: full["Parameters"][name]["Default"] for name in FULL_ONLY}
-    template = _without(full, defaults | {"ProtectedCopyDays": 0})
-    # The CDK construct needs these, and it deploys cluster-full.yaml.
-    del template["Outputs"]["LoadBalancerSecurityGroup"], template["Outputs"]["LoadBalancerTargetGroup"]
-    # Saves space on text that mainly serves the console, where cluster-full.yaml can be used instead.
-    del template["AWSTemplateFormatVersion"], template["Metadata"]
-    for parameter in template["Parameters"].values():
-        parameter.pop("ConstraintDescription", None)
-        parameter["Description"] = parameter["Description"].split(". ")[0].removesuffix(".")
-    for resource in template["Resources"].values():
-        if resource["Type"] == "AWS::Events::Rule":
-            resource["Properties"].pop("Description", None)
-    return template
-
-
 def _single(full: Value, own: Value, alarms: Value) -> Value:
     shared = own.pop("Shared")
     shared["Resources"] += [name for name in alarms if name not in NOT_FOR_SINGLE]
-    full = _without(full, {"Store": "efs", "ReplicaRegion": ""})
+    full = _with_fixed(full, {"Store": "efs", "ReplicaRegion": ""})
     for section, names in shared.items():
         own[section] = own.get(section, {}) | {name: full[section][name] for name in names}
     return own | {"Conditions": full["Conditions"]}
@@ -264,20 +212,14 @@ def _with_suppressions(text: str) -> Value:
     return template
 
 
-def build(*, for_checkov: bool = False) -> dict[str, str]:
-    """Returns the text of each template by its file name. cluster.yaml has no room for checkov's suppressions."""
+def build() -> dict[str, str]:
+    """Returns the text of each template by its file name."""
     alarms = read(DEPLOY / "source" / "alarms.yaml")["Resources"]
     text = _full(alarms)
     full, single = _with_suppressions(text), _with_suppressions((DEPLOY / "source" / "single.yaml").read_text())
-    return {
-        "cluster-full.yaml": text,
-        "cluster.yaml": _minified(_cluster(full if for_checkov else parse(text))),
-        "single.yaml": _minified(_single(full, single, alarms)),
-    }
+    return {"cluster-full.yaml": text, "single.yaml": _minified(_single(full, single, alarms))}
 
 
 if __name__ == "__main__":
-    # Given a directory, writes the templates for checkov there instead.
-    directory = Path(sys.argv[1]) if sys.argv[1:] else DEPLOY
-    for file, built in build(for_checkov=directory != DEPLOY).items():
-        (directory / file).write_text(built)
+    for file, built in build().items():
+        (DEPLOY / file).write_text(built)

@@ -9,6 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 skip() { echo "skipped: $*"; exit 0; }
 command -v python3 >/dev/null || skip "python3 is not installed"
 kept="$(realpath -m "${CARGO_TARGET_DIR:-target}")/deploy"
+templates=(deploy/cluster-full.yaml deploy/single.yaml)
 export PYTHONPYCACHEPREFIX="$kept/compiled" PIP_DISABLE_PIP_VERSION_CHECK=1
 
 # tools FILE: installs the requirements in FILE into a cached virtual environment and prints its bin directory.
@@ -30,10 +31,8 @@ tools() {
 policies() {
     local checkov
     if ! checkov="$(tools deploy/tests/requirements-checkov.txt)"; then skip "checkov cannot be installed"; fi
-    mkdir -p "$kept/checkov"
-    "$checkov/python" deploy/build.py "$kept/checkov"
     env -u BC_API_KEY CKV_SKIP_PACKAGE_UPDATE_CHECK=true "$checkov/checkov" --skip-download --quiet --compact \
-        --framework cloudformation --file "$kept"/checkov/*.yaml
+        --framework cloudformation --file "${templates[@]}"
 }
 
 # Runs in parallel, because it takes as long as all the other checks together.
@@ -42,7 +41,7 @@ bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.
 "$bin/ruff" check --no-cache --quiet deploy testing/acceptance testing/extremes testing/upstream
 "$bin/ruff" format --no-cache --quiet --check deploy testing/acceptance testing/extremes testing/upstream
 # W1030 flags the empty default of FileSystemId, but the conditions ensure that it is never used.
-"$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster*.yaml deploy/single.yaml
+"$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template "${templates[@]}"
 if [ "${SCENARIOS:-}" = all ]; then
     AWS_CLI="$(tools deploy/tests/requirements-guide.txt)/aws" || skip "the AWS CLI cannot be installed"
     export AWS_CLI

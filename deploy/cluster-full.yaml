@@ -1,4 +1,4 @@
-# After a change, run deploy/build.py: it builds cluster.yaml and single.yaml from this file.
+# After a change, run deploy/build.py: it builds single.yaml from parts of this file.
 AWSTemplateFormatVersion: '2010-09-09'
 Description: >-
   Self-managing Qdrant cluster on ECS Fargate.
@@ -319,7 +319,7 @@ Rules:
     RuleCondition: !Equals [!Ref Store, s3]
     Assertions:
       - Assert: !Or [!Equals [!Ref ReplicaRegion, ''], !Not [!Equals [!Ref ReplicaBucket, '']]]
-        AssertDescription: With Store=s3, ReplicaRegion requires ReplicaBucket (cluster-full.yaml).
+        AssertDescription: With Store=s3, ReplicaRegion requires ReplicaBucket.
   # Replicating KMS-encrypted objects would need a second key in the destination region.
   BucketKey:
     RuleCondition: !Not [!Equals [!Ref ReplicaBucket, '']]

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 from cfnlint.decode import cfn_yaml
-from conftest import DEPLOY, IMAGE, REGION
+from conftest import DEPLOY, REGION
 from test_update import FORMS, update_problems
 
 from build import read
@@ -514,27 +514,3 @@ def test_the_typescript_package_has_the_version_in_cargo_toml() -> None:
 @pytest.mark.skipif(find_spec("mypy") is None, reason="mypy is not installed")
 def test_the_python_is_typed(projects: Path) -> None:
     assert run("mypy --strict --cache-dir /dev/null python tests", projects).startswith("Success")
-
-
-@pytest.mark.parametrize("template", ["cluster.yaml", "cluster-full.yaml"])
-def test_an_app_that_includes_a_template_keeps_its_store(projects: Path, template: str) -> None:
-    # The CDK's validation takes minutes on an included template. check.sh lints the templates instead.
-    script = """
-        const cdk = require('aws-cdk-lib');
-        const app = new cdk.App();
-        const stack = new cdk.Stack(app, 'search');
-        const vpc = new cdk.aws_ec2.Vpc(stack, 'Vpc', {availabilityZones: ['a', 'b', 'c']});
-        const [SubnetA, SubnetB, SubnetC] = vpc.selectSubnets().subnetIds;
-        const parameters = {Image: process.env.IMAGE, Vpc: vpc.vpcId, SubnetA, SubnetB, SubnetC};
-        new cdk.cloudformation_include.CfnInclude(stack, 'Qdrant', {templateFile: process.env.TEMPLATE, parameters})
-            .getResource('DeletionGate').node.addDependency(vpc);
-        console.log(JSON.stringify(app.synth().stacks[0].template));
-    """
-    variables = {"SCRIPT": script, "IMAGE": IMAGE, "TEMPLATE": str(DEPLOY / template), "CDK_VALIDATION": "false"}
-    included = json.loads(run('node --eval "$SCRIPT"', projects, CDK_OUTDIR=f"out/{template}", **variables))
-    assert of_type(included, "AWS::EFS::FileSystem", "AWS::S3::Bucket").keys() == {"FileSystem", "Bucket"}
-    assert (
-        set()
-        < of_type(included, "AWS::EC2::NatGateway").keys()
-        <= set(included["Resources"]["DeletionGate"]["DependsOn"])
-    )

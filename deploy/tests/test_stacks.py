@@ -122,17 +122,12 @@ def test_the_container_has_the_memory_limit_of_its_task(template: str) -> None:
     assert container.get("Memory") == task["Memory"]
 
 
-@pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
-def test_it_fits_the_inline_size_limit(template: str) -> None:
-    assert (DEPLOY / template).stat().st_size <= 51_200
+def test_the_single_task_deploys_without_a_template_bucket() -> None:
+    assert (DEPLOY / "single.yaml").stat().st_size <= 51_200
 
 
-def test_the_full_template_is_readable() -> None:
+def test_the_cluster_template_is_readable() -> None:
     assert max(map(len, (DEPLOY / "cluster-full.yaml").read_text().splitlines())) <= 180
-
-
-def test_the_small_template_gains_no_parameter() -> None:
-    assert len(_read("cluster.yaml")["Parameters"]) == 29
 
 
 def test_the_templates_are_built_from_their_sources() -> None:
