@@ -1205,7 +1205,7 @@ Resources:
     Properties:
       ListenerArn: !Ref Listener
       Priority: 4
-      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/backups, /v1/sets, /v1/backup-requests/*, /v1/catalog, /v1/catalog/*]}}]
+      Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/v1/backups, /v1/backup-requests/*, /v1/catalog, /v1/catalog/*]}}]
       Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
 
   ActionRule:

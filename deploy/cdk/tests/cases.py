@@ -117,7 +117,7 @@ def members(stack: cdk.Stack) -> None:
     qdrant = with_variables(
         stack,
         "ENTRYPOINT_BACKUP_VERIFY=4m",
-        "ENTRYPOINT_KEEP_DAILY=7",
+        "ENTRYPOINT_BACKUP_KEEP_DAILY=7",
         "QDRANT__log_level=INFO",
         "QDRANT__AUDIT__ENABLED=true",
         "QDRANT_FRESH_READS=true",

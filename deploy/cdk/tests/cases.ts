@@ -106,7 +106,7 @@ function members(stack: cdk.Stack): void {
   const qdrant = withVariables(
     stack,
     'ENTRYPOINT_BACKUP_VERIFY=4m',
-    'ENTRYPOINT_KEEP_DAILY=7',
+    'ENTRYPOINT_BACKUP_KEEP_DAILY=7',
     'QDRANT__log_level=INFO',
     'QDRANT__AUDIT__ENABLED=true',
     'QDRANT_FRESH_READS=true',
