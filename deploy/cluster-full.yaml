@@ -958,8 +958,6 @@ Resources:
               - Effect: Allow
                 Action: secretsmanager:GetSecretValue
                 Resource:
-                  # Tasks of older templates read the original.
-                  - !Ref ApiKey
                   - !Sub 'arn:${AWS::Partition}:secretsmanager:${AWS::Region}:${AWS::AccountId}:secret:${AWS::StackName}/*'
                   - !If [HasReadOnlyKey, !Ref ReadOnlyKeySecretArn, !Ref AWS::NoValue]
                   - !If [HasPassword, !Ref BackupPasswordSecretArn, !Ref AWS::NoValue]

@@ -1,7 +1,9 @@
 """Optional parameters, such as existing secrets, keys and buckets, reach the resources that use them."""
 
+import ast
 import json
 import re
+from fnmatch import fnmatchcase
 from typing import Any
 
 import boto3
@@ -35,6 +37,21 @@ def _variables(stack: Stack) -> dict[str, str]:
     return variables
 
 
+def _ecs_may_read(stack: Stack, secret: str) -> bool:
+    policy = boto3.client("iam").get_role_policy(RoleName=stack.physical("ExecutionRole"), PolicyName="start-tasks")
+    # moto returns a stack's policies as Python literals, not JSON.
+    statements = ast.literal_eval(str(policy["PolicyDocument"]))["Statement"]
+    (patterns,) = (one["Resource"] for one in statements if one["Action"] == "secretsmanager:GetSecretValue")
+    return any(fnmatchcase(secret, pattern) for pattern in patterns)
+
+
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+def test_ecs_may_read_the_copy_of_the_api_key_but_not_the_original(create: Create, template: str) -> None:
+    stack = create(template)
+    assert _ecs_may_read(stack, stack.physical("ActiveApiKey"))
+    assert not _ecs_may_read(stack, stack.outputs["ApiKeySecret"])
+
+
 @pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
 def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
     client = boto3.client("secretsmanager")
@@ -43,6 +60,7 @@ def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
     variables = _variables(stack)
     assert {variables[variable]: variable for variable in SECRETS.values()} == SECRETS
     assert stack.outputs["ApiKeySecret"] == given["ApiKeySecretArn"]
+    assert [one["name"] for one in _container(stack)["secrets"] if not _ecs_may_read(stack, one["valueFrom"])] == []
 
 
 @pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
@@ -50,15 +68,14 @@ def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
 def test_the_previous_backup_password_is_readable_only_during_a_change(
     create: Create, template: str, *, changing: bool
 ) -> None:
-    secrets, iam = boto3.client("secretsmanager"), boto3.client("iam")
+    secrets = boto3.client("secretsmanager")
     old, new = (secrets.create_secret(Name=name, SecretString=name)["ARN"] for name in ("old", "new"))
     stack = create(template, BackupPasswordSecretArn=new, PreviousBackupPasswordSecretArn=old if changing else "")
     variables = _variables(stack)
     assert variables["ENTRYPOINT_BACKUP_PASSWORD"] == "new"  # noqa: S105
     assert variables.get("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS") == ("old" if changing else None)
-    policy = str(iam.get_role_policy(RoleName=stack.physical("ExecutionRole"), PolicyName="start-tasks"))
-    assert new in policy
-    assert (old in policy) == changing
+    assert _ecs_may_read(stack, new)
+    assert _ecs_may_read(stack, old) == changing
     # Tasks read a copy, so a rollback still starts after the parameter is cleared.
     assert old not in {one["valueFrom"] for one in _container(stack)["secrets"]}
 
