@@ -104,7 +104,7 @@ def test_get_started_and_the_commands(paste: Paste, tmp_path: Path) -> None:
             assert archive.getnames()
 
 
-# The way of earlier releases.
+# The manual's way to choose which points return.
 WITH_THE_SCRIPT = """
 entrypoint restore --collection notes --until "$BEFORE" --as notes-before --wait
 python3 deploy/copy_back.py "http://$(docker compose port --index 1 qdrant 6333)" notes-before notes
