@@ -19,7 +19,7 @@ debian=(
     promtool:prometheus python3:python3-venv restic:restic strace:strace
 )
 # Debian has no version of these, or one that is too old. A linter is pinned, so that a new release brings no new lints.
-conda=(biome:biome=2.4.10 rclone:rclone=1.73 tsc:typescript=5.9.3)
+conda=(biome:biome=2.4.10 rclone:rclone=1.73 shellcheck:shellcheck=0.11.0 tsc:typescript=5.9.3)
 
 # missing ENTRY…: prints the entries whose program is not installed.
 missing() {

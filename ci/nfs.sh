@@ -10,8 +10,7 @@ up='the guest mounted NFS' passed='the tests passed in the guest'
 # This branch runs as the guest's init process.
 if [ "${1:-}" = inside ]; then
     export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/run TMPDIR=/mnt RUST_BACKTRACE=1
-    end() { echo o >/proc/sysrq-trigger && sleep infinity; }
-    trap end EXIT
+    trap 'echo o >/proc/sysrq-trigger && sleep infinity' EXIT
     mount -t proc proc /proc
     for folder in /run /srv /mnt /var/lib/nfs; do mount -t tmpfs tmpfs "$folder"; done
     mkdir -p /run/lib /var/lib/nfs/{v4recovery,rpc_pipefs}

@@ -8,6 +8,7 @@ set -euo pipefail
 page="$(dirname "${BASH_SOURCE[0]}")/../docs/development/testing.md"
 
 # Each piece of code in the table's first column is a part of a reason.
+# shellcheck disable=SC2016 # the backticks are Markdown's
 mapfile -t listed < <(sed -n '/^## What is skipped/,/^## /s/^| \([^|]*\) |.*/\1/p' "$page" | grep -o '`[^`]*`' | tr -d '`')
 mapfile -t skips < <(sed -nE 's/^(.* )?skipped: //p' "$1")
 
