@@ -28,13 +28,12 @@ NO_VALUE = {"Ref": "AWS::NoValue"}
 Value = Any
 
 
-class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
+class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]  # libyaml is optional
     """Reads `!Ref x` as `{"Ref": "x"}`, as CloudFormation does."""
 
 
-def _long_form(loader: yaml.SafeLoader, tag: str, node: yaml.Node) -> Value:
-    scalar = isinstance(node, yaml.ScalarNode)
-    value = loader.construct_scalar(node) if scalar else loader.construct_sequence(node, deep=True)
+def _long_form(loader: yaml.SafeLoader, tag: str, node: yaml.ScalarNode | yaml.SequenceNode) -> Value:
+    value = node.value if isinstance(node, yaml.ScalarNode) else loader.construct_sequence(node, deep=True)
     return {tag if tag == "Ref" else f"Fn::{tag}": value}
 
 

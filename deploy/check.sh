@@ -40,6 +40,7 @@ policies &
 bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.txt cannot be installed"
 "$bin/ruff" check --no-cache --quiet deploy testing/acceptance testing/extremes testing/upstream
 "$bin/ruff" format --no-cache --quiet --check deploy testing/acceptance testing/extremes testing/upstream
+"$bin/mypy" --strict --cache-dir "$kept/mypy" deploy/*.py
 # W1030 flags the empty default of FileSystemId, but the conditions ensure that it is never used.
 "$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template "${templates[@]}"
 if [ "${SCENARIOS:-}" = all ]; then

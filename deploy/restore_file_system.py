@@ -75,11 +75,11 @@ class Stack:
     def resource(self, logical_id: str) -> str:
         """Returns a resource's physical ID."""
         found = aws("cloudformation", "describe-stack-resource", StackName=self.name, LogicalResourceId=logical_id)
-        return found["StackResourceDetail"]["PhysicalResourceId"]
+        return str(found["StackResourceDetail"]["PhysicalResourceId"])
 
     def role(self, logical_id: str) -> str:
         """Returns a role's ARN."""
-        return aws("iam", "get-role", RoleName=self.resource(logical_id))["Role"]["Arn"]
+        return str(aws("iam", "get-role", RoleName=self.resource(logical_id))["Role"]["Arn"])
 
 
 def start_job(stack: Stack, point: str) -> str:
@@ -93,7 +93,7 @@ def start_job(stack: Stack, point: str) -> str:
         "PerformanceMode": "generalPurpose",
     }
     request = {"RecoveryPointArn": point, "IamRoleArn": stack.outputs["CopyRoleArn"], "Metadata": metadata}
-    return aws("backup", "start-restore-job", ResourceType="EFS", **request)["RestoreJobId"]
+    return str(aws("backup", "start-restore-job", ResourceType="EFS", **request)["RestoreJobId"])
 
 
 def wait_for_job(job_id: str) -> str:
@@ -106,7 +106,7 @@ def wait_for_job(job_id: str) -> str:
     job = described()
     if job["Status"] != "COMPLETED":
         sys.exit(f"Restore job {job_id} is {job['Status']}: {job.get('StatusMessage', 'no reason given')}")
-    return job["CreatedResourceArn"].split("/")[-1]
+    return str(job["CreatedResourceArn"]).split("/")[-1]
 
 
 @contextmanager
@@ -187,7 +187,7 @@ def run_task(stack: Stack, definition: str) -> Value:
         # ECS can omit a task that it has just started.
         for found in aws("ecs", "describe-tasks", cluster=cluster, tasks=[task["taskArn"]])["tasks"]:
             task.update(found)
-        return task["lastStatus"] == "STOPPED"
+        return str(task["lastStatus"]) == "STOPPED"
 
     wait_until(f"task {task['taskArn']} to stop", TASK_MINUTES, has_stopped)
     return task
