@@ -200,10 +200,7 @@ impl FinalBackup {
         };
         // Do not mark the participants as stopping: the planner would then reject them all as sources.
         let as_peer = |node: &NodeClosedToClients| {
-            let details = NodeDetails {
-                supports_restic_repository: node.supports_restic_repository,
-                ..NodeDetails::default()
-            };
+            let details = NodeDetails::default();
             crate::runtime::cluster::local_peer(&node.task, None, &node.uri, details)
         };
         let peers = self.participants.iter();

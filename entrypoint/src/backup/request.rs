@@ -15,13 +15,10 @@ use utoipa::ToSchema;
 
 use crate::clock::now_utc;
 use crate::config::{BackupInterval, Config};
-use crate::qdrant::metadata::{MetadataError, MetadataKey};
+use crate::qdrant::metadata::MetadataError;
 use crate::runtime::operation_records::{self, AllRecords};
 use crate::runtime::operations::{self, NotAdmitted, Turn};
 
-/// Earlier releases know only this key. Their tasks write a request there, and their leaders start the one that it shows.
-const RELEASED_KEY: MetadataKey<BackupRequestRecord> =
-    MetadataKey::for_operator_request("entrypoint.take");
 /// The maximum length of the requester's name (`owner`), which is copied into the backup's records.
 const LONGEST_NAME: usize = 200;
 
@@ -65,8 +62,6 @@ pub(crate) struct BackupRequestRecord {
 pub(crate) enum StoredRequest {
     Absent,
     Pending(BackupRequest),
-    /// The released key is invalid. Holds the reason.
-    Invalid(String),
     /// Nothing is queued, apart from records that this version cannot read. Holds the reason for each.
     OnlyUnreadable(Vec<String>),
 }
@@ -86,25 +81,13 @@ pub(crate) enum RequestError {
     CollectionNotFound(CollectionName),
     #[error("{MOST_QUEUED} requested backups have not ended yet; try again later")]
     QueueIsFull,
-    /// The request key holds an invalid value, which must not be overwritten.
-    #[error("{0}")]
-    StoredRequestInvalid(String),
     #[error("system time is out of range")]
     InvalidSystemTime,
     #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
     /// Reading or writing the backup request failed.
     #[error("cannot access the cluster metadata")]
-    MetadataAccessFailed(#[source] MetadataError),
-}
-
-impl From<MetadataError> for RequestError {
-    fn from(error: MetadataError) -> Self {
-        match error {
-            MetadataError::Invalid { .. } => Self::StoredRequestInvalid(error.to_string()),
-            _ => Self::MetadataAccessFailed(error),
-        }
-    }
+    MetadataAccessFailed(#[from] MetadataError),
 }
 
 impl RequestError {
@@ -115,8 +98,7 @@ impl RequestError {
             Self::BackupsDisabled
             | Self::NotAdmitted(NotAdmitted::Refused(_))
             | Self::NothingToBackUp
-            | Self::QueueIsFull
-            | Self::StoredRequestInvalid(_) => StatusCode::CONFLICT,
+            | Self::QueueIsFull => StatusCode::CONFLICT,
             Self::InvalidSystemTime
             | Self::NotAdmitted(NotAdmitted::Unknown(_))
             | Self::Qdrant(_)
@@ -189,8 +171,6 @@ impl BackupRequests {
             return Err(RequestError::QueueIsFull);
         }
         operation_records::write(&self.qdrant, record.clone().into()).await?;
-        // The next leader may be of an earlier release.
-        next(&self.qdrant).await?;
         Ok(record)
     }
 
@@ -202,27 +182,17 @@ impl BackupRequests {
 
 struct Queue {
     requests: Vec<(BackupRequest, OperationPhase)>,
-    /// What the released key holds.
-    released: Option<BackupRequestRecord>,
-    /// The same, if a task of an earlier release has written it, and it has no record yet.
-    unrecorded: Option<Operation>,
     unreadable: Vec<String>,
 }
 
 impl Queue {
     async fn read(client: &Client) -> Result<Self, MetadataError> {
-        let released = RELEASED_KEY.read(client).await?;
         let AllRecords {
-            readable: mut all,
+            readable,
             unreadable,
         } = operation_records::read_all(client).await?;
-        let unrecorded = (released.clone().map(Operation::from))
-            .filter(|released| all.iter().all(|it| it.id != released.id));
-        all.extend(unrecorded.clone());
         Ok(Self {
-            requests: queue(all),
-            released,
-            unrecorded,
+            requests: queue(readable),
             unreadable,
         })
     }
@@ -232,33 +202,11 @@ impl Queue {
         let (request, _) = all.find(|(_, phase)| *phase == OperationPhase::Waiting)?;
         Some(request.clone().into())
     }
-
-    /// The request for the released key: the last that waits. A leader of an earlier release updates no record, so it may
-    /// have carried out the others already.
-    fn last_waiting(&self) -> Option<BackupRequestRecord> {
-        let (request, phase) = self.requests.last()?;
-        (*phase == OperationPhase::Waiting).then(|| request.clone().into())
-    }
 }
 
-/// Reads the queue on the leader. Takes over a request from the released key, and shows the last waiting one there.
-/// The caller holds the turn, or it could delete the key that a new request has just written.
+/// Reads the queue on the leader.
 pub(super) async fn next(client: &Client) -> Result<StoredRequest, MetadataError> {
-    let queue = match Queue::read(client).await {
-        Err(invalid @ MetadataError::Invalid { .. }) => {
-            return Ok(StoredRequest::Invalid(invalid.to_string()));
-        }
-        read => read?,
-    };
-    let last_waiting = queue.last_waiting();
-    if let Some(unrecorded) = queue.unrecorded {
-        operation_records::write(client, unrecorded).await?;
-    }
-    match &last_waiting {
-        _ if last_waiting == queue.released => {}
-        Some(request) => RELEASED_KEY.write(client, request).await?,
-        None => RELEASED_KEY.delete(client).await?,
-    }
+    let queue = Queue::read(client).await?;
     Ok(match queue.requests.into_iter().next() {
         Some((request, _)) => StoredRequest::Pending(request),
         None if queue.unreadable.is_empty() => StoredRequest::Absent,
@@ -324,16 +272,11 @@ mod tests {
     use std::assert_matches;
 
     use planner::operations::MOST_KEPT;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::api::control_port::tests::config;
     use crate::qdrant::standins::Standins;
-
-    fn released(token: &str) -> Value {
-        json!({"format": 1, "token": token, "by": "on call", "scope": {"one": "notes"},
-            "at": "2026-02-28T09:20:07Z"})
-    }
 
     async fn first(client: &Client) -> BackupRequest {
         match next(client).await.unwrap() {
@@ -353,36 +296,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_earlier_release_adds_to_the_queue_and_sees_its_last_request() {
+    async fn a_request_stays_in_the_queue_until_it_ends() {
         let qdrant = Standins::with_notes().await;
         let client = qdrant.client.clone();
-        let shown = || qdrant.key(RELEASED_KEY.name);
         let queued = submit(&client).await.unwrap();
-        assert_eq!(shown(), Some(json!(queued)));
-        qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
-        let theirs = first(&client).await;
-        assert_eq!(theirs.scope, BackupScope::OneCollection("notes".into()));
-        assert_eq!(shown(), Some(json!(queued)));
-        let token = &theirs.requester.request_token;
-        let record = operation_records::read(&client, token).await.unwrap();
-        assert_eq!(record, Some(theirs.clone().into()));
-
-        withdraw(&client, |it| it == token, "a test").await.unwrap();
-        let second = first(&client).await;
-        assert_eq!(shown(), Some(json!(queued)));
-        fail(&client, &second, "a test").await.unwrap();
+        let request = first(&client).await;
+        assert_eq!(BackupRequestRecord::from(request.clone()), queued);
+        assert_eq!(first(&client).await, request);
+        fail(&client, &request, "a test").await.unwrap();
         assert_eq!(next(&client).await.unwrap(), StoredRequest::Absent);
-        assert_eq!(shown(), None);
-    }
-
-    #[tokio::test]
-    async fn a_request_that_an_earlier_release_has_carried_out_does_not_hide_the_next() {
-        let qdrant = Standins::with_notes().await;
-        qdrant.set_key(RELEASED_KEY.name, &released("word")).await;
-        first(&qdrant.client).await;
-        RELEASED_KEY.delete(&qdrant.client).await.unwrap();
-        let second = submit(&qdrant.client).await.unwrap();
-        assert_eq!(qdrant.key(RELEASED_KEY.name), Some(json!(second)));
     }
 
     #[tokio::test]
@@ -419,33 +341,5 @@ mod tests {
             "{whys:?}"
         );
         assert_eq!(qdrant.key(key), Some(json!({"format": 2})));
-    }
-
-    #[tokio::test]
-    async fn a_newer_or_invalid_request_is_reported_and_not_replaced() {
-        let (mut more, mut zero) = (released("word"), released("word"));
-        (more["urgent"], zero["format"]) = (json!(true), json!(0));
-        more["required"] = json!(["urgent"]);
-        for (value, expected) in [
-            (json!({"format": 2, "who": "knows"}), "format 2"),
-            (more, "urgent"),
-            (zero, "format 0"),
-            (json!("yes"), "no format"),
-            (json!({}), "no format"),
-        ] {
-            let qdrant = Standins::with_notes().await;
-            let client = qdrant.client.clone();
-            qdrant.set_key(RELEASED_KEY.name, &value).await;
-            let StoredRequest::Invalid(why) = next(&client).await.unwrap() else {
-                panic!("{value} was accepted");
-            };
-            assert!(
-                why.contains(expected) && why.contains(RELEASED_KEY.name),
-                "{why}"
-            );
-            let refused = submit(&client).await.unwrap_err();
-            assert_eq!(refused.http_status(), StatusCode::CONFLICT);
-            assert_eq!(qdrant.key(RELEASED_KEY.name), Some(value));
-        }
     }
 }

@@ -16,8 +16,6 @@ use crate::backup::request::{BackupRequestBody, BackupRequestRecord, describe_sc
 /// How long `--wait` waits: longer than a backup can run before the controller either finishes or abandons it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long `--wait` continues while no task serves the progress of a request.
-const MISSING_ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Requests a backup and, if `wait` is set, waits for it to finish.
 pub(super) async fn run(
@@ -49,7 +47,7 @@ pub(super) async fn run(
         );
     }
     let made = match wait {
-        true => Some(wait_for_backup(port, &record, MISSING_ROUTE_TIMEOUT).await?),
+        true => Some(wait_for_backup(port, &record).await?),
         false => None,
     };
     if json {
@@ -64,22 +62,18 @@ pub(super) async fn run(
 async fn wait_for_backup(
     port: &ControlPort,
     record: &BackupRequestRecord,
-    missing_route_timeout: Duration,
 ) -> Result<RequestProgress> {
     let path = format!(
         "/v1/backup-requests/{}?at={}",
         record.token, record.requested_at
     );
     let (end, progress) = (Instant::now() + WAIT_TIMEOUT, Progress::new());
-    let (mut was_dropped, mut last_served) = (false, Instant::now());
+    let mut was_dropped = false;
     loop {
         let answer = port
             .request(Method::GET, &path, NO_BODY, RAFT_COMMIT_TIMEOUT)
             .await;
         let answer = answer.and_then(parse_json_response::<RequestProgress>);
-        if answer.is_ok() {
-            last_served = Instant::now();
-        }
         let line = match answer {
             Ok(now) if now.state == RequestState::Finished => return Ok(now),
             // A backup's records are final. That there is no backup could be the stale view of one task.
@@ -97,10 +91,7 @@ async fn wait_for_backup(
             Err(why) if has_status(&why, StatusCode::UNAUTHORIZED) => {
                 return Err(why.context("stopped waiting, but the backup request remains"));
             }
-            Err(why)
-                if has_status(&why, StatusCode::NOT_FOUND)
-                    && last_served.elapsed() >= missing_route_timeout =>
-            {
+            Err(why) if has_status(&why, StatusCode::NOT_FOUND) => {
                 return Err(why.context(
                     "stopped waiting, but the backup request remains; follow it on the status page",
                 ));
@@ -121,7 +112,7 @@ mod tests {
     use crate::cli::remote::RemoteClusterClient;
 
     #[tokio::test]
-    async fn waiting_ends_if_no_task_serves_the_progress() {
+    async fn waiting_ends_if_the_url_does_not_serve_the_progress() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
@@ -129,11 +120,11 @@ mod tests {
         let record =
             r#"{"format":1,"token":"a","by":"ann","scope":"all","at":"2026-12-27T05:19:49Z"}"#;
         let record = serde_json::from_str(record).unwrap();
-        let waiting = wait_for_backup(&port, &record, Duration::ZERO);
+        let waiting = wait_for_backup(&port, &record);
         let ended = tokio::time::timeout(Duration::from_secs(60), waiting).await;
         let why = format!("{:#}", ended.unwrap().unwrap_err());
         assert!(
-            why.contains("request remains") && why.contains("older release"),
+            why.contains("request remains") && why.contains("does not serve"),
             "{why}"
         );
     }

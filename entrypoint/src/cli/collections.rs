@@ -103,9 +103,8 @@ pub(super) async fn history(
     let mut is_incomplete = !list.problems.is_empty();
     let log = read_deletions(port, name, until).await.inspect_err(|why| {
         errln!("entrypoint: cannot list the deletions: {why:#}");
-        // An earlier release, and a cluster without the write log, have no such list.
-        is_incomplete |=
-            !has_status(why, StatusCode::NOT_FOUND) && !has_status(why, StatusCode::CONFLICT);
+        // A cluster without the write log has no such list.
+        is_incomplete |= !has_status(why, StatusCode::CONFLICT);
     });
     let log = log.ok();
     if json {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use jiff::SignedDuration;
 
-use super::control_port::{ControlPort, NO_BODY, has_status, parse_json_response};
+use super::control_port::{ControlPort, NO_BODY, parse_json_response};
 use super::output::{errln, out, outln};
 use super::table;
 use crate::api::change_log::OperatorChange;
@@ -28,8 +28,6 @@ pub(super) async fn run(port: &ControlPort, json: bool) -> Result<()> {
             merge(&mut lines, changes);
             text = serde_json::to_string(&lines)?;
         }
-        // An older release records no changes.
-        Err(why) if has_status(&why, StatusCode::NOT_FOUND) => {}
         Err(why) => errln!("entrypoint: changes made through other nodes are not shown: {why:#}"),
     }
     if json {

@@ -29,8 +29,9 @@ pub(super) async fn plan(port: &ControlPort, json: bool) -> Result<()> {
         false => status::overview(port).await.ok(),
     };
     if let Some(overview) = overview
-        && let Some(verdict) = overview.verdict.filter(|it| it.level != Level::Ok)
+        && overview.verdict.level != Level::Ok
     {
+        let verdict = overview.verdict;
         print_styled(&(status::account(&verdict, &overview.alarms, table::output_width()) + "\n"));
         // A cluster that is being restored has no shards to repair yet.
         let has_no_plan = overview.cluster.is_none() || verdict.state == State::Recovering;

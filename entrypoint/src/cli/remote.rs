@@ -18,7 +18,7 @@ const KEY_VARIABLES: [&str; 2] = ["QDRANT_API_KEY", "QDRANT__SERVICE__API_KEY"];
 const KEY_HEADER_ADVICE: &str = "in the api-key header";
 /// Added to every timeout, for the network and the load balancer.
 const LATENCY: Duration = Duration::from_secs(15);
-/// How often a request is sent before the refusal of a task that is older, or has not joined, is final.
+/// How often a request is sent before the refusal of a task that has not joined is final.
 const ATTEMPTS: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 
@@ -84,7 +84,7 @@ impl RemoteClusterClient {
             let retry = match answer.code() {
                 503 if answer.header("retry-after").is_some() => true,
                 502..=504 => method == Method::GET,
-                _ => missing_route(&answer),
+                _ => false,
             };
             if !retry {
                 return Ok(answer);
@@ -142,7 +142,7 @@ impl RemoteClusterClient {
         })
     }
 
-    /// Explains an error response. The load balancer and older tasks send no usable text.
+    /// Explains an error response. The load balancer sends no usable text.
     pub(super) fn explain_error_response(&self, path: &str, code: u16, text: &str) -> String {
         let (origin, text) = (self.base_url(), text.trim());
         let route = path.split('?').next().unwrap_or(path);
@@ -157,7 +157,7 @@ impl RemoteClusterClient {
                 .replace(": send ", ": put ")
                 .replace(KEY_HEADER_ADVICE, "in QDRANT_API_KEY"),
             404 | 405 if text.is_empty() => format!(
-                "{origin} does not serve {route}: the nodes run an older release, or the URL does not lead to the control port"
+                "{origin} does not serve {route}: check that the URL, and the load balancer's rule for this route, lead to the control port"
             ),
             _ if text.is_empty() || text.starts_with('<') => {
                 format!("{origin}{route} returned HTTP {code}")
@@ -165,11 +165,6 @@ impl RemoteClusterClient {
             _ => text.to_owned(),
         }
     }
-}
-
-/// Whether the task has no such route. A route's own 404 has a message.
-fn missing_route(answer: &Answer) -> bool {
-    matches!(answer.code(), 404 | 405) && answer.header("content-type").is_none()
 }
 
 /// Chooses an address if all are private. Prefers IPv4, on which tasks listen by default.

@@ -1,6 +1,5 @@
 //! `entrypoint restore`: requests a restore, prints what it will do, and optionally waits for it.
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use anyhow::{Context, Result, ensure};
@@ -87,12 +86,7 @@ pub(super) async fn run(port: &ControlPort, args: Restore, json: bool) -> Result
 
 async fn submit(port: &ControlPort, body: &RequestBody) -> Result<RestoreResponse> {
     let answer = port.request(Method::POST, ROUTE, Some(body), CATALOG_TIMEOUT);
-    let answer: RestoreResponse = parse_json_response(answer.await?)?;
-    // A node of an earlier release does not word its plan.
-    Ok(match answer.does.is_empty() {
-        true => answer.worded(&body.request, &BTreeSet::new()),
-        false => answer,
-    })
+    parse_json_response(answer.await?)
 }
 
 #[derive(Serialize)]

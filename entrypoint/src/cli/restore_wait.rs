@@ -1,6 +1,6 @@
 //! `entrypoint restore --wait`: follows a restore to its end.
 //!
-//! With `--url` each answer may come from another task, which may lag or run an older release. An answer that has the
+//! With `--url` each answer may come from another task, which may lag. An answer that has the
 //! restore's own record is trusted, because a restore never leaves its final state. Any other needs confirmation.
 
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::restore::request::{AcceptedRequest, RestoreReport};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the leader's answers must lack the restore's record before that is accepted.
 const CONFIRMATIONS: usize = 3;
-/// How many answers may lack the record if the leader's are not among them. Older releases do not mark those.
+/// How many answers may lack the record if the leader's are not among them.
 const MAX_MISSING: usize = 120;
 /// How long the leader may still report why it waited for the decision that has just been recorded.
 const DECISION_DELAY: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ pub(super) async fn wait(port: &ControlPort, accepted: &AcceptedRequest) -> Resu
 fn status_of(report: &RestoreReport, accepted: &AcceptedRequest) -> (bool, Status) {
     match (accepted, &report.records.disaster_recovery) {
         (AcceptedRequest::ManualRestore(job), _) => {
-            // An earlier release reports only the latest job.
+            // A task that cannot reach the leader reports only the latest job.
             let latest = report.records.latest_manual_restore.as_ref();
             let mut all = (report.operations.iter().cloned()).chain(latest.map(Operation::from));
             match all.find(|it| it.id == job.token) {

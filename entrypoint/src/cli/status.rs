@@ -42,10 +42,8 @@ pub(super) async fn run(port: &ControlPort, json: bool, check: bool, all: bool) 
     let overview = overview(port).await;
     let verdict = match &overview {
         Ok(overview) => overview.verdict.clone(),
-        Err(why) => Some(Verdict::unknown(&format!("{why:#}"))),
+        Err(why) => Verdict::unknown(&format!("{why:#}")),
     };
-    let verdict = verdict
-        .unwrap_or_else(|| Verdict::unknown("the node that responds runs an earlier release"));
     if json {
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(&text)?;
         fields.insert("verdict".to_owned(), json!(verdict));

@@ -43,8 +43,6 @@ enum Source {
 #[derive(Debug)]
 enum Reply {
     Measured(PeerId, Measurement),
-    /// The task runs an older image.
-    Unsupported(PeerId),
     Estimated(ShardBytes),
 }
 
@@ -85,8 +83,8 @@ pub(crate) struct ReplicaSizeCache {
     running: JoinSet<(Source, Duration, Result<Reply>)>,
     requests: BTreeMap<Source, Request>,
     measured: BTreeMap<PeerId, Measurement>,
-    /// Tasks that run an older image, or whose every request has failed. Their replicas get an estimated size, because
-    /// the planner would count one without a size on top of the reported usage.
+    /// Tasks whose every request has failed. Their replicas get an estimated size, because the planner would
+    /// count one without a size on top of the reported usage.
     unmeasured: BTreeSet<PeerId>,
     estimates: ShardBytes,
 }
@@ -209,12 +207,11 @@ impl ReplicaSizeCache {
                 let (prober, uri) = (self.prober.clone(), peer.uri.clone());
                 let active = active_replicas(view, id);
                 self.start(Source::Task(id), basis, async move {
-                    Ok(match request(&prober, id, &uri).await? {
-                        Some(sizes) => {
-                            Reply::Measured(id, Measurement::new(sizes, active, reported_free))
-                        }
-                        None => Reply::Unsupported(id),
-                    })
+                    let sizes = request(&prober, id, &uri).await?;
+                    Ok(Reply::Measured(
+                        id,
+                        Measurement::new(sizes, active, reported_free),
+                    ))
                 });
             }
         }
@@ -280,10 +277,6 @@ impl ReplicaSizeCache {
             Ok(Reply::Measured(peer, measurement)) => {
                 self.unmeasured.remove(&peer);
                 self.measured.insert(peer, measurement);
-            }
-            Ok(Reply::Unsupported(peer)) => {
-                self.measured.remove(&peer);
-                self.unmeasured.insert(peer);
             }
             Ok(Reply::Estimated(estimates)) => self.estimates = estimates,
             Err(error) => {
@@ -386,16 +379,12 @@ fn active_replicas(
     collections.collect()
 }
 
-/// Requests a task's sizes; `None` if its image is too old to measure them.
-async fn request(prober: &Prober, expected_peer: PeerId, uri: &str) -> Result<Option<LocalSizes>> {
+async fn request(prober: &Prober, expected_peer: PeerId, uri: &str) -> Result<LocalSizes> {
     let host = ip_of_peer_uri(uri).context("the node's address is unknown")?;
     let body = serde_json::to_vec(&SizesRequest { expected_peer })?;
     let response = prober.post(host, local_sizes::ROUTE, body, REQUEST_TIMEOUT);
     let response = response.await?;
     let code = response.code();
-    if code == 404 {
-        return Ok(None);
-    }
     let body = response.whole(MAX_RESPONSE_BYTES).await?;
     let body = body.context("the response is too large")?;
     ensure!(
@@ -403,7 +392,7 @@ async fn request(prober: &Prober, expected_peer: PeerId, uri: &str) -> Result<Op
         "HTTP {code}: {}",
         String::from_utf8_lossy(&body).trim()
     );
-    Ok(Some(serde_json::from_slice(&body)?))
+    Ok(serde_json::from_slice(&body)?)
 }
 
 #[cfg(test)]

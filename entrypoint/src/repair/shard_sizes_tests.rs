@@ -157,14 +157,9 @@ async fn a_failed_request_keeps_the_sizes_and_a_newer_report_lowers_the_free_spa
 }
 
 #[tokio::test]
-async fn a_replica_on_an_older_task_has_the_size_of_another_replica_or_from_telemetry() {
+async fn a_shard_that_no_task_has_measured_has_its_size_from_telemetry() {
     let mut fixture = Fixture::new().await;
-    fixture.finish_transfer();
-    fixture.respond(2, StatusCode::NOT_FOUND, Value::Null);
-    assert_eq!(seen(&fixture.observe().await, 2), [300, 60, 1000].map(Some));
-
-    let mut fixture = Fixture::new().await;
-    fixture.respond(1, StatusCode::NOT_FOUND, Value::Null);
+    fixture.respond(1, StatusCode::INTERNAL_SERVER_ERROR, Value::Null);
     assert_eq!(
         seen(&fixture.observe().await, 1),
         [Some(77), None, Some(1000)]

@@ -26,7 +26,6 @@ use super::outcome::{StepError, StepResult, transient};
 use super::sources::RestoreSources;
 use crate::backup::check_files::check;
 use crate::backup::{BackupStore, cluster_view};
-use crate::config::Secret;
 use crate::log::node_names::with_node_names;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
@@ -52,10 +51,6 @@ pub(super) struct RestoreContext {
     pub(super) other_store_job_token: Option<Token>,
     pub(super) shared_state: channel::Sender<SharedState>,
     pub(super) leadership: Leadership,
-    /// The control port, on which every task serves backup files.
-    pub(super) control_port: u16,
-    /// The API key for the control ports.
-    pub(super) api_key: Option<Secret>,
     /// Calls the control ports of the tasks.
     pub(super) prober: Prober,
     /// The uuids of half-restored collections that must not be resumed.

@@ -62,7 +62,7 @@ impl Restore<'_, RestoreJob> {
         for wanted in &wanted {
             let mut is_verified = false;
             for peer in &wanted.holders {
-                let report = reports.get(peer).and_then(Option::as_ref);
+                let report = reports.get(peer);
                 total += wanted.file.bytes;
                 match report.and_then(|it| it.get(&wanted.file.url_path)) {
                     Some(DownloadState::Done) => {
@@ -187,7 +187,7 @@ impl Restore<'_, RestoreJob> {
             .await?
         {
             match report {
-                Ok(downloads) => reports.extend(downloads.map(|it| (peer, it))),
+                Ok(downloads) => drop(reports.insert(peer, downloads)),
                 // Its replicas are then downloaded while they are loaded.
                 Err(why) => tracing::debug!(
                     "Cannot ask peer {peer} for its downloads: {}",
@@ -217,11 +217,10 @@ impl Restore<'_, RestoreJob> {
         Ok(holders.collect())
     }
 
-    /// A peer of an earlier release has no report.
     async fn ask_for_downloads(
         &self,
         orders: BTreeMap<PeerId, Vec<BackupFile>>,
-    ) -> StepResult<Vec<(PeerId, StepResult<Option<Downloads>>)>> {
+    ) -> StepResult<Vec<(PeerId, StepResult<Downloads>)>> {
         let info = &self.context.cluster_info().await?;
         let asked = orders.into_iter().map(|(recipient, files)| async move {
             let job = self.record.token.clone();
@@ -245,7 +244,7 @@ impl Restore<'_, RestoreJob> {
         &self,
         info: &ClusterInfo,
         request: DownloadRequest,
-    ) -> StepResult<Option<Downloads>> {
+    ) -> StepResult<Downloads> {
         let ask = || async {
             let asked = self
                 .context

@@ -1,7 +1,6 @@
 //! Loads every replica of a collection from a backup, through the tasks that hold them.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
@@ -20,40 +19,30 @@ use super::context::RestoreContext;
 use super::loader::{self, LoadReplicaCommand, LoadRequest};
 use super::outcome::{StepError, StepResult, is_out_of_capacity};
 use super::retry::{TRANSIENT_RETRY_PERIOD, retry_briefly};
-use crate::qdrant::other_qdrant::{host_of_peer, rest_client_for_peer};
+use crate::qdrant::other_qdrant::host_of_peer;
 
 /// How many times Qdrant may fail to load a replica before the backup file is checked for corruption.
 const TRIES: u32 = 3;
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Which task calls Qdrant to load a replica: the one that holds the replica, or the controller.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Caller {
-    Holder,
-    /// The controller calls Qdrant if a replica is on a task that runs an older version. Such loads are not tracked, so
-    /// the collection's restore cannot be resumed.
-    Controller,
-}
-
 impl RestoreContext {
-    /// Sends `request` to the peer's replica loader. Returns `None` if the peer runs an older version without one.
+    /// Sends `request` to the peer's replica loader.
     async fn request_loads(
         &self,
         info: &ClusterInfo,
         request: &LoadRequest,
-    ) -> Result<Option<SnapshotLoadsByShard>> {
+    ) -> Result<SnapshotLoadsByShard> {
         self.call_holder(info, request.recipient, loader::ROUTE, request)
             .await
     }
 
-    /// Returns `None` if the peer's release lacks the route.
     pub(super) async fn call_holder<T: DeserializeOwned>(
         &self,
         info: &ClusterInfo,
         peer: PeerId,
         route: &str,
         request: &(impl Serialize + Sync),
-    ) -> Result<Option<T>> {
+    ) -> Result<T> {
         let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
         let response = self.prober.post(
             host,
@@ -67,16 +56,13 @@ impl RestoreContext {
         let code = response.code();
         let body = response.whole(MAX_RESPONSE_BYTES).await?;
         let body = body.with_context(|| format!("the response of peer {peer} is too large"))?;
-        if code == 404 {
-            return Ok(None);
-        }
         let text = String::from_utf8_lossy(&body);
         ensure!(
             code == 200,
             "peer {peer} returns HTTP {code}: {}",
             text.trim()
         );
-        Ok(Some(serde_json::from_slice(&body)?))
+        Ok(serde_json::from_slice(&body)?)
     }
 
     async fn loads_on(
@@ -84,7 +70,7 @@ impl RestoreContext {
         info: &ClusterInfo,
         recipient: PeerId,
         uuid: &str,
-    ) -> Result<Option<SnapshotLoadsByShard>> {
+    ) -> Result<SnapshotLoadsByShard> {
         let request = LoadRequest {
             recipient,
             collection_uuid: uuid.to_owned(),
@@ -111,7 +97,7 @@ impl RestoreContext {
         let mut reports = BTreeMap::new();
         for (peer, response) in peers.into_iter().zip(responses) {
             match response {
-                Ok(loads) => drop(reports.insert(peer, loads.unwrap_or_default())),
+                Ok(loads) => drop(reports.insert(peer, loads)),
                 Err(error) => {
                     tracing::debug!(
                         "Cannot read the shard restore status from peer {peer}: {error:#}"
@@ -139,24 +125,11 @@ impl CollectionRestore<'_> {
                 reports.insert(*peer, loads.await?);
             }
         }
-        let caller = match reports.values().all(Option::is_some) {
-            true => Caller::Holder,
-            false if self.uuid_to_resume.is_none() => Caller::Controller,
-            false => {
-                return Err(self.mark_not_resumable(
-                    uuid,
-                    "a node that holds one of the replicas runs an older entrypoint \
-                version",
-                ));
-            }
-        };
         let mut pending = Vec::new();
         for file in &self.source.manifest_entry.files {
             let peers = holders.get(&file.shard).into_iter().flatten();
             for peer in peers.clone() {
-                let load = reports
-                    .get(peer)
-                    .and_then(|loads| loads.as_ref()?.get(&file.shard));
+                let load = reports.get(peer).and_then(|loads| loads.get(&file.shard));
                 if load.is_none_or(|load| load.state != SnapshotLoadState::Loaded) {
                     pending.push((file, *peer));
                     self.batch
@@ -167,11 +140,11 @@ impl CollectionRestore<'_> {
         }
         let loads = pending
             .iter()
-            .map(|(file, peer)| self.load(&info, file, *peer, uuid, caller));
+            .map(|(file, peer)| self.load(&info, file, *peer, uuid));
         let states = tokio::select! {
             biased;
             // The holders finish their running loads, and the next step resumes the collection, as after an election.
-            why = self.until_a_voter_dies(), if caller == Caller::Holder => return Err(why),
+            why = self.until_a_voter_dies() => return Err(why),
             states = join_all(loads) => states,
         };
         for ((file, peer), state) in pending.iter().zip(states) {
@@ -234,7 +207,6 @@ impl CollectionRestore<'_> {
         file: &ManifestSnapshotEntry,
         peer: PeerId,
         uuid: &str,
-        caller: Caller,
     ) -> StepResult<SnapshotLoadState> {
         let context = self.context;
         let slots = self.batch.replica_load_slots(peer);
@@ -253,21 +225,9 @@ impl CollectionRestore<'_> {
         loop {
             // A controller that was frozen must not overwrite what its successor has finished.
             self.ensure_still_owns_collection(uuid).await?;
-            let state = match caller {
-                Caller::Holder => {
-                    let state = context.load_through_holder(info, peer, uuid, &order).await;
-                    // On an error, fail this peer's queued loads too, so that repair can replace the peer sooner.
-                    state.inspect_err(|_| slots.close())?
-                }
-                Caller::Controller => {
-                    let control_port =
-                        SocketAddr::new(host_of_peer(info, peer)?, context.control_port);
-                    let qdrant = rest_client_for_peer(&context.client, info, peer)?;
-                    order
-                        .run(&qdrant, control_port, context.api_key.as_ref())
-                        .await
-                }
-            };
+            let state = context.load_through_holder(info, peer, uuid, &order).await;
+            // On an error, fail this peer's queued loads too, so that repair can replace the peer sooner.
+            let state = state.inspect_err(|_| slots.close())?;
             tries += 1;
             match state {
                 SnapshotLoadState::Failed(why) if tries < TRIES && !is_out_of_capacity(&why) => {
@@ -300,8 +260,7 @@ impl RestoreContext {
         };
         loop {
             let poll = || async { Ok(self.request_loads(info, &request).await?) };
-            let loads = retry_briefly(poll).await?;
-            let load = loads.and_then(|mut loads| loads.remove(&order.shard));
+            let load = retry_briefly(poll).await?.remove(&order.shard);
             match load.filter(|load| load.snapshot_url_path == order.file.url_path) {
                 Some(load) if load.state == SnapshotLoadState::Running => {
                     request.load_to_start = None

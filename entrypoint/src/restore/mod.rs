@@ -150,8 +150,6 @@ impl Restorer {
                 other_store_job_token: None,
                 shared_state,
                 leadership,
-                control_port: config.control_port,
-                api_key: config.qdrant.api_key.clone(),
                 prober,
                 non_resumable_uuids: Default::default(),
                 activity_prefix: Default::default(),

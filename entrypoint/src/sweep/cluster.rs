@@ -184,8 +184,7 @@ impl Cluster {
 
     pub(super) fn is_backing_up(&self) -> bool {
         self.living().any(|task| {
-            task.qdrant.metadata("entrypoint.take").is_some()
-                || !Self::operations(task).iter().all(Operation::has_ended)
+            !Self::operations(task).iter().all(Operation::has_ended)
                 || task.state.borrow().status.backups.running.is_some()
                 || task.state.borrow().signals.backup.postpones_optional_moves
         })
@@ -330,7 +329,6 @@ impl Cluster {
                 task: task_id(task.number),
                 uri: peer_uri(task.number),
                 closed_for: Duration::ZERO,
-                supports_restic_repository: true,
                 acks_after_all_replicas: true,
             };
             (PeerId(task.number.into()), node)

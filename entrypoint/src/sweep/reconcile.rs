@@ -76,10 +76,6 @@ impl Cluster {
         let details = NodeDetails {
             verification,
             running_upload,
-            supports_restic_repository: true,
-            restores_shards: true,
-            restores_whole_losses: true,
-            puts_points_back: true,
             ..NodeDetails::default()
         };
         let mut peer = local_peer(&task_id(number), None, &peer_uri(number), details);

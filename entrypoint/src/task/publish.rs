@@ -125,11 +125,6 @@ impl Task {
         let hears = self.peer_liveness.reachable_peers();
         let store_failures: Vec<_> = self.decision_log.store_failure_alarms().collect();
         let oldest_qdrant = self.oldest_qdrant(observation, decision);
-        let outdated_member = node_reports(observation, &self.settings.service)
-            .find(|report| {
-                report.state == NodeState::Member && !report.details.can_restore_from_other_stores
-            })
-            .map(|report| report.task.clone());
         let members_restore_support = node_reports(observation, &self.settings.service)
             .filter(|report| report.state == NodeState::Member)
             .map(|report| RestoreSupport::of(&report.details))
@@ -249,7 +244,6 @@ impl Task {
             status.details.running_upload = self.backup_store.running_upload();
             status.reachable_peers = hears;
             status.oldest_qdrant_version = oldest_qdrant;
-            status.member_with_old_entrypoint = outdated_member;
             let own = RestoreSupport::of(&status.details);
             status.restore_support = members_restore_support.map_or(own, |others| others.min(own));
             let store_failures = store_failures.iter();

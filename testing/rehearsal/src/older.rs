@@ -16,8 +16,10 @@ const VARIABLE: &str = "QDRANT_BIN_OLD";
 pub(crate) const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
 /// The commit of the release whose tasks run beside ours in the gate.
 pub(crate) const NEWEST_RELEASE: &str = "9fa22a44";
-/// The gate recovers a recorded store of each of these.
-pub(crate) const OLDER_RELEASES: [&str; 4] = ["452adb7", "ba80017", "30ada13c", "3b1e0b45"];
+/// The commit of the newest release that our tasks refuse to run beside.
+pub(crate) const REFUSED_RELEASE: &str = "3b1e0b45";
+/// The gate recovers a recorded store of each of these, and of the newest.
+pub(crate) const OLDER_RELEASES: [&str; 4] = ["452adb7", "ba80017", "30ada13c", REFUSED_RELEASE];
 /// The version that the stand-in reports when it acts as the older Qdrant.
 const PRETENDED: &str = "1.18.3";
 
@@ -50,16 +52,6 @@ pub(crate) fn entrypoint() -> Result<PathBuf> {
     Path::new(&named)
         .canonicalize()
         .with_context(|| format!("{RELEASED}={}", Path::new(&named).display()))
-}
-
-/// Whether the released entrypoint has this variable, judged by the names in its binary.
-///
-/// # Errors
-/// When the binary cannot be read.
-pub(crate) fn knows(variable: &str) -> Result<bool> {
-    let binary = std::fs::read(entrypoint()?).context("read the released entrypoint")?;
-    let name = variable.as_bytes();
-    Ok(binary.windows(name.len()).any(|bytes| bytes == name))
 }
 
 /// Returns the task definition change that runs the released entrypoint. It also selects the older Qdrant, if one is

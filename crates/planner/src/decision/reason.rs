@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use crate::decision::Fault;
 use crate::ids::{GenerationId, TaskId};
-use crate::records::Admission;
 use crate::records::backup::ids::BackupId;
+use crate::records::{Admission, OLDEST_SUPPORTED_RELEASE};
 
 /// Why an iteration of the reconcile loop acted or waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub enum Reason {
     OtherTaskMayHoldData(IpAddr, String),
     /// This address responds, but not with a valid node report.
     NodeReportUnreadable(IpAddr, String),
+    /// This live task runs a release from which there is no rolling update.
+    TaskTooOld(TaskId),
     StoreUnreadable(String),
     /// The store is readable, but its contents do not yet allow a decision.
     StoreInconclusive(String),
@@ -146,6 +148,11 @@ impl fmt::Display for Reason {
                     "{address} responds without a valid node report: {what}"
                 )
             }
+            Self::TaskTooOld(task) => write!(
+                f,
+                "node {task} runs a release older than {OLDEST_SUPPORTED_RELEASE}, so this node does not start: deploy \
+                 {OLDEST_SUPPORTED_RELEASE} first, and this release once that update has ended"
+            ),
             Self::StoreUnreadable(why) => write!(f, "the store cannot be read: {why}"),
             Self::StoreInconclusive(why) => write!(f, "cannot determine the state of the store: {why}"),
             Self::BackoffAfterFailedClaim(why) => {

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, QuarantineReason, Reason};
 use crate::membership::memory::{ElapsedTime, MembershipState, advance_capped};
 use crate::membership::quorum_recovery::may_claim;
-use crate::membership::{claimant, joiner, member, newcomer, readiness};
+use crate::membership::{claimant, joiner, member, newcomer, old_tasks, readiness};
 use crate::observation::Observation;
 use crate::records::{NodeState, RecoveryStatus, Stage};
 use crate::settings::Settings;
@@ -21,7 +21,8 @@ pub fn decide(
     observation: &Observation,
 ) -> Decision {
     memory.observe(settings, passed, observation);
-    let mut decision = by_role(settings, memory, observation);
+    let mut decision = old_tasks::refuse_to_start(settings, memory, observation)
+        .unwrap_or_else(|| by_role(settings, memory, observation));
     report_adrift(settings, memory, &mut decision);
     if let Action::Quarantine(ground) = &decision.action {
         memory.is_quarantining = !matches!(ground, QuarantineReason::GenerationSuperseded { .. });

@@ -15,6 +15,7 @@ pub(crate) mod member;
 pub mod memory;
 pub mod mixed_tls;
 pub(crate) mod newcomer;
+mod old_tasks;
 pub mod outage;
 pub(crate) mod own_removal;
 pub(crate) mod quarantine;

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
-use crate::records::RescueStatus;
 use crate::records::backup::ids::BackupId;
 use crate::records::verification::VerificationReport;
+use crate::records::{Image, RescueStatus};
 
 /// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -87,37 +87,22 @@ pub struct NodeDetails {
     /// `family:revision` of the task definition.
     #[serde(default)]
     pub revision: Option<String>,
-    /// The task's Qdrant version, such as `1.19.0`. Older images do not report it.
+    /// The task's Qdrant version, such as `1.19.0`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "qdrant")]
     pub qdrant_version: Option<String>,
-    /// The task can back up shards to the restic repository and restore them from it. Older images cannot.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    #[serde(rename = "repository")]
-    pub supports_restic_repository: bool,
-    /// The task can restore from another cluster's store. Tasks of earlier images cannot.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    #[serde(rename = "other_stores")]
-    pub can_restore_from_other_stores: bool,
-    /// Whether the task's Qdrant can close names during a restore (patch 0012). Older images do not report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub closes_names: Option<bool>,
-    /// The task can restore a lost shard into its live collection. Older images cannot.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub restores_shards: bool,
-    /// It can also do so for several collections in one job, and tells why a load has failed. Older images cannot.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub restores_whole_losses: bool,
-    /// The task can put missing points back into a live collection. Older images cannot.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub puts_points_back: bool,
+    #[serde(flatten)]
+    pub image: Image,
+    /// Whether the task's Qdrant can close names during a restore (patch 0012).
+    #[serde(default)]
+    pub closes_names: bool,
     /// A write log that reaches this time, in Unix milliseconds by the task's clock, lacks at most its last seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_due: Option<u64>,
     /// Why writes fail for a lack of members, and when the recovery begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
-    /// How far the recovery from a loss of members is, as far as this task can tell. Older images do not report it.
+    /// How far the recovery from a loss of members is, as far as this task can tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_stage: Option<RecoveryStage>,
     /// The task's Qdrant can connect to both TLS and plaintext peers.
@@ -125,14 +110,10 @@ pub struct NodeDetails {
     #[serde(rename = "mixes_tls")]
     pub supports_mixed_tls_peers: bool,
     /// Whether the task's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
-    /// 0005). Older images do not report this.
+    /// 0005).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "write_fence")]
     pub acks_after_all_replicas: bool,
-    /// The task takes part in content comparisons that count only independent replicas. Older images do not report it.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    #[serde(rename = "compares")]
-    pub supports_replica_comparison: bool,
     /// How often the task has restarted its Qdrant after an exit, which may have damaged its replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[serde(rename = "restarts")]
@@ -141,7 +122,7 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "served")]
     pub backup_bytes_served: Option<u64>,
-    /// The task is reading this replica for a backup, or waiting for its turn to. Older images do not report it.
+    /// The task is reading this replica for a backup, or waiting for its turn to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_upload: Option<RunningUpload>,
     /// When ECS created the task, in Unix milliseconds on the ECS clock.
@@ -179,7 +160,7 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<crate::records::verdict::State>,
     /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft meanwhile,
-    /// because a removed Qdrant returns errors. Older images do not report it.
+    /// because a removed Qdrant returns errors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "lingers")]
     pub is_serving_while_stopping: Option<bool>,
@@ -208,10 +189,10 @@ pub struct NodeDetails {
     /// The task's disk and memory usage and its alarms.
     #[serde(rename = "strain", default)]
     pub resources: NodeResources,
-    /// The result of the task's inspection of its own Qdrant. Older images do not report it.
+    /// The result of the task's inspection of its own Qdrant.
     #[serde(default, skip_serializing_if = "NodeHealth::is_empty")]
     pub health: NodeHealth,
-    /// What an operator needs to know if Qdrant cannot run. Older images do not report it.
+    /// What an operator needs to know if Qdrant cannot run.
     #[serde(default, skip_serializing_if = "RescueStatus::is_empty")]
     pub rescue: RescueStatus,
 }
@@ -387,7 +368,7 @@ pub struct HeartbeatRecord {
     pub has_quarantined_data: bool,
     /// The peer id of the task's Qdrant, if it has one.
     pub peer_id: Option<PeerId>,
-    /// The voters in the task's Raft state. Older images do not record them.
+    /// The voters in the task's Raft state. A heartbeat that a release before 0.5.0 has left in the store may lack them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub voters: BTreeSet<PeerId>,
     /// The index of the last Raft entry that the task's Qdrant has applied, if it has a Raft state.

@@ -21,8 +21,6 @@ pub struct OpenLoss {
     /// As recorded, but with only those shards.
     pub loss: Loss,
     pub reports: BTreeMap<PeerId, SnapshotLoadsByShard>,
-    /// Whether all tasks can read a record with an excused round.
-    pub may_excuse: bool,
 }
 
 impl OpenLoss {
@@ -43,7 +41,7 @@ impl OpenLoss {
             .iter()
             .flat_map(|it| self.failures(*it).into_values());
         let is_last_excused = failures.any(|it| it.round == lost.round && !it.is_due_to_content);
-        lost.excused_rounds + u32::from(self.may_excuse && is_last_excused)
+        lost.excused_rounds + u32::from(is_last_excused)
     }
 
     fn counted_rounds(&self) -> u32 {

@@ -17,7 +17,7 @@ use super::job::{with_collection_state, with_job_state};
 use super::replicas::{
     LoadFailure, SnapshotLoadsByShard, check_snapshot_loads_ended, dead_peers_are_removed,
 };
-use crate::cluster::view::{ClusterView, Peer, ReplicaState};
+use crate::cluster::view::{ClusterView, ReplicaState};
 use crate::ids::{PeerId, Token};
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::obstacle::Obstacle;
@@ -58,25 +58,10 @@ pub fn vacant_shards(view: &ClusterView) -> BTreeMap<CollectionName, BTreeSet<Sh
     all
 }
 
-/// Whether every task that may become the leader can read such a job.
-pub fn is_supported<'a>(mut peers: impl Iterator<Item = &'a Peer>) -> bool {
-    peers.all(|peer| peer.details.restores_shards || peer.liveness.is_dead())
-}
-
-/// Whether they can also read one with several collections, or with excused rounds.
-pub fn supports_whole_losses(view: &ClusterView) -> bool {
-    let mut peers = view.peers.values();
-    peers.all(|peer| peer.details.restores_whole_losses || peer.liveness.is_dead())
-}
-
 /// How many collections the next job may have. It has none while a dead peer is in Raft, whose shards are part of the
 /// same loss, and before whose removal nothing is loaded anyway.
 pub fn collections_per_job(view: &ClusterView) -> usize {
-    match is_supported(view.peers.values()) && dead_peers_are_removed(view).is_ok() {
-        true if supports_whole_losses(view) => MAX_COLLECTIONS,
-        true => 1,
-        false => 0,
-    }
+    dead_peers_are_removed(view).map_or(0, |()| MAX_COLLECTIONS)
 }
 
 /// Returns `None` without a loss. The job's collections never count as begun, so no rollback deletes them and no backup
@@ -206,7 +191,7 @@ pub fn choose_targets(
     let eligible = view
         .peers
         .iter()
-        .filter(|(_, it)| it.is_eligible_for_replicas() && it.details.restores_shards);
+        .filter(|(_, it)| it.is_eligible_for_replicas());
     let mut peers: Vec<_> = eligible
         .map(|(id, peer)| {
             let room = peer.details.resources.disk().map_or(u64::MAX, |disk| {

@@ -5,23 +5,10 @@
 
 use super::request::Refusal;
 use crate::backup::folder::RecordRead;
-use crate::ids::{StoreId, TaskId, Token};
+use crate::ids::{StoreId, Token};
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, Tombstone};
 use crate::records::{RestoreJob, RestoreJobState, SourceStore};
-
-/// Checks that all tasks support `restore --from`. Every task needs to, because each serves backup files to its own
-/// Qdrant and may become the leader.
-///
-/// # Errors
-/// Fails if `outdated` names a task that does not support it.
-pub fn ensure_supported_by_all_tasks(outdated: Option<&TaskId>) -> Result<(), Refusal> {
-    outdated.map_or(Ok(()), |task| {
-        Err(Refusal::Conflict(format!(
-            "node {task} runs a version that does not support --from; retry when the rolling update has finished"
-        )))
-    })
-}
 
 /// Validates the store at `url` as a restore source. `cluster` is the id in its `identity.json`. It may equal this
 /// cluster's id, because a cluster can start from a copy of another cluster's store.

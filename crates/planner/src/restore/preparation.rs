@@ -35,7 +35,7 @@ pub enum DownloadState {
         why: String,
         is_final: bool,
     },
-    /// The holder's release, or its Qdrant, cannot download ahead.
+    /// The holder's Qdrant cannot download ahead.
     Unsupported,
 }
 

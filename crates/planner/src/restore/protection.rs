@@ -19,9 +19,7 @@ use crate::records::{
 /// What a task can do for a manual restore. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RestoreSupport {
-    /// An earlier release, which rejects a job with an undo backup or closed names.
     #[default]
-    Basic,
     UndoBackups,
     ClosedNames,
 }
@@ -29,9 +27,8 @@ pub enum RestoreSupport {
 impl RestoreSupport {
     pub fn of(task: &NodeDetails) -> Self {
         match task.closes_names {
-            None => Self::Basic,
-            Some(false) => Self::UndoBackups,
-            Some(true) => Self::ClosedNames,
+            false => Self::UndoBackups,
+            true => Self::ClosedNames,
         }
     }
 }
@@ -47,17 +44,16 @@ pub fn with_protections(
     are_backups_enabled: bool,
 ) -> Result<RestoreJob, Refusal> {
     let replaces = job.replaced_collections().next().is_some();
-    let can_back_up = are_backups_enabled && support >= RestoreSupport::UndoBackups;
     job.undo_backup =
-        (replaces && can_back_up && !request.no_backup).then_some(UndoBackup::Pending);
+        (replaces && are_backups_enabled && !request.no_backup).then_some(UndoBackup::Pending);
     job.keeps_names = replaces && request.keeps_names();
     let refuse = |why: &str| Err(Refusal::Conflict(why.to_owned()));
     if job.keeps_names && support < RestoreSupport::ClosedNames {
         return refuse(
-            "keeping the name needs this version and the patch closed-for-restore on every task: add --alias, or retry after the rolling update",
+            "keeping the name needs the patch closed-for-restore on every task: add --alias",
         );
     }
-    if job.keeps_names && !can_back_up && !request.no_backup {
+    if job.keeps_names && !are_backups_enabled && !request.no_backup {
         return refuse(
             "--replace deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: add --alias or --no-backup",
         );

@@ -12,18 +12,13 @@ use derive_more::Display;
 
 use super::names::unused_name;
 use super::request::{ExistingCollections, Refusal, RestoreRequest, plan_job_collections};
-use crate::cluster::view::{ClusterView, Peer};
+use crate::cluster::view::ClusterView;
 use crate::names::CollectionName;
 use crate::records::backup::BackupManifest;
 use crate::records::{
     JobCollection, JobCollectionState, PutBack, PutBackPass, RestoreJob, RestoreJobState,
     ScanPosition,
 };
-
-/// Whether every task that may become the leader can read such a job.
-pub fn is_supported<'a>(mut peers: impl Iterator<Item = &'a Peer>) -> bool {
-    peers.all(|peer| peer.details.puts_points_back || peer.liveness.is_dead())
-}
 
 /// Plans the temporary collection of a request, and what becomes of its points.
 ///

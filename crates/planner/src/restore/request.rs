@@ -106,7 +106,7 @@ impl RestoreRequest {
         self.replace_existing && self.keep_name.unwrap_or(self.new_name.is_none())
     }
 
-    /// Spells out the default of `keep_name`, which is another for a task of the release before.
+    /// Spells out the default of `keep_name`, which is another for a task of 0.5.0.
     #[must_use]
     pub fn with_explicit_names(mut self) -> Self {
         if self.keeps_names() {

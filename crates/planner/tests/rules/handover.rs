@@ -564,7 +564,6 @@ fn us() -> NodeClosedToClients {
         task: "us".into(),
         uri: "http://us".to_owned(),
         closed_for: Duration::from_millis(650),
-        supports_restic_repository: false,
         acks_after_all_replicas: false,
     }
 }

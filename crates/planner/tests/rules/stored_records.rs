@@ -1,5 +1,5 @@
-//! Tests that all stored and sent records keep the JSON names of the first release, whatever their Rust names are, so
-//! that old and new tasks can run side by side.
+//! Tests that all stored and sent records keep their JSON names, whatever their Rust names are, so that what is
+//! stored stays readable, and the tasks of a rolling update understand each other.
 
 use planner::records::backup::{
     BackupManifest, BackupPlan, Pin, Tombstone, UploadResultRecord, VerificationRecord,
@@ -99,7 +99,9 @@ fn the_node_report() {
             "generation": generation(2), "aside": true, "uri": "http://10.0.0.1:6335", "leads": true,
             "verified": true, "peers": [1, 2], "peer_id": 1, "serves": true, "zone": "a", "hears": [2],
             "whole": true, "set": SET,
-            "revision": "app:7", "qdrant": "1.19.0", "repository": true, "created": 5, "size": 3,
+            "revision": "app:7", "qdrant": "1.19.0", "created": 5, "size": 3, "protocol": 2,
+            "repository": true, "other_stores": true, "compares": true, "closes_names": true,
+            "restores_shards": true, "restores_whole_losses": true, "puts_points_back": true,
             "wanted": {"revision": "app:8", "tasks": 3, "full": true}, "undecided": 3, "ready": true,
             "protection": "held", "ending": true, "lingers": true, "unready": "b", "shut": 9,
             "commit": 8, "quorum_lost": true,

@@ -374,16 +374,11 @@ pub(super) async fn request_progress(
         return Ok(Json(progress));
     }
     let token = Token(token);
-    // A follower may not have applied the request yet, so only the leader concludes that it was removed.
-    let is_not_queued = is_leader(&shared) && {
-        let pending = shared.backups.backup_requests.read_pending().await;
-        pending.is_ok_and(|pending| pending.is_none_or(|pending| pending.token != token))
-    };
     let mut progress = match operation_records::read(&shared.qdrant, &token).await {
-        // The leader may be of an earlier release, which updates no record.
-        Ok(Some(record)) if record.has_ended() || is_leader(&shared) => record.into(),
+        Ok(Some(record)) => record.into(),
         read => {
-            let is_removed = is_not_queued && read.is_ok();
+            // A follower may not have applied the request yet, so only the leader concludes that it was removed.
+            let is_removed = is_leader(&shared) && read.is_ok();
             let inventory = &shared.backups.inventory;
             inventory.request_progress(&token, at, is_removed).await
         }

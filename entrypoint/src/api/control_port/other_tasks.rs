@@ -97,7 +97,6 @@ pub(super) async fn call_other_task(
     let answer = answer.context("it has not responded")?;
     match answer.code() {
         200 => Ok(answer),
-        404 => bail!("its image is too old for this"),
         _ => bail!(text(answer).await?),
     }
 }

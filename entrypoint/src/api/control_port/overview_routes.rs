@@ -190,15 +190,7 @@ pub(super) async fn cluster_overview(shared: &Shared) -> Value {
         None => json!(own_overview(shared, None)),
         // Without its cause, which is an error of the operating system that tells an operator nothing more.
         Some(Err(why)) => json!(own_overview(shared, Some(why.to_string()))),
-        Some(Ok(mut theirs)) => {
-            if let Some(fields) = theirs.as_object_mut() {
-                fields.entry("verdict").or_insert_with(|| {
-                    let why = Some("the leader runs an earlier release");
-                    json!(shared.shared_state.borrow().status.own_verdict(why))
-                });
-            }
-            theirs
-        }
+        Some(Ok(theirs)) => theirs,
     }
 }
 

@@ -198,7 +198,7 @@ pub(super) async fn start(
     (StatusCode::ACCEPTED, Json(response)).into_response()
 }
 
-/// A leader of the release before would make the name an alias, although this task's dry run has said otherwise.
+/// A leader of 0.5.0 would make the name an alias, although this task's dry run has said otherwise.
 fn spell_out_keep_name(body: &mut Bytes) -> serde_json::Result<()> {
     let mut fields: Map<String, Value> = serde_json::from_slice(body)?;
     fields.insert("keep_name".to_owned(), true.into());

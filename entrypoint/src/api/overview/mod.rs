@@ -34,7 +34,6 @@ use crate::runtime::status::{BackupSummary, Outcome, Status};
 /// The number of recent events in the overview.
 const EVENTS: usize = 80;
 
-/// A field has a default if a released version omits it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Overview {
     pub format: u32,
@@ -50,8 +49,8 @@ pub(crate) struct Overview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown: Option<String>,
     /// `state`, `level`, `title`, `detail`, `action` and during one the steps of a `recovery`, as docs/monitoring.md lists them.
-    #[schema(value_type = Option<Object>)]
-    pub verdict: Option<Verdict>,
+    #[schema(value_type = Object)]
+    pub verdict: Verdict,
     /// The alarms of all reachable tasks, the most urgent first.
     pub alarms: Vec<ShownAlarm>,
     /// Whether a node is running out of disk or memory.
@@ -205,7 +204,7 @@ pub(crate) fn build_overview(status: &Status, why_not_the_leaders: Option<String
             ready_reason: status.ready_reason.clone(),
         },
         alarms: Vec::from_iter(alarms.into_iter().map(|it| ShownAlarm::new(it, &verdict))),
-        verdict: Some(verdict),
+        verdict,
         unknown: why_not_the_leaders,
         lacks_capacity,
         nodes,

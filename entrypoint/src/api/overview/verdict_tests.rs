@@ -252,7 +252,7 @@ fn the_page_the_command_and_the_metric_agree_on_every_task() {
         change(&mut cluster).exchange_reports();
         let sent = json!(build_overview(&cluster.leader, None));
         let overview: Overview = serde_json::from_value(sent).unwrap();
-        let verdict = overview.verdict.clone().unwrap();
+        let verdict = overview.verdict.clone();
         assert_eq!(
             (verdict.state.name(), verdict.level as u8),
             (state, code),
@@ -296,10 +296,7 @@ fn a_follower_that_cannot_reach_the_leader_shows_the_alarms_that_it_knows() {
     let title = |cluster: &mut Cluster| {
         cluster.exchange_reports();
         let why = Some("the leader is unreachable".to_owned());
-        build_overview(&cluster.follower, why)
-            .verdict
-            .unwrap()
-            .title
+        build_overview(&cluster.follower, why).verdict.title
     };
     assert_eq!(title(&mut cluster), "Cluster status unavailable");
     cluster.leader.details.resources.alarms = vec!["shard_lost".to_owned()];
@@ -333,7 +330,7 @@ fn the_headline_names_what_is_wrong_with_the_backups() {
     let overview = build_overview(&cluster.leader, None);
     assert_eq!(overview.alarms[0].title, "Backups cannot run");
     assert_eq!(
-        overview.verdict.unwrap().title,
+        overview.verdict.title,
         "Backups cannot run (and 1 more alarm)"
     );
 }

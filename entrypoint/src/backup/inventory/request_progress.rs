@@ -20,8 +20,8 @@ use crate::clock::now_utc;
 
 /// How long the backup of a request without a record may stay invisible, due to NFS caching.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
-const REQUEST_UNKNOWN: &str = "the backup request has neither a record nor a backup; an earlier release logs the reason \
-                               as `set.request_dropped` or `set.given_up`";
+const REQUEST_UNKNOWN: &str =
+    "the backup request has neither a record nor a backup: request another";
 
 /// The response of `GET /v1/backup-requests/{token}`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -36,7 +36,7 @@ pub(crate) struct RequestProgress {
     pub status_message: String,
 }
 
-// The route's own type, so that a new phase in the stored record cannot change a released response.
+// The route's own type, so that a new phase in the stored record cannot change the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RequestState {
@@ -81,7 +81,7 @@ impl From<Operation> for RequestProgress {
 }
 
 impl Inventory {
-    /// The progress of a request whose record is unreadable or gone, or that a leader of an earlier release has handled.
+    /// The progress of a request whose record is unreadable or gone.
     /// `is_removed` says that the cluster metadata does not have it. Read that before the call.
     pub(crate) async fn request_progress(
         &self,

@@ -229,8 +229,6 @@ impl BackupScheduler {
         let (mut paused, mut stored_request) = (false, StoredRequest::Absent);
         if !state.idle.is_unchanged(&self.shared_state) || prunes || self.is_hurried() {
             paused = operations::is_refused(&self.client, Work::Backup).await?;
-            let turn = self.shared_state.borrow().signals.turn.clone();
-            let _turn = turn.take().await;
             stored_request = request::next(&self.client).await?;
             if let StoredRequest::OnlyUnreadable(whys) = &stored_request {
                 requests::report_unreadable(whys, &mut state.reported_unreadable);

@@ -1,6 +1,6 @@
 //! Starts, keeps or drops the first backup request, and records how its backup goes.
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use planner::backup::request::{
     BackupRequest, RequestDecision, RequestDecisionInput, decide_request,
 };
@@ -34,7 +34,6 @@ impl BackupScheduler {
     ) -> Result<Option<(BackupId, BackupRequest)>> {
         let request = match stored_request {
             StoredRequest::Absent | StoredRequest::OnlyUnreadable(_) => return Ok(None),
-            StoredRequest::Invalid(why) => bail!(why),
             StoredRequest::Pending(request) => request,
         };
         match decide_request(&request, input) {

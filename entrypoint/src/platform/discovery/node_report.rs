@@ -34,7 +34,6 @@ mod tests {
         let report = parse_report(MEMBER.as_bytes()).unwrap();
         assert_eq!(report.state, NodeState::Member);
         assert_eq!(report.generation.as_ref().unwrap().number, 1);
-        // Older versions do not report their Qdrant version.
         assert_eq!(report.details.qdrant_version, None);
         let again = serde_json::to_vec(&report).unwrap();
         assert_eq!(parse_report(&again).unwrap(), report);

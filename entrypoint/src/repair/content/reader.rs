@@ -363,10 +363,6 @@ async fn request_page(
     let body =
         body.with_context(|| format!("the content digests returned by peer {peer} are too large"))?;
     ensure!(
-        code != 404,
-        "peer {peer} runs an older version that does not support content digests"
-    );
-    ensure!(
         code == 200,
         "peer {peer} returned HTTP {code}: {}",
         String::from_utf8_lossy(&body).trim()

@@ -10,8 +10,7 @@ use planner::records::backup::BackupManifest;
 use planner::records::{Loss, RestoreJob};
 use planner::restore::lost_shard_rounds::{OpenLoss, given_up, next_collections, with_next_source};
 use planner::restore::lost_shards::{
-    losses, may_order_loads, supports_whole_losses, vacant_shards, with_losses,
-    with_shards_restored,
+    losses, may_order_loads, vacant_shards, with_losses, with_shards_restored,
 };
 use planner::restore::replicas::SnapshotLoadState;
 
@@ -101,14 +100,7 @@ impl Restore<'_, RestoreJob> {
             live.push(name.clone());
             if !loss.lost.shards.is_empty() {
                 let reports = reports.remove(&name).unwrap_or_default();
-                open.insert(
-                    name,
-                    OpenLoss {
-                        loss,
-                        reports,
-                        may_excuse: supports_whole_losses(&view),
-                    },
-                );
+                open.insert(name, OpenLoss { loss, reports });
             }
         }
         Ok((view, live, open))

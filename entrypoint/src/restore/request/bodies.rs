@@ -115,7 +115,7 @@ pub struct RestoreRecords {
     pub latest_manual_restore: Option<RestoreJob>,
 }
 
-/// The response of `GET /v1/restores`. Earlier releases send only the records.
+/// The response of `GET /v1/restores`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct RestoreReport {
     #[serde(flatten)]

@@ -18,7 +18,6 @@ use planner::records::write_log::UNSHIPPED;
 use planner::records::{Loss, LostShards};
 use planner::restore::fold::point_in_time_id;
 use planner::restore::lost_shards::{is_vacant, new_job};
-use planner::restore::protection::RestoreSupport;
 use planner::restore::request::ExistingCollections;
 use planner::time::Utc;
 use qdrant_api::{Cluster, ReplicaState};
@@ -54,8 +53,7 @@ impl RestoreRequests {
         existing: &ExistingCollections,
         (token, owner): (&Token, &(String, Utc)),
     ) -> Result<Option<PlannedRestore>, RequestError> {
-        let name = with_open_source(request)
-            .filter(|_| request.new_name.is_none() && here.restores_shards);
+        let name = with_open_source(request).filter(|_| request.new_name.is_none());
         let Some((name, Some(uuid))) =
             name.and_then(|it| existing.uuids.get_key_value(existing.resolve_alias(it)))
         else {
@@ -104,8 +102,7 @@ impl RestoreRequests {
         here: &LocalView,
         existing: &ExistingCollections,
     ) -> Result<Option<Source>, RequestError> {
-        let name = with_open_source(request)
-            .filter(|_| self.has_write_log && here.support > RestoreSupport::Basic);
+        let name = with_open_source(request).filter(|_| self.has_write_log);
         let Some((name, now)) = name.map(|it| existing.resolve_alias(it)).zip(now_utc()) else {
             return Ok(None);
         };

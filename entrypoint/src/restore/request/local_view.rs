@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::cluster::liveness::Liveness;
-use planner::ids::{PeerId, StoreId, TaskId};
+use planner::ids::{PeerId, StoreId};
 use planner::observed::Observed;
 use planner::records::Usage;
 use planner::records::write_log::Millis;
 use planner::restore::protection::RestoreSupport;
-use planner::restore::{lost_shards, put_back};
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::operations::Turn;
@@ -21,8 +20,6 @@ pub struct LocalView {
     pub store_id: Option<StoreId>,
     /// The oldest Qdrant version among the members.
     pub oldest_qdrant_version: Observed<String>,
-    /// A member task whose version is too old to restore from another cluster's store, if there is one.
-    pub member_too_old_for_other_store: Option<TaskId>,
     pub support: RestoreSupport,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
@@ -30,10 +27,6 @@ pub struct LocalView {
     pub unreachable_peers: BTreeSet<PeerId>,
     /// For each peer that responds, the time that the write log must reach to have its writes.
     pub log_due: BTreeMap<PeerId, Millis>,
-    /// Every member can restore lost shards.
-    pub restores_shards: bool,
-    /// Every member can put points back.
-    pub puts_points_back: bool,
     /// Cancelled once the client, or its load balancer, no longer waits for the answer.
     pub client_gone: CancellationToken,
     pub turn: Turn,
@@ -52,8 +45,6 @@ impl LocalView {
             .clone()
             .filter(|(_, peer)| peer.liveness != Liveness::Alive);
         let peers = peers.map(|(_, peer)| peer);
-        let restores_shards = lost_shards::is_supported(peers.clone());
-        let puts_points_back = put_back::is_supported(peers.clone());
         let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         let reports = status.observations.other_node_reports.values();
@@ -63,11 +54,8 @@ impl LocalView {
             log_due: log_due.filter_map(|(peer, due)| peer.zip(due)).collect(),
             disks: tasks.map(|task| task.resources.disk()).collect(),
             unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
-            restores_shards,
-            puts_points_back,
             store_id: status.store_id.clone(),
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
-            member_too_old_for_other_store: status.member_with_old_entrypoint.clone(),
             support: status.restore_support,
             client_gone: CancellationToken::new(),
             turn: state.signals.turn.clone(),

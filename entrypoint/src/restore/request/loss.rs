@@ -48,10 +48,8 @@ pub(crate) struct RestoreResponse {
     /// The request's time, as it was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Utc>,
-    /// What happens and what is lost, in sentences. Earlier releases send neither.
-    #[serde(default)]
+    /// What happens and what is lost, in sentences.
     pub does: Vec<String>,
-    #[serde(default)]
     pub costs: Vec<String>,
 }
 

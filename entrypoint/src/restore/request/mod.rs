@@ -214,11 +214,6 @@ impl RestoreRequests {
         token: Token,
         owner: (String, Utc),
     ) -> Result<PlannedRestore, RequestError> {
-        if request.put_back && !here.puts_points_back {
-            return conflict(
-                "--put-back needs this version on every node: retry after the rolling update",
-            );
-        }
         let existing = self.existing(here.support).await?;
         if let Some(planned) = self
             .plan_lost_shards(request, here, &existing, (&token, &owner))

@@ -3,7 +3,7 @@
 
 use planner::records::SourceStore;
 use planner::records::backup::BackupManifest;
-use planner::restore::other_store::{ensure_supported_by_all_tasks, prefix_error_with_store_url};
+use planner::restore::other_store::prefix_error_with_store_url;
 use planner::restore::request::ExistingCollections;
 
 use super::{LocalView, RequestError, RestoreRequest, RestoreRequests};
@@ -38,7 +38,6 @@ impl RestoreRequests {
         request: &RestoreRequest,
         here: &LocalView,
     ) -> Result<(BackupManifest, SourceStore), RequestError> {
-        ensure_supported_by_all_tasks(here.member_too_old_for_other_store.as_ref())?;
         let source = store.read_store_id().await?;
         let reader = Self {
             backup_store: store.backups.clone(),

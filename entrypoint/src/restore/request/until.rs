@@ -7,13 +7,11 @@ use planner::backup::write_log::upkeep::newest_full_backup_by;
 use planner::names::CollectionName;
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::fold::point_in_time_id;
-use planner::restore::protection::RestoreSupport;
 use planner::restore::request::{ExistingCollections, check_qdrant_version, resolve_collection};
 use planner::time::Utc;
 
 use super::{
     LocalView, RequestError, RestoreRequest, RestoreRequests, STORE_ID_UNKNOWN, Source, bad,
-    conflict,
 };
 use crate::backup::write_log::fold::{FoldBuilder, FoldRequest};
 
@@ -26,11 +24,6 @@ impl RestoreRequests {
         here: &LocalView,
         existing: &ExistingCollections,
     ) -> Result<Source, RequestError> {
-        if here.support == RestoreSupport::Basic {
-            return conflict(
-                "--until needs this version on every node: retry after the rolling update",
-            );
-        }
         let unreadable = |why: anyhow::Error| RequestError::StateUnreadable(format!("{why:#}"));
         let catalog = self.backups(here).await?;
         if let Some(why) = catalog.first_read_error() {

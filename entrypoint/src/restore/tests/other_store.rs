@@ -91,12 +91,9 @@ impl Staging {
         let here = LocalView {
             log_due: [].into(),
             unreachable_peers: Default::default(),
-            restores_shards: true,
-            puts_points_back: true,
             client_gone: self.client_gone.clone(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
-            member_too_old_for_other_store: None,
             support: Default::default(),
             disks: Vec::new(),
             turn: Default::default(),

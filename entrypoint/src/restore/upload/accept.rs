@@ -9,17 +9,14 @@ use planner::ids::{TaskId, Token};
 use planner::names::{CollectionName, ShardId};
 use planner::operations::Work;
 use planner::records::backup::{BackupProvenance, CollectionDescription, Sharding};
-use planner::records::{
-    ExistingCollection, FORMAT, Priority, QueuedUpload, RestoreJob, SnapshotFile, SnapshotScope,
-    UPLOADED,
-};
+use planner::records::{FORMAT, Priority, QueuedUpload, SnapshotFile, SnapshotScope, UPLOADED};
 use planner::restore::upload::{
-    UploadPlan, closed_target, plan_collection, plan_shard, restore_request, target_name,
+    UploadPlan, closed_target, plan_collection, plan_shard, target_name,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::leader::{LeaderLink, QueueRequest, Reply};
+use super::leader::{LeaderLink, QueueRequest};
 use super::outcome::Receipt;
 use super::{aliases, resolve_alias};
 use crate::backup::BackupStore;
@@ -28,7 +25,7 @@ use crate::backup::import::{DoesNotLoad, Import};
 use crate::config::Config;
 use crate::qdrant::metadata;
 use crate::restore::fold::KEEP;
-use crate::restore::request::{AcceptedRequest, RequestError, RestoreRequest, RestoreResponse};
+use crate::restore::request::RequestError;
 use crate::runtime::operations;
 use crate::runtime::status::Status;
 
@@ -86,7 +83,7 @@ impl Receiver<'_> {
             waits: file.waits,
             new: new.cloned().map(Box::new),
         };
-        if let Reply::Upload(Some(first)) = self.leader.ask(|| offer(None)).await? {
+        if let Some(first) = self.leader.ask(|| offer(None)).await? {
             return Ok((receipt(first, file.waits)?, false));
         }
         operations::admit(qdrant, Work::Upload, Some(self.config.repair_mode)).await?;
@@ -135,14 +132,13 @@ impl Receiver<'_> {
         };
         match self.leader.ask(|| offer(Some(&upload))).await? {
             // A repeat can be stored while the first still is. Its backup only expires.
-            Reply::Upload(Some(queued)) => {
+            Some(queued) => {
                 let is_new = queued.token == upload.token;
                 Ok((receipt(queued, file.waits)?, is_new))
             }
-            Reply::Upload(None) => Err(RequestError::StateUnreadable(
+            None => Err(RequestError::StateUnreadable(
                 "the leader has not queued the upload".to_owned(),
             )),
-            Reply::NoQueue => Ok((self.request_of_older_leader(upload).await?, true)),
         }
     }
 
@@ -222,32 +218,6 @@ impl Receiver<'_> {
             image_version: env!("CARGO_PKG_VERSION").to_owned(),
             controller: TaskId(UPLOADED.to_owned()),
         })
-    }
-
-    /// Without a queue, the restore begins now or is refused.
-    async fn request_of_older_leader(&self, upload: QueuedUpload) -> Result<Receipt, RequestError> {
-        #[derive(Serialize)]
-        struct Request {
-            #[serde(flatten)]
-            restore: RestoreRequest,
-            expected_lost: Option<[CollectionName; 0]>,
-        }
-        let request = Request {
-            restore: restore_request(&upload, self.config.backup_interval().is_some()),
-            expected_lost: (upload.existing == ExistingCollection::Forbidden).then_some([]),
-        };
-        let answer = self.leader.post("/v1/restores", &request).await;
-        let (code, body) = answer.map_err(RequestError::unavailable)?;
-        match (
-            code,
-            serde_json::from_str(&body).map(|it: RestoreResponse| it.accepted),
-        ) {
-            (202, Ok(AcceptedRequest::ManualRestore(RestoreJob { token, .. }))) => {
-                Ok(Receipt::Queued(Box::new(QueuedUpload { token, ..upload })))
-            }
-            (400 | 409, _) => Err(RequestError::Conflict(body)),
-            _ => Err(RequestError::StateUnreadable(body)),
-        }
     }
 }
 

@@ -38,12 +38,6 @@ pub(crate) enum QueueRequest {
     Answer { token: Token, is_browser: bool },
 }
 
-pub(super) enum Reply {
-    Upload(Option<Box<QueuedUpload>>),
-    /// The leader is of a release that has no queue.
-    NoQueue,
-}
-
 #[derive(Clone)]
 pub(crate) struct LeaderLink {
     pub qdrant: Client,
@@ -55,15 +49,14 @@ impl LeaderLink {
     pub(super) async fn ask(
         &self,
         request: impl Fn() -> QueueRequest,
-    ) -> Result<Reply, RequestError> {
+    ) -> Result<Option<Box<QueuedUpload>>, RequestError> {
         let began = Instant::now();
         loop {
             let why = match self.post(QUEUE_ROUTE, &request()).await {
                 Ok((200, body)) => match serde_json::from_str(&body) {
-                    Ok(upload) => return Ok(Reply::Upload(upload)),
+                    Ok(upload) => return Ok(upload),
                     Err(why) => why.to_string(),
                 },
-                Ok((404, _)) => return Ok(Reply::NoQueue),
                 Ok((409, why)) => return Err(RequestError::Conflict(why)),
                 Ok((_, why)) => why,
                 Err(why) => format!("{why:#}"),
@@ -90,7 +83,7 @@ impl LeaderLink {
     }
 
     /// Returns the status and the body of the answer.
-    pub(super) async fn post(&self, route: &str, body: &impl Serialize) -> Result<(u16, String)> {
+    async fn post(&self, route: &str, body: &impl Serialize) -> Result<(u16, String)> {
         let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
             bail!("Qdrant is not in cluster mode");
         };

@@ -118,9 +118,6 @@ pub struct Status {
     /// The oldest Qdrant version among the members. Backup files must be compatible with that version.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant_version: Observed<String>,
-    /// A member whose entrypoint is too old to restore from another cluster's store.
-    #[serde(skip)]
-    pub member_with_old_entrypoint: Option<TaskId>,
     /// What this task and all reachable members can do for a manual restore.
     #[serde(skip)]
     pub restore_support: RestoreSupport,
@@ -205,7 +202,6 @@ impl Status {
             lost_log_lines: 0,
             reachable_peers: Default::default(),
             oldest_qdrant_version: Observed::Unknown("the node is still starting".to_owned()),
-            member_with_old_entrypoint: None,
             restore_support: RestoreSupport::default(),
             closed_to_clients_at: None,
             qdrant_process: serde_json::Value::Null,

@@ -167,7 +167,6 @@ impl Task {
                 task: self.settings.task.clone(),
                 uri: self.qdrant.uri().to_owned(),
                 closed_for: Duration::ZERO,
-                supports_restic_repository: true,
                 acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
             };
             let party = ParticipatingNodes::from([(peer, ourselves)]);

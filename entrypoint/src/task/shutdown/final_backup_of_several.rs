@@ -271,7 +271,6 @@ impl Task {
             closed_for: shut.map_or(Duration::ZERO, |at| {
                 self.observer.last_probed_at().saturating_duration_since(at)
             }),
-            supports_restic_repository: true,
             acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
         }
     }

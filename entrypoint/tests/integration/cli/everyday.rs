@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde_json::json;
 
-use super::remote::{ok, older, released, run};
+use super::remote::{ok, released, run};
 use super::{entrypoint, stderr};
 
 #[test]
@@ -124,11 +124,12 @@ async fn a_collections_history_has_its_deletions_if_the_cluster_lists_them() {
     ] {
         assert!(listed.stdout.contains(text), "{}", listed.stdout);
     }
-    let earlier = run(show, [backups()].into_iter().chain((0..8).map(|_| older()))).await;
-    assert_eq!((listed.code, earlier.code), (0, 0));
+    let no_log = (StatusCode::CONFLICT, "the write log is off").into_response();
+    let unlisted = run(show, [backups(), no_log]).await;
+    assert_eq!((listed.code, unlisted.code), (0, 0));
     assert!(
-        earlier.stderr.contains("older release"),
+        unlisted.stderr.contains("log is off"),
         "{}",
-        earlier.stderr
+        unlisted.stderr
     );
 }

@@ -103,11 +103,6 @@ pub(super) fn ok(body: Value) -> Response {
     axum::Json(body).into_response()
 }
 
-/// The response of a task whose release lacks the route.
-pub(super) fn older() -> Response {
-    StatusCode::NOT_FOUND.into_response()
-}
-
 pub(super) fn released(route: &str) -> Value {
     let all: Value =
         serde_json::from_str(include_str!("golden/responses.json")).expect("it is JSON");
@@ -145,11 +140,7 @@ async fn a_request_is_repeated_only_if_it_had_no_effect() {
     );
     let pinned = run(
         &pin,
-        [
-            older(),
-            not_joined.into_response(),
-            ok(json!({"done": "pinned"})),
-        ],
+        [not_joined.into_response(), ok(json!({"done": "pinned"}))],
     )
     .await;
     assert_eq!((pinned.code, &*pinned.stdout), (0, "pinned\n"));
@@ -260,7 +251,6 @@ async fn waiting_for_a_backup_needs_a_second_answer_before_it_fails() {
     let script = |last| {
         [
             ok(released("POST /v1/backups")),
-            older(),
             ok(dropped.clone()),
             ok(last),
         ]

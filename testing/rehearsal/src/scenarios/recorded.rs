@@ -41,6 +41,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("ba80017", |it| setup(it, 62), run, "ba80017").in_the_gate(),
         case!("30ada13c", |it| setup(it, 61), run, "30ada13c").in_the_gate(),
         case!("3b1e0b45", |it| setup(it, 60), run, "3b1e0b45").in_the_gate(),
+        case!("9fa22a44", |it| setup(it, 59), run, "9fa22a44").in_the_gate(),
     ],
 };
 

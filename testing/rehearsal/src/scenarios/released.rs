@@ -1,21 +1,23 @@
 //! Checks a rolling update from the released version to this one and back, under writes. Each version must restore the
 //! other's backup, and this version must prune the old version's backups when they expire. It must also recover
 //! from a total loss on a store that only the old version has written.
+//!
+//! The case `too-old` needs the binary of [`older::REFUSED_RELEASE`] instead, so run the cases one by one.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use planner::alarms::AlarmName;
 use planner::records::backup::RESTIC_BACKUP_RECORD_FORMAT;
 
 use super::lose_everything::{self, RESTORED, lose, restored};
 use super::prelude::*;
-use crate::world::backups::made;
-// Use the light write load: the released entrypoint does not report its Qdrant version, so shard transfers to its tasks
-// use `stream_records`.
 use super::repairing::begin;
 use super::restore_beside::under;
 use super::rolling::{end, of_revision};
 use super::scheduled_backups::{self, BACKUP_TIMEOUT};
 use super::two_versions::{EVENTS, restore};
+use crate::observe::logs::all_lines;
 use crate::older;
+use crate::world::backups::made;
 use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
 
@@ -53,6 +55,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             },
             run: |world| Box::pin(total_loss(world)),
         },
+        case!("too-old", setup_too_old, too_old).in_the_gate(),
     ],
 };
 
@@ -97,27 +100,24 @@ async fn run(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Deploys the release, and returns whether its backups are in a restic repository.
-pub(super) fn deploy_with_its_default_format(world: &World) -> Result<bool, Failure> {
+/// Deploys the release, with its backups in a restic repository.
+pub(super) fn deploy_with_its_default_format(world: &World) -> Result<(), Failure> {
     let mut released = older::image(&world.qdrant, world.folder())?;
-    // The interval's old name selects archives, so ask for the default format if the release has it.
-    let restic = older::knows(FORMAT_VARIABLE)?;
-    if restic {
-        released
-            .env
-            .insert(FORMAT_VARIABLE.to_owned(), "restic".to_owned());
-    }
+    // The interval's old name selects archives.
+    released
+        .env
+        .insert(FORMAT_VARIABLE.to_owned(), "restic".to_owned());
     world.ecs.deploy(released);
-    Ok(restic)
+    Ok(())
 }
 
 /// Checks that this version restores the released version's backup after all tasks and disks are lost.
 async fn total_loss(world: &World) -> Result<(), Failure> {
-    let restic = deploy_with_its_default_format(world)?;
+    deploy_with_its_default_format(world)?;
     let mut points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
     let format = backup.manifest.as_ref().map(|manifest| manifest.format);
-    if restic != (format == Some(RESTIC_BACKUP_RECORD_FORMAT)) {
+    if format != Some(RESTIC_BACKUP_RECORD_FORMAT) {
         let detail = format!("backup {} has format {format:?}", backup.id);
         return Err(Failure::new(
             "the release writes its default format",
@@ -215,4 +215,63 @@ pub(super) async fn rolled(
     world.rolled(begun, world.size()).await?;
     of_revision(world, revision)?;
     points.more(world, 30).await
+}
+
+/// How long ECS leaves a refused task running. An old leader would have drained a task several times over.
+const REFUSED_FOR: Duration = Duration::from_secs(30);
+
+fn setup_too_old(world: &mut Setup) {
+    setup(world);
+    world.released = Some(older::REFUSED_RELEASE);
+    (world.size, world.at_least) = (3, 3);
+    // With room for only one more task, the deployment looks blocked to the old leader.
+    world.policy.percent.maximum = 134;
+    world.policy.rollback.unready = Some(REFUSED_FOR);
+    world.allowed.alarms.push(AlarmName::NotAMember);
+}
+
+/// Checks that this version refuses to join a release that is too old, whose tasks all go on until ECS has rolled back.
+async fn too_old(world: &World) -> Result<(), Failure> {
+    let released = world
+        .ecs
+        .deploy(older::image(&world.qdrant, world.folder())?);
+    let points = begin(world).await?;
+    let old = world.ecs.running();
+    let begun = world.rolls("this version was refused and rolled back")?;
+    world.ecs.roll_out(THIS);
+    let ours = || {
+        Vec::from_iter(
+            world
+                .ecs
+                .tasks()
+                .into_iter()
+                .filter(|it| it.revision == THIS),
+        )
+    };
+    let refusal = || all_lines(ours()).find(|it| it.text.contains("deploy 0.5.0 first"));
+    world.aim("the refusal", timing::REST, refusal).await?;
+    points.more(world, 30).await?;
+    made(world).await?;
+    world.rolled(begun, world.size()).await?;
+    of_revision(world, released)?;
+    nothing_was_disturbed(&old, &ours())
+        .map_err(|why| Failure::new("a refused task harms nothing", format!("{why:#}")))?;
+    end(world, points).await
+}
+
+fn nothing_was_disturbed(old: &[Arc<Task>], refused: &[Arc<Task>]) -> anyhow::Result<()> {
+    for task in old {
+        let is_kept = task.running() && task.stopping().is_none();
+        ensure!(is_kept, "{} was stopped", task.name());
+    }
+    for line in all_lines(refused.to_vec()) {
+        ensure!(line.event != "qdrant.started", "{}", line.text);
+    }
+    for line in all_lines(old.to_vec()) {
+        let is_drain = line.event == "evacuation.begun";
+        let is_admission = line.event.starts_with("grant.")
+            && refused.iter().any(|task| line.text.contains(&task.id));
+        ensure!(!is_drain && !is_admission, "{}", line.text);
+    }
+    Ok(())
 }

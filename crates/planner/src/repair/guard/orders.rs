@@ -105,9 +105,11 @@ pub(crate) fn requests_quarantine(peer: &Peer) -> bool {
         && !peer.details.is_stopping
 }
 
-/// Whether this task is waiting for permission to join.
+/// Whether this task is waiting for permission to join. One that is too old never gets it.
 pub(crate) fn awaits_admission(task: &NonMemberTask) -> bool {
-    matches!(task.state, NodeState::Empty | NodeState::Joining) && !task.details.is_stopping
+    matches!(task.state, NodeState::Empty | NodeState::Joining)
+        && !task.details.is_stopping
+        && task.details.image.is_supported()
 }
 
 /// The number of peers that hold data or are ready, and the total number of Raft members. A disaster recovery waits

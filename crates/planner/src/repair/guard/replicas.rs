@@ -178,16 +178,11 @@ pub(super) fn may_drop(
 }
 
 /// Whether the other replicas were copied from each other, so that only the one on `peer` can have what their source
-/// has lost. A comparison ends that state. It needs every replica to be Active on a task that supports it, so
-/// otherwise there is nothing to wait for.
+/// has lost. A comparison ends that state. It needs every replica to be Active on a peer, so otherwise there is
+/// nothing to wait for.
 fn is_only_other_witness(view: &ClusterView, name: &ShardRef, shard: &Shard, peer: PeerId) -> bool {
-    let compares = |(id, replica): (&PeerId, &Replica)| {
-        replica.is_active()
-            && view
-                .peers
-                .get(id)
-                .is_some_and(|it| it.details.supports_replica_comparison)
-    };
+    let compares =
+        |(id, replica): (&PeerId, &Replica)| replica.is_active() && view.peers.contains_key(id);
     let all: BTreeSet<_> = shard.replicas.keys().copied().collect();
     let others = &all - &[peer].into();
     view.service.lineages.get(name).is_some_and(|lineage| {

@@ -43,7 +43,6 @@ pub struct NodeClosedToClients {
     pub uri: String,
     /// How long the node has been closed to clients, by its own clock.
     pub closed_for: Duration,
-    pub supports_restic_repository: bool,
     /// Whether the node's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
     /// 0005).
     pub acks_after_all_replicas: bool,
@@ -190,7 +189,6 @@ impl SharedShutdownTracker {
                         task: report.task.clone(),
                         uri: report.peer_uri.clone(),
                         closed_for: Duration::from_millis(since),
-                        supports_restic_repository: report.details.supports_restic_repository,
                         acks_after_all_replicas: report.details.acks_after_all_replicas,
                     };
                     peers.insert(peer, shut);

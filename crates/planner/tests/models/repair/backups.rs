@@ -109,3 +109,28 @@ fn a_task_may_join_a_disaster_recovery_that_has_no_data_yet() {
     view.service.is_restoring = true;
     assert_eq!(may(&view, join), Ok(()));
 }
+
+#[test]
+fn a_task_of_a_release_that_is_too_old_is_not_admitted() {
+    let task = TaskId("new".to_owned());
+    for (protocol, expected) in [
+        (1, Ok(())),
+        (0, Err(Refusal::NotAwaitingAdmission(task.clone()))),
+    ] {
+        let mut waiting = NonMemberTask {
+            state: NodeState::Empty,
+            zone: None,
+            peer_id: None,
+            details: NodeDetails::default(),
+        };
+        waiting.details.image.protocol = protocol;
+        let (mut view, kind) = (good(), AdmissionKind::Join);
+        view.service.is_restoring = true;
+        view.service.non_member_tasks.insert(task.clone(), waiting);
+        let join = Admission {
+            kind,
+            task: task.clone(),
+        };
+        assert_eq!(may(&view, RepairAction::Admit(join)), expected);
+    }
+}

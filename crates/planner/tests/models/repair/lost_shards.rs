@@ -14,13 +14,12 @@ use planner::repair::action::RepairAction;
 use planner::repair::refusal::Refusal;
 use planner::restore::lost_shard_rounds::{OpenLoss, next_collections, with_next_source};
 use planner::restore::lost_shards::{
-    ShardToLoad, choose_targets, collections_per_job, is_supported, losses, may_load,
-    may_order_loads, new_job, supports_whole_losses, vacant_shards, with_losses,
+    ShardToLoad, choose_targets, collections_per_job, losses, may_load, may_order_loads, new_job,
+    vacant_shards, with_losses,
 };
 use planner::restore::replicas::{
     LoadFailure, ReplicaSnapshotLoad, SnapshotLoadState, SnapshotLoadsByShard,
 };
-use serde_json::json;
 
 use crate::repair::guards::{
     FOUR, ONE, THREE, TWO, check, collection, copy, dead, hold, live, lost, may, shard, unhold,
@@ -132,9 +131,6 @@ pub fn vacant() -> ClusterView {
     let mut view = lost();
     unhold(&mut view, 1, THREE);
     view.peers.remove(&THREE);
-    view.peers
-        .values_mut()
-        .for_each(|it| it.details.restores_shards = true);
     view
 }
 
@@ -158,7 +154,6 @@ fn open(loss: Loss) -> OpenLoss {
     OpenLoss {
         loss,
         reports: BTreeMap::new(),
-        may_excuse: true,
     }
 }
 
@@ -205,7 +200,6 @@ fn only_a_recorded_loss_without_a_holder_is_restored() {
         [("c".into(), [ShardId(1)].into())].into()
     );
     assert!(vacant_shards(&lost()).is_empty());
-    assert!(is_supported(view.peers.values()) && !is_supported(lost().peers.values()));
     view.lost_shards.clear();
     assert!(vacant_shards(&view).is_empty());
 }
@@ -288,25 +282,9 @@ fn loaders_without_the_store_take_turns_and_cost_no_source() {
 }
 
 #[test]
-fn a_job_stays_readable_while_an_earlier_release_runs() {
-    let mut view = vacant();
-    assert_eq!([&lost(), &view].map(collections_per_job), [0, 1]);
-    let mut open = OpenLoss {
-        may_excuse: supports_whole_losses(&view),
-        ..open(loss())
-    };
-    fail(&mut open, false);
-    let record =
-        serde_json::to_value(with_losses(&job(), [("c".into(), open.with_next_round())])).unwrap();
-    let released = json!({"uuid": "uuid", "shards": [1], "source": "backup_and_log", "round": 2});
-    assert_eq!(
-        (&record["lost_shards"], record.get("further_losses")),
-        (&released, None)
-    );
-    view.peers
-        .values_mut()
-        .for_each(|it| it.details.restores_whole_losses = true);
-    assert!(collections_per_job(&view) > 1);
+fn no_job_begins_while_a_dead_peer_is_in_raft() {
+    assert_eq!(collections_per_job(&lost()), 0);
+    assert!(collections_per_job(&vacant()) > 1);
 }
 
 #[test]

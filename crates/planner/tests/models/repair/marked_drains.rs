@@ -104,9 +104,6 @@ fn the_only_complete_replica_moves_off_a_stopping_task() {
 fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     let mut view = draining_without_target();
     lack(&mut view, TWO, None);
-    for peer in view.peers.values_mut() {
-        peer.details.supports_replica_comparison = true;
-    }
     let lineage = view.service.lineages.entry(shard(0)).or_default();
     lineage.record_copy(ONE, TWO);
     let copied: fn(&mut ClusterView) = |v| {
@@ -115,14 +112,6 @@ fn a_drain_keeps_the_only_replica_that_is_independent_of_the_others() {
     };
     let changes: Vec<Change> = vec![(copied, Refusal::ReplicasNotConfirmedEqual(shard(0)))];
     check(&view, |view| may(view, drop_first()), changes);
-    // No comparison would end the wait.
-    copied(&mut view);
-    view.peers
-        .get_mut(&TWO)
-        .unwrap()
-        .details
-        .supports_replica_comparison = false;
-    assert_eq!(may(&view, drop_first()), Ok(()));
 }
 
 const MARKS: [Option<MissingData>; 4] = [

@@ -93,10 +93,7 @@ impl World {
     fn view(&self) -> ClusterView {
         let mut view = good();
         let mut peer = view.peers[&ONE].clone();
-        (
-            peer.details.supports_replica_comparison,
-            peer.details.acks_after_all_replicas,
-        ) = (true, true);
+        peer.details.acks_after_all_replicas = true;
         view.peers = self.replicas.keys().map(|id| (*id, peer.clone())).collect();
         view.service.lineages = self.tracker.lineages().clone();
         let collection = collection(&mut view);

@@ -10,8 +10,8 @@ use planner::records::backup::{ManifestCollection, Tombstone};
 use planner::records::{FORMAT, NameTakeover, RestoreJob, RestoreJobState, SourceStore};
 use planner::restore::job::with_job_state;
 use planner::restore::other_store::{
-    ensure_supported_by_all_tasks, own_backup_in_use, restorable_manifest, source_store_in_use,
-    store_to_serve_files_from, validate_source_store,
+    own_backup_in_use, restorable_manifest, source_store_in_use, store_to_serve_files_from,
+    validate_source_store,
 };
 use planner::restore::request::{
     ExistingCollections, Refusal, RestoreRequest, plan_job_collections,
@@ -66,8 +66,6 @@ fn request(collection: Option<&str>) -> RestoreRequest {
     }
 }
 
-/// Released versions reject a job record that has the unknown field `from`. This keeps them from running the job, but
-/// the field must be removed when the job ends.
 #[test]
 fn the_record_names_the_store_exactly_until_the_job_ends() {
     let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
@@ -90,12 +88,9 @@ fn the_record_names_the_store_exactly_until_the_job_ends() {
 }
 
 #[test]
-fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
+fn a_request_needs_a_collection_and_a_store_that_is_not_ours() {
     assert_eq!(request(Some("books")).validate(), Ok(()));
     assert_matches!(request(None).validate(), Err(Refusal::Invalid(_)));
-    assert_eq!(ensure_supported_by_all_tasks(None), Ok(()));
-    let outdated = ensure_supported_by_all_tasks(Some(&"7977f9".into())).unwrap_err();
-    assert!(outdated.message().contains("node 7977f9"), "{outdated:?}");
     let cluster = || Some(source().store_id);
     assert_eq!(
         validate_source_store(URL, cluster(), "file:///efs"),

@@ -394,7 +394,6 @@ fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence(
             task: task(peer),
             uri: String::new(),
             closed_for: Duration::from_millis(peer),
-            supports_restic_repository: true,
             acks_after_all_replicas: peer != unfenced,
         };
         let shut =

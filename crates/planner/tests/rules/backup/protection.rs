@@ -212,15 +212,12 @@ fn nothing_is_deleted_first_without_its_protections() {
 }
 
 #[test]
-fn earlier_releases_can_read_a_job_that_has_ended_or_runs_beside_them() {
-    let mut existing = cluster_with("notes", &["live"]);
+fn a_job_that_has_ended_closes_and_protects_nothing() {
+    let existing = cluster_with("notes", &["live"]);
     let closed = with_replaced_names_closed(&replacing(true), &existing.aliases);
-    existing.support = RestoreSupport::Basic;
-    let mixed = plan(&replace(false), &backup_of("notes", &[]), &existing, true).unwrap();
     for job in [
         with_job_state(&closed, RestoreJobState::Finished),
         with_job_state(&closed, RestoreJobState::Failed(String::new())),
-        with_job_state(&mixed, RestoreJobState::AssigningAliases),
     ] {
         let record = serde_json::to_string(&job).unwrap();
         for field in ["closed", "keeps_names", "undo", "aliases"] {

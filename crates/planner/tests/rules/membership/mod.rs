@@ -1,4 +1,4 @@
-//! Tests the membership rules R1 to R10 of `docs/development/architecture.md`, with one test per behavior.
+//! Tests the membership rules R1 to R11 of `docs/development/architecture.md`, with one test per behavior.
 #![allow(
     clippy::type_complexity,
     clippy::expect_used,
@@ -15,6 +15,7 @@ mod grounds;
 mod health;
 mod invariants;
 mod loss;
+mod old_tasks;
 mod peers;
 mod quarantine;
 mod quorum_recovery;
