@@ -18,9 +18,7 @@ use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
-use planner::shutdown::final_backup::of_several::{
-    NodeClosedToClients, closed_to_clients_durations,
-};
+use planner::shutdown::final_backup::of_several::NodeClosedToClients;
 use planner::shutdown::final_backup::{self, FinalBackupMode, NoFinalBackup};
 use planner::shutdown::hand_over::is_collection_only_on_peer;
 use qdrant_api::Client;
@@ -99,8 +97,9 @@ impl FinalBackup {
             now: started,
             ..self.observe().await?
         };
-        let trigger = Trigger::Shutdown(closed_to_clients_durations(&self.participants));
-        let plan = run.plan(backup, &trigger, &catalog, failed, seen).await?;
+        let plan = run
+            .plan(backup, &Trigger::Shutdown, &catalog, failed, seen)
+            .await?;
         self.backup_store
             .find_repository_damage(self.time_left / 4)
             .await?;

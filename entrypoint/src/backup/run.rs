@@ -48,8 +48,7 @@ pub(crate) type FailedReplicas = BTreeSet<(ShardRef, PeerId)>;
 pub(super) enum Trigger {
     Schedule,
     Request(BackupRequest),
-    /// A final backup, with how long each participating node has been closed to clients.
-    Shutdown(BTreeMap<PeerId, Duration>),
+    Shutdown,
 }
 
 /// A fresh view of the cluster and its collections, used to plan or finish a backup.
@@ -117,9 +116,8 @@ impl BackupRun<'_> {
                 order.requester = Some(request.requester.clone());
                 order.scope.clone_from(&request.scope);
             }
-            Trigger::Shutdown(closed) => {
+            Trigger::Shutdown => {
                 order.trigger = BackupTrigger::Final;
-                order.closed_to_clients_for.clone_from(closed);
                 // Time is short during a shutdown, so avoid source replicas that timed out in the previous backup.
                 let timed_out = order
                     .previous_uploaders
@@ -300,7 +298,6 @@ impl BackupRun<'_> {
             collections_being_restored,
             uuids: collection_uuids(self.storage_dir, view),
             previously_failed_replicas: BTreeSet::new(),
-            closed_to_clients_for: BTreeMap::new(),
             previous_uploaders: self.previous_sources(catalog, &present).await,
         }
     }

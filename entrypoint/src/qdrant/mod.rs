@@ -267,12 +267,7 @@ impl Qdrant {
 
     /// Whether Qdrant can connect to peers both with and without TLS.
     pub(crate) fn supports_mixed_tls(&self) -> bool {
-        self.wants_mixed_tls && self.has_patch("mixed-tls")
-    }
-
-    /// Whether Qdrant acknowledges a write only after it has reached every replica that Raft lists.
-    pub(crate) fn acks_after_all_replicas(&self) -> bool {
-        self.has_patch("write-fence")
+        self.wants_mixed_tls && self.is_patched()
     }
 
     /// Whether this Qdrant and all reachable members can communicate even if their TLS settings differ.
@@ -304,10 +299,9 @@ impl Qdrant {
         self.joins = QdrantExitTracker::default();
     }
 
-    /// Whether the binary contains the named patch.
-    pub(crate) fn has_patch(&self, name: &str) -> bool {
-        let build = self.build.as_ref();
-        build.is_ok_and(|build| build.patches.contains(name))
+    /// Whether the binary is known to have this project's patches.
+    pub(crate) fn is_patched(&self) -> bool {
+        self.build.as_ref().is_ok_and(Build::is_patched)
     }
 
     /// Drops the cached cluster identity after a new one was written to the cluster metadata.
@@ -481,7 +475,8 @@ impl Qdrant {
             "restarts": self.restarts.total_exits(),
             "build": self.build.as_ref().ok(),
             "lacks": match &self.build {
-                Ok(build) => serde_json::json!(build::missing_patch_effects(build)),
+                Ok(build) if build.is_patched() => serde_json::json!([]),
+                Ok(_) => serde_json::json!([build::WITHOUT_PATCHES]),
                 Err(why) => format!("unknown: {why:#}").into(),
             },
             "inspection_error": self.inspector.failure(),

@@ -36,8 +36,6 @@ pub(crate) struct ClockComparer {
     pause: Duration,
     findings: ComparisonFindings,
     leadership: Leadership,
-    /// Whether Qdrant retries an interrupted write by itself (patch `ordered-writes`).
-    ordered_writes: bool,
     divergence: DivergenceTracker,
     /// The replicas that had fewer points than another one in the last comparison.
     short: BTreeMap<ShardRef, BTreeSet<PeerId>>,
@@ -50,7 +48,6 @@ impl ClockComparer {
     pub(crate) fn new(
         client: Client,
         interval: Duration,
-        ordered_writes: bool,
         findings: ComparisonFindings,
         leadership: Leadership,
     ) -> Self {
@@ -60,7 +57,6 @@ impl ClockComparer {
             pause: PAUSE,
             findings,
             leadership,
-            ordered_writes,
             divergence: DivergenceTracker::default(),
             short: BTreeMap::new(),
             soon: RUNS_TO_DETECT,
@@ -190,10 +186,7 @@ impl ClockComparer {
             let client = internal_client_for_peer(&self.client, info, *peer).ok()?;
             all.insert(*peer, read_replica_clock_ticks(&client, shard).await.ok()?);
         }
-        Some(match self.ordered_writes {
-            true => missing_writes::without_interrupted_writes(all),
-            false => all,
-        })
+        Some(missing_writes::without_interrupted_writes(all))
     }
 
     /// Returns the replicas that have fewer points than another one, or `None` if a replica does not respond.

@@ -116,7 +116,6 @@ impl Fixture {
         let mut comparer = ClockComparer::new(
             qdrant.client,
             Duration::from_secs(1),
-            false,
             ComparisonFindings::new(shared_state),
             leadership,
         );
@@ -163,7 +162,7 @@ async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
     let mut fixture = Fixture::new().await;
     assert_eq!(fixture.compare_times(3).await, Value::Null);
     assert_eq!(fixture.marks(), [], "equal clocks verify no content");
-    fixture.update(|reports| reports.ticks[2] = 4);
+    fixture.update(|reports| reports.ticks[2] = 3);
     assert_eq!(
         fixture.compare_times(1).await,
         Value::Null,
@@ -250,9 +249,8 @@ async fn a_suspicion_withdraws_a_result_that_the_controller_has_not_seen() {
 }
 
 #[tokio::test]
-async fn with_ordered_writes_one_tick_proves_nothing_and_two_do() {
+async fn one_tick_proves_nothing_and_two_do() {
     let mut fixture = Fixture::new().await;
-    fixture.comparer.ordered_writes = true;
     fixture.update(|reports| reports.ticks[2] = 4);
     assert_eq!(fixture.compare_times(6).await, Value::Null);
     fixture.update(|reports| reports.ticks[2] = 3);
@@ -263,14 +261,14 @@ async fn with_ordered_writes_one_tick_proves_nothing_and_two_do() {
 #[tokio::test]
 async fn a_replica_that_is_not_active_proves_nothing() {
     let mut fixture = Fixture::new().await;
-    fixture.update(|reports| (reports.ticks[2], reports.last_state) = (4, "FutureState"));
+    fixture.update(|reports| (reports.ticks[2], reports.last_state) = (3, "FutureState"));
     assert_eq!(fixture.compare_times(6).await, Value::Null);
 }
 
 #[tokio::test]
 async fn nothing_is_compared_while_a_repair_is_pending() {
     let mut fixture = Fixture::new().await;
-    fixture.update(|reports| reports.ticks[2] = 4);
+    fixture.update(|reports| reports.ticks[2] = 3);
     let shared_state = fixture.comparer.findings.shared_state.clone();
     shared_state
         .send_modify(|shared_state| shared_state.signals.controller.is_fully_replicated = false);

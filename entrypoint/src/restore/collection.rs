@@ -190,25 +190,18 @@ impl CollectionRestore<'_> {
                 .ensure_same_term_and_record(self.record_at_step_start)
         })
         .await?;
-        let mut created = None;
-        if let Some(holders) = self
-            .source
-            .holders
-            .filter(|_| description.sharding == Sharding::Auto)
-        {
-            let placement = Vec::from_iter(
-                holders
-                    .values()
-                    .map(|it| it.iter().map(|peer| peer.0).collect()),
-            );
-            let placed =
-                client.create_placed_collection_from(&name.0, config, &placement, APPLY_SECS);
-            // This node's Qdrant may lack the patch.
-            created = Some(placed.await)
-                .filter(|it| !it.as_ref().is_err_and(|error| error.code() == Some(404)));
-        }
-        let created = match created {
-            Some(created) => created,
+        let holders = self.source.holders;
+        let created = match holders.filter(|_| description.sharding == Sharding::Auto) {
+            Some(holders) => {
+                let placement = Vec::from_iter(
+                    holders
+                        .values()
+                        .map(|it| it.iter().map(|peer| peer.0).collect()),
+                );
+                client
+                    .create_placed_collection_from(&name.0, config, &placement, APPLY_SECS)
+                    .await
+            }
             None => {
                 client
                     .create_collection_from(&name.0, config, APPLY_SECS)

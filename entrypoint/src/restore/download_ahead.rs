@@ -72,7 +72,7 @@ impl Restore<'_, RestoreJob> {
                     Some(DownloadState::Failed { why, is_final }) => {
                         return self.failed_download(wanted, *peer, why, *is_final).await;
                     }
-                    Some(DownloadState::Unsupported) | None => {}
+                    None => {}
                 }
             }
             unverified.extend((!is_verified).then_some(wanted));

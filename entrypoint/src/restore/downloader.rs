@@ -139,9 +139,6 @@ impl Downloader {
                 .await
             {
                 Ok(()) => return downloads.set(file, DownloadState::Done),
-                Err(error) if error.code() == Some(404) => {
-                    return downloads.set(file, DownloadState::Unsupported);
-                }
                 Err(error) => error_chain(&error),
             };
             let delay = delays.next().filter(|_| !is_out_of_capacity(&why));
@@ -188,6 +185,7 @@ impl Downloader {
         if let Some(downloads) = current {
             downloads.ended.cancel();
             match self.qdrant.discard_downloads().await {
+                // An unpatched Qdrant has neither the route nor any download.
                 Err(error) if error.code() != Some(404) => return Err(error.into()),
                 _ => *current = None,
             }

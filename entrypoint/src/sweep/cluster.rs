@@ -328,8 +328,6 @@ impl Cluster {
             let node = NodeClosedToClients {
                 task: task_id(task.number),
                 uri: peer_uri(task.number),
-                closed_for: Duration::ZERO,
-                acks_after_all_replicas: true,
             };
             (PeerId(task.number.into()), node)
         };

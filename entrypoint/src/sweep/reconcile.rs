@@ -9,7 +9,6 @@ use planner::cluster::view::Peer;
 use planner::ids::PeerId;
 use planner::records::NodeDetails;
 use planner::records::verification::VerificationReport;
-use planner::restore::protection::RestoreSupport;
 
 use super::cluster::{Cluster, STORE_ID};
 use super::task::{Task, task_id};
@@ -106,7 +105,6 @@ impl Cluster {
             let status = &mut state.status;
             status.store_id = Some(STORE_ID.into());
             status.generation = Some(self.generation.clone());
-            status.restore_support = RestoreSupport::ClosedNames;
             status.peers = self.members(task).map(listed).collect();
             status.raft_role = consensus.map(|it| {
                 if it.is_leader {

@@ -38,8 +38,6 @@ pub(crate) struct Observer {
     /// The task addresses from the last full read of the store, which are still probed while the store is unavailable.
     known: BTreeSet<IpAddr>,
     live: LiveAddresses,
-    /// When the other tasks were last probed.
-    last_probed_at: Instant,
 }
 
 /// Selects what an iteration has to observe.
@@ -82,13 +80,7 @@ impl Observer {
             qdrants: qdrant.with_timeout(config.probe_timeout),
             known: BTreeSet::new(),
             live: LiveAddresses::new(config.loss_timeout),
-            last_probed_at: Instant::now(),
         })
-    }
-
-    /// When the other tasks were last probed.
-    pub(crate) fn last_probed_at(&self) -> Instant {
-        self.last_probed_at
     }
 
     /// Queries DNS, the store and the local Qdrant concurrently, then probes every known address.
@@ -133,7 +125,6 @@ impl Observer {
                     .filter_map(|uri| ip_of_peer_uri(uri.address()?)),
             );
         }
-        self.last_probed_at = Instant::now();
         let probes = self.request(addresses, desired).await;
         Observation {
             disk,

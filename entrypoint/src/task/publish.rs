@@ -11,7 +11,6 @@ use planner::observation::{Dns, Observation, QdrantProcess, Store};
 use planner::observed::Observed;
 use planner::records::{NodeHealth, NodeResources, NodeState};
 use planner::release::oldest_qdrant_version;
-use planner::restore::protection::RestoreSupport;
 use planner::shutdown::protection::{DesiredProtection, NoProtectionReason, desired_protection};
 
 use qdrant_api::ClusterInfo;
@@ -125,10 +124,6 @@ impl Task {
         let hears = self.peer_liveness.reachable_peers();
         let store_failures: Vec<_> = self.decision_log.store_failure_alarms().collect();
         let oldest_qdrant = self.oldest_qdrant(observation, decision);
-        let members_restore_support = node_reports(observation, &self.settings.service)
-            .filter(|report| report.state == NodeState::Member)
-            .map(|report| RestoreSupport::of(&report.details))
-            .min();
         let health = NodeHealth {
             not_serving_reason: self.health.fault().map(|fault| fault.to_string()),
             layout: self.qdrant.latest_health_inspection().layout,
@@ -244,8 +239,6 @@ impl Task {
             status.details.running_upload = self.backup_store.running_upload();
             status.reachable_peers = hears;
             status.oldest_qdrant_version = oldest_qdrant;
-            let own = RestoreSupport::of(&status.details);
-            status.restore_support = members_restore_support.map_or(own, |others| others.min(own));
             let store_failures = store_failures.iter();
             let store_failures =
                 store_failures.map(|text| ActiveAlarm::new(AlarmName::StoreFails, text));

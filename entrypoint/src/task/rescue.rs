@@ -11,6 +11,7 @@ use planner::names::{CollectionName, ShardRef};
 use planner::observation::{Observation, QdrantProcess};
 use planner::observed::Observed;
 use planner::records::{DataLabel, NodeReport, Remedy, RescueStatus};
+use planner::release::NeedsPatches;
 use tokio::sync::oneshot;
 
 use super::{NodeAction, Task};
@@ -144,8 +145,8 @@ impl Task {
                 )
             }
             Remedy::SkipRaftEntry(id) => {
-                let can_skip = self.qdrant.has_patch("crash-causes");
-                ensure!(can_skip, "its Qdrant lacks the patch crash-causes");
+                let refusal = NeedsPatches(self.settings.task.clone());
+                ensure!(self.qdrant.is_patched(), "skipping an entry {refusal}");
                 if !dry_run {
                     self.stop_for_remedy().await?;
                     self.disk.skip_raft_entry(*id)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use planner::membership::health::QdrantHealthTracker;
 use planner::membership::memory::MembershipState;
 use planner::membership::read_lease::heartbeat_lag;
-use planner::records::NodeDetails;
+use planner::records::{Image, NodeDetails};
 use qdrant_api::Client;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -106,9 +106,11 @@ impl Task {
                 qdrant_version: qdrant.version().map(str::to_owned),
                 task_created_unix_ms: identity.created_at_unix_ms,
                 configured_cluster_size: Some(config.cluster_size),
-                closes_names: qdrant.has_patch("closed-for-restore"),
+                image: Image {
+                    is_qdrant_patched: qdrant.is_patched(),
+                    ..Image::default()
+                },
                 supports_mixed_tls_peers: qdrant.supports_mixed_tls(),
-                acks_after_all_replicas: qdrant.acks_after_all_replicas(),
                 ..NodeDetails::default()
             },
             qdrant_process: qdrant.process_status_json(),
@@ -141,13 +143,10 @@ impl Task {
             "member cleanup",
             cloning!(client, prober, ecs => StaleRecordRemover::new(client, records.handle_for_other_loop(), prober, ecs, mode, loss_timeout)),
         );
-        let (interval, ordered_writes) = (
-            config.divergence_interval,
-            qdrant.has_patch("ordered-writes"),
-        );
+        let interval = config.divergence_interval;
         let comparer = leader_job_driver.spawn(
             "clock comparison",
-            cloning!(client, findings, leadership => ClockComparer::new(client, interval, ordered_writes, findings, leadership)),
+            cloning!(client, findings, leadership => ClockComparer::new(client, interval, findings, leadership)),
         );
         let content = Arc::new(ContentComparer::new(
             client.clone(),
@@ -226,7 +225,7 @@ let scheduler = cloning!(scheduled, client, backup_store, shared_state, leadersh
         let has_write_log = config.write_log_keep().is_some();
         let log_end = LogEndReader::new(backup_store.clone(), has_write_log, settings.task.clone());
         let (refuses_reads_sender, refuses_reads) = watch::channel(false);
-        let read_lease = qdrant.has_patch("fresh-reads").then(|| ReadLeaseKeeper {
+        let read_lease = qdrant.is_patched().then(|| ReadLeaseKeeper {
             qdrant: qdrant.client().clone(),
             store_records: store_records.handle_for_other_loop(),
             shared_state: reader.clone(),

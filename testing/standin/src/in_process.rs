@@ -17,7 +17,7 @@ use super::node::Node;
 use super::raft::Role;
 use super::serve::{self, Opened};
 use super::settings::{self, Command};
-use super::{p2p, reinit, rest};
+use super::{p2p, rest};
 
 static IS_IN_USE: AtomicBool = AtomicBool::new(false);
 
@@ -65,10 +65,9 @@ impl Peer {
             bail!("the variables do not describe a peer");
         };
         let opened = serve::open(*settings, &|_| Ok(wire.clone())).await;
-        let Opened { node, joined, held } = opened.map_err(|fatal| anyhow!(fatal.message))?;
+        let Opened { node, joined } = opened.map_err(|fatal| anyhow!(fatal.message))?;
         serve::lead_if_alone(&node);
         tokio::spawn(serve::tick(Arc::clone(&node), is_running));
-        tokio::spawn(reinit::propose_held(Arc::clone(&node), held));
         Ok(Self {
             rest: rest::router(Arc::clone(&node), Health::spawn(&node, joined)),
             p2p: p2p::router(Arc::clone(&node)),

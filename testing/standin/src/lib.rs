@@ -28,7 +28,6 @@ mod reinit;
 mod rest;
 mod serve;
 mod settings;
-mod unpatched;
 
 pub use data::wal::append_from_outside;
 
@@ -65,7 +64,7 @@ pub fn main() -> ExitCode {
     let settings = match settings::parse(args, &env) {
         Ok(Command::Run(settings)) => *settings,
         Ok(Command::Version) => {
-            // The entrypoint restores differently with this patch, so the stand-in must say that it has it.
+            // It stands in for the patched Qdrant. An entrypoint of 0.5.0 looks for the name of this patch.
             let patches = "qdrant-ecs patches: closed-for-restore; standin";
             say(&format!("qdrant {} ({patches})", version()));
             return ExitCode::SUCCESS;

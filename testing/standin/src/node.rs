@@ -19,7 +19,7 @@ use super::outbox::{self, Failure};
 use super::raft::message::{ConfChange, Message, Payload};
 use super::raft::{Conf, Raft, Role};
 use super::settings::Settings;
-use super::{data, log, unpatched};
+use super::{data, log};
 
 /// The default timeout for a Raft proposal to be applied (upstream common/defaults.rs:24).
 pub(crate) const META_OP_WAIT: Duration = Duration::from_secs(10);
@@ -72,7 +72,6 @@ pub(crate) struct Inner {
     pub recoveries: Vec<String>,
     /// The snapshots that were downloaded ahead of their recovery, by their location.
     pub downloads: HashMap<String, axum::body::Bytes>,
-    unpatched: bool,
     soft: (Role, u64),
     disk: Disk,
     saved_log: u64,
@@ -138,7 +137,6 @@ impl Node {
             clocks: HashSet::new(),
             recoveries: Vec::new(),
             downloads: HashMap::new(),
-            unpatched: settings.unpatched,
             disk,
             saved_log,
             saved_state: hard,
@@ -298,10 +296,6 @@ impl Inner {
             self.note_soft_state();
             let mut busy = false;
             while let Some(entry) = self.raft.next_committed() {
-                if self.unpatched && unpatched::deadlocks(&self.model, &entry.payload, node.id) {
-                    self.stopped = Some(Stopped::Panicked);
-                    break;
-                }
                 effects.extend(self.apply(node.id, entry.index, &entry.payload));
                 busy = true;
                 if self.stopped.is_some() {
@@ -330,12 +324,6 @@ impl Inner {
             drop(self.raft.take_messages());
         }
         Ok(effects)
-    }
-
-    /// Replaces the collections' state with the leader's, as loading its Raft snapshot would.
-    pub(crate) fn load_raft_snapshot(&mut self, me: u64) {
-        let applied = self.raft.log().iter().take(self.raft.applied as usize);
-        self.model.collections = unpatched::leaders_state(applied, me).collections;
     }
 
     fn note_soft_state(&mut self) {
@@ -373,16 +361,7 @@ impl Inner {
             Payload::Op(op) => {
                 self.enable(op);
                 let before = Holders::of(op, &self.model);
-                let mut done = self.model.apply(op, me);
-                let conf = &self.raft.conf;
-                let replays = !conf.voters.contains(&me) && !conf.learners.contains(&me);
-                if let (Ok(effects), true) = (&mut done, self.unpatched && replays) {
-                    effects.extend(unpatched::abort_unrelated_transfers(
-                        &mut self.model,
-                        op,
-                        me,
-                    ));
-                }
+                let done = self.model.apply(op, me);
                 let after = Holders::of(op, &self.model);
                 self.fences.note(index, before, after);
                 done

@@ -79,7 +79,7 @@ async fn raft(State(node): State<Arc<Node>>, Json(batch): Json<Vec<Message>>) ->
         }
         for message in batch {
             let is_passed_on = inner.raft.role != Role::Leader;
-            if !(node.settings.fence && is_passed_on && activates_from_any_state(&message)) {
+            if !(is_passed_on && activates_from_any_state(&message)) {
                 inner.raft.step(message);
             }
         }

@@ -3,15 +3,11 @@
 //! consensus/persistent.rs:142-176, consensus.rs:288-330, migrations/single_to_cluster.rs).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde_json::json;
 
 use super::disk::{ConfState, Disk, HardState, Persistent};
-use super::keys::ShardKey;
-use super::log;
 use super::model::{Collection, Effect, Model, Op, ReplicaState};
-use super::node::Node;
 use super::raft::message::{Entry, Payload};
 use super::serve::Fatal;
 use super::settings::Settings;
@@ -103,60 +99,6 @@ fn join_anew(
     };
     state.state.hard_state = HardState::default();
     Ok(())
-}
-
-/// After `--reinit`, proposes the collections that this peer held before, and declares its replicas Active even if they
-/// had missed writes. The `write-fence` patch does neither.
-pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
-    if node.settings.fence {
-        return;
-    }
-    let me = node.id;
-    for (name, collection) in held {
-        let own = |(id, replicas): (&u32, &BTreeMap<u64, ReplicaState>)| {
-            replicas.contains_key(&me).then_some(*id)
-        };
-        let own: Vec<u32> = collection.shards.iter().filter_map(own).collect();
-        // Each shard key's shards are proposed with all the replicas that they had, and get new shard ids.
-        let mut keys: BTreeMap<&ShardKey, Vec<Vec<u64>>> = BTreeMap::new();
-        for (shard_id, key) in &collection.keys {
-            let replicas = collection.shards.get(shard_id).into_iter().flatten();
-            let replicas = replicas.map(|(peer, _)| *peer).collect();
-            keys.entry(key).or_default().push(replicas);
-        }
-        let keys = keys.into_iter().map(|(key, placement)| Op::CreateShardKey {
-            collection: name.clone(),
-            key: key.clone(),
-            placement,
-            state: None,
-        });
-        let listed = |id: &u32| !collection.keys.contains_key(id);
-        let create = Op::CreateCollection {
-            name: name.clone(),
-            params: collection.params.clone(),
-            settings: collection.settings.clone(),
-            shards: own
-                .iter()
-                .filter(|id| listed(id))
-                .map(|id| (*id, vec![me]))
-                .collect(),
-            uuid: collection.uuid,
-            max_collections: None,
-        };
-        let states = own.into_iter().map(|shard_id| Op::SetReplica {
-            collection: name.clone(),
-            shard_id,
-            peer: me,
-            state: ReplicaState::Active,
-            from: None,
-        });
-        for op in [create].into_iter().chain(keys).chain(states) {
-            // The proposal is rejected if the cluster already has the collection; Qdrant ignores the result.
-            if let Err(why) = node.propose_and_wait(Payload::Op(op), None).await {
-                log("WARN", &format!("Failed to propose what is here: {why}"));
-            }
-        }
-    }
 }
 
 impl Model {

@@ -1,6 +1,5 @@
 //! The process lifecycle: bootstrap, join or restart, open the ports, tick, and exit on a signal.
 
-use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,11 +13,10 @@ use tokio::time::MissedTickBehavior;
 use super::client::Dial;
 use super::disk::Disk;
 use super::health::Health;
-use super::model::Collection;
 use super::node::{Node, Stopped};
 use super::raft::message::{ConfChange, Payload};
 use super::settings::Settings;
-use super::{client, data, join, log, p2p, reinit, rest};
+use super::{client, data, join, log, p2p, rest};
 
 /// The timeout for connecting to a peer: Qdrant's `cluster.connection_timeout_ms`.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -63,8 +61,6 @@ impl Fatal {
 pub(crate) struct Opened {
     pub node: Arc<Node>,
     pub joined: bool,
-    /// The collections that it had before it was reinitialized.
-    pub held: BTreeMap<String, Collection>,
 }
 
 pub(crate) async fn open(settings: Settings, dial: Dial<'_>) -> Result<Opened, Fatal> {
@@ -83,20 +79,16 @@ pub(crate) async fn open(settings: Settings, dial: Dial<'_>) -> Result<Opened, F
     let new = state.state.hard_state.term == 0 || settings.reinit;
     let joined = new && settings.bootstrap.is_some();
     join::prepare(&settings, (&client, dial), &mut disk, &mut state).await?;
-    let held = match state.state.hard_state.term {
-        0 => disk.load_held().map_err(Fatal::panic)?,
-        _ => BTreeMap::new(),
-    };
     let node = Node::new(settings, disk, state, client).map_err(Fatal::panic)?;
     if let Some(Stopped::Failed(why)) = node.read(|inner| inner.stopped.clone()) {
         return Err(Fatal::panic(why));
     }
-    Ok(Opened { node, joined, held })
+    Ok(Opened { node, joined })
 }
 
 /// Runs the stand-in peer until SIGTERM or SIGINT.
 pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
-    let Opened { node, joined, held } = open(settings, &client::over_sockets).await?;
+    let Opened { node, joined } = open(settings, &client::over_sockets).await?;
     let p2p = bind(&node, node.settings.p2p_port)
         .await
         .map_err(Fatal::panic)?;
@@ -127,7 +119,6 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     // The stand-in has no public gRPC API, so accepted connections are closed immediately.
     tokio::spawn(async move { while grpc.accept().await.is_ok() {} });
     tokio::spawn(tick(Arc::clone(&node), || true));
-    tokio::spawn(reinit::propose_held(Arc::clone(&node), held));
 
     let mut term = signal(SignalKind::terminate()).map_err(Fatal::settings)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Fatal::settings)?;

@@ -48,10 +48,6 @@ pub(crate) struct Settings {
     pub endless_transfers: bool,
     /// Whether the peer requests transfers for its Dead replicas; false if its incoming transfer limit is 0.
     pub recovers: bool,
-    /// Whether the stand-in simulates the `write-fence` patch.
-    pub fence: bool,
-    /// Whether the stand-in simulates the Qdrant bugs in [`super::unpatched`].
-    pub unpatched: bool,
     /// Default shard and replica counts for new collections.
     pub collection: CollectionDefaults,
     /// Maximum number of collections.
@@ -200,8 +196,6 @@ pub(crate) fn parse(
             "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT",
             1_u32,
         )? > 0,
-        fence: read(env, "STANDIN_FENCE", true)?,
-        unpatched: read(env, "STANDIN_UNPATCHED", false)?,
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         recovery_mode: get("QDRANT__STORAGE__RECOVERY_MODE").map(Into::into),
         expects_recovery: env.contains_key("QDRANT_EXPECTS_RECOVERY"),

@@ -221,8 +221,8 @@ pub enum NameTakeover {
     /// Any existing collection is left untouched.
     #[serde(rename = "nothing")]
     NoTakeover,
-    /// No collection has the original name, but Qdrant cannot close it. That name and its former aliases become aliases
-    /// of the restored collection.
+    /// No collection has the original name. That name and its former aliases become aliases of the restored collection.
+    /// No new job has this: it is in stored records, and in a job that 0.5.0 has begun on the official Qdrant.
     #[serde(rename = "name")]
     AliasUnusedOriginalName,
     /// The existing collection stays, and its aliases move to the restored one.

@@ -93,9 +93,6 @@ pub struct NodeDetails {
     pub qdrant_version: Option<String>,
     #[serde(flatten)]
     pub image: Image,
-    /// Whether the task's Qdrant can close names during a restore (patch 0012).
-    #[serde(default)]
-    pub closes_names: bool,
     /// A write log that reaches this time, in Unix milliseconds by the task's clock, lacks at most its last seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_due: Option<u64>,
@@ -109,11 +106,6 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     #[serde(rename = "mixes_tls")]
     pub supports_mixed_tls_peers: bool,
-    /// Whether the task's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
-    /// 0005).
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    #[serde(rename = "write_fence")]
-    pub acks_after_all_replicas: bool,
     /// How often the task has restarted its Qdrant after an exit, which may have damaged its replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
     #[serde(rename = "restarts")]

@@ -9,16 +9,21 @@ const OLDEST_SUPPORTED: u32 = 1;
 /// The release from which a rolling update works, and to which its rollback does.
 pub const OLDEST_SUPPORTED_RELEASE: &str = "0.5.0";
 
-/// What a task's image can do. The default is the image of this release.
+/// What a task's image can do. The default is this release with its patched Qdrant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "Fields", into = "Fields")]
 pub struct Image {
     pub protocol: u32,
+    /// Its Qdrant is known to be built with this project's patches.
+    pub is_qdrant_patched: bool,
 }
 
 impl Default for Image {
     fn default() -> Self {
-        Self { protocol: CURRENT }
+        Self {
+            protocol: CURRENT,
+            is_qdrant_patched: true,
+        }
     }
 }
 
@@ -32,6 +37,7 @@ impl Image {
 #[derive(Serialize, Deserialize)]
 struct Fields {
     protocol: Option<u32>,
+    patched: Option<bool>,
     #[serde(flatten)]
     flags: FlagsOf050,
 }
@@ -44,6 +50,8 @@ struct FlagsOf050 {
     repository: bool,
     other_stores: bool,
     compares: bool,
+    closes_names: bool,
+    write_fence: bool,
     restores_shards: bool,
     restores_whole_losses: bool,
     /// No release before it sends this one.
@@ -51,10 +59,17 @@ struct FlagsOf050 {
 }
 
 impl From<Fields> for Image {
-    fn from(Fields { protocol, flags }: Fields) -> Self {
+    fn from(
+        Fields {
+            protocol,
+            patched,
+            flags,
+        }: Fields,
+    ) -> Self {
         let unnumbered = if flags.puts_points_back { 1 } else { 0 };
         Self {
             protocol: protocol.unwrap_or(unnumbered),
+            is_qdrant_patched: patched.unwrap_or(flags.closes_names),
         }
     }
 }
@@ -63,10 +78,13 @@ impl From<Image> for Fields {
     fn from(image: Image) -> Self {
         Self {
             protocol: Some(image.protocol),
+            patched: Some(image.is_qdrant_patched),
             flags: FlagsOf050 {
                 repository: true,
                 other_stores: true,
                 compares: true,
+                closes_names: image.is_qdrant_patched,
+                write_fence: image.is_qdrant_patched,
                 restores_shards: true,
                 restores_whole_losses: true,
                 puts_points_back: true,

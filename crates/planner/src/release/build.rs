@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use derive_more::Display;
 use serde::Serialize;
 
+use crate::ids::TaskId;
+
 /// Precedes the patch names in the `--version` output.
 const PATCHES_PREFIX: &str = "qdrant-ecs patches: ";
 
@@ -27,7 +29,19 @@ pub struct UnexpectedVersionOutput(String);
 
 impl std::error::Error for UnexpectedVersionOutput {}
 
+/// Why something is refused while this task is a member. It continues a sentence that names what is refused.
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display(
+    "needs the patched Qdrant, which node {_0} does not run: deploy an image that is built without QDRANT_FROM=official"
+)]
+pub struct NeedsPatches(pub TaskId);
+
 impl Build {
+    /// Whether this project has built it. Such a build has all the patches of its release.
+    pub fn is_patched(&self) -> bool {
+        self.patches_hash.is_some()
+    }
+
     /// Parses `--version` output such as `qdrant 1.19.0`. A patched build appends its patches in parentheses.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use core::cmp::Ordering;
 
 use semver::Version;
 
-pub use self::build::{Build, UnexpectedVersionOutput};
+pub use self::build::{Build, NeedsPatches, UnexpectedVersionOutput};
 use crate::ids::TaskId;
 use crate::obstacle::Obstacle;
 

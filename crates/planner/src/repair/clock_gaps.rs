@@ -65,13 +65,6 @@ impl WriteClockGaps {
         })
     }
 
-    /// For each permanent gap, the replicas that have missed the write.
-    pub fn replicas_behind(&self) -> impl Iterator<Item = BTreeSet<PeerId>> {
-        let gaps = self.gaps.values();
-        gaps.filter(|gap| gap.unchanged >= GAP_PERMANENT_AFTER)
-            .map(Gap::replicas_behind)
-    }
-
     /// The ticks that close the gaps which are unchanged since `earlier`, for each replica that needs some. `None` if
     /// one of those gaps is not permanent yet.
     pub fn ticks_to_close_gaps(&self, earlier: &Self) -> Option<BTreeMap<PeerId, WriteClockTicks>> {

@@ -18,7 +18,6 @@ use crate::cluster::missing_writes::MissingData;
 use crate::cluster::view::ClusterView;
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::clock_gaps::WriteClockGaps;
 
 /// The number of consecutive reads that must show the same difference.
 pub const READS_TO_CONFIRM_DIFFERENCE: u32 = 3;
@@ -125,11 +124,7 @@ pub fn vote(values: &PointDigestsByReplica, witnesses: &ReplicaCopyLineage) -> O
 
 /// The replicas of a shard that count as one witness in a [`vote`]: those copied from each other, and those that have
 /// missed writes.
-pub fn witness_groups(
-    view: &ClusterView,
-    shard: &ShardRef,
-    gaps: &WriteClockGaps,
-) -> ReplicaCopyLineage {
+pub fn witness_groups(view: &ClusterView, shard: &ShardRef) -> ReplicaCopyLineage {
     let mut lineage = view
         .service
         .lineages
@@ -137,19 +132,11 @@ pub fn witness_groups(
         .cloned()
         .unwrap_or_default();
     let replicas = || view.shard(shard).into_iter().flat_map(|it| &it.replicas);
-    // An older controller records no lineage, but passes these marks on to a copy.
+    // A copy inherits these marks, so they may show a copy that no lineage records.
     let marked =
         replicas().filter(|(_, it)| it.missing_data > Some(MissingData::OutvotedOnSomePoints));
     let marked = marked.map(|(peer, _)| *peer).collect();
     lineage.copied_groups.insert(marked);
-    // Without the write fence, a write that only a minority has may have been acknowledged.
-    if !view
-        .peers
-        .values()
-        .all(|peer| peer.details.acks_after_all_replicas)
-    {
-        lineage.copied_groups.extend(gaps.replicas_behind());
-    }
     lineage.retain_replicas(&replicas().map(|(peer, _)| *peer).collect());
     lineage
 }

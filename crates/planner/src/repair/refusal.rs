@@ -8,6 +8,7 @@ use crate::cluster::view::Transfer;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Admission;
+use crate::release::NeedsPatches;
 use crate::repair::shortage::CapacityShortage;
 
 /// Why an action is not allowed now. This is not an error: the next iteration checks again.
@@ -24,6 +25,7 @@ pub enum Refusal {
     RaftCommitStatusUnknown(String),
     /// The peer status is too old for an irreversible action.
     PeerStatusTooOld(Duration),
+    OutvotingNeedsPatches(NeedsPatches),
     /// A collection could not be read; `None` means the collection list.
     CollectionUnreadable(Option<CollectionName>, String),
     /// The collection is being restored or resharded.
@@ -156,6 +158,9 @@ impl fmt::Display for Refusal {
             Self::RaftNotCommitting => f.write_str("Raft is not committing entries"),
             Self::RaftCommitStatusUnknown(why) => {
                 write!(f, "cannot tell whether Raft is committing entries: {why}")
+            }
+            Self::OutvotingNeedsPatches(why) => {
+                write!(f, "overwriting them {why}, or write those points again")
             }
             Self::PeerStatusTooOld(age) => {
                 write!(f, "the node status is stale ({} ms old)", age.as_millis())

@@ -35,8 +35,6 @@ pub enum DownloadState {
         why: String,
         is_final: bool,
     },
-    /// The holder's Qdrant cannot download ahead.
-    Unsupported,
 }
 
 /// By the path of the file on the control port.

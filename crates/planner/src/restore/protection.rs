@@ -10,56 +10,48 @@ use super::job::CollectionDeletionRefusal;
 use super::request::{Refusal, RestoreRequest};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::view::ClusterView;
+use crate::ids::TaskId;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
-use crate::records::{
-    JobCollectionState, NameTakeover, NodeDetails, RestoreJob, RestoreJobState, UndoBackup,
-};
+use crate::records::{JobCollectionState, NameTakeover, RestoreJob, RestoreJobState, UndoBackup};
+use crate::release::NeedsPatches;
 
-/// What a task can do for a manual restore. Each level includes the lower ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RestoreSupport {
-    #[default]
-    UndoBackups,
-    ClosedNames,
-}
-
-impl RestoreSupport {
-    pub fn of(task: &NodeDetails) -> Self {
-        match task.closes_names {
-            false => Self::UndoBackups,
-            true => Self::ClosedNames,
-        }
+/// Checks that every member can close the names that the request needs closed.
+///
+/// # Errors
+/// There is an `unpatched` member, through which clients could write to a collection that is still being restored.
+pub fn check_names_can_close(
+    request: &RestoreRequest,
+    unpatched: Option<&TaskId>,
+) -> Result<(), Refusal> {
+    match unpatched {
+        Some(task) if !request.put_back => Err(Refusal::Conflict(format!(
+            "restoring a collection {}",
+            NeedsPatches(task.clone())
+        ))),
+        _ => Ok(()),
     }
 }
 
-/// Returns a new job with every protection that all members support.
+/// Returns a new job with its undo backup and its closed names.
 ///
 /// # Errors
-/// The request would delete a collection first, and a protection for that is not available.
+/// The request would delete a collection first, which cannot be backed up.
 pub fn with_protections(
     mut job: RestoreJob,
     request: &RestoreRequest,
-    support: RestoreSupport,
     are_backups_enabled: bool,
 ) -> Result<RestoreJob, Refusal> {
     let replaces = job.replaced_collections().next().is_some();
     job.undo_backup =
         (replaces && are_backups_enabled && !request.no_backup).then_some(UndoBackup::Pending);
     job.keeps_names = replaces && request.keeps_names();
-    let refuse = |why: &str| Err(Refusal::Conflict(why.to_owned()));
-    if job.keeps_names && support < RestoreSupport::ClosedNames {
-        return refuse(
-            "keeping the name needs the patch closed-for-restore on every task: add --alias",
-        );
-    }
     if job.keeps_names && !are_backups_enabled && !request.no_backup {
-        return refuse(
-            "--replace deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: add --alias or --no-backup",
-        );
+        let why = "--replace deletes the collection first, and it cannot be backed up because ENTRYPOINT_BACKUP_INTERVAL is off: add --alias or --no-backup";
+        return Err(Refusal::Conflict(why.to_owned()));
     }
     // No client knows the name of a temporary collection, and the restore itself has to read it.
-    if support == RestoreSupport::ClosedNames && job.put_back.is_none() {
+    if job.put_back.is_none() {
         for (name, target) in &job.collections {
             if !(job.keeps_names && target.replaces()) {
                 job.closed.insert(name.clone());

@@ -8,7 +8,6 @@ use super::choose::{
     DesiredCollections, SkipReason, check_qdrant_can_restore, choose_backup_to_restore,
 };
 use super::names::{self, own_name, unused_name};
-use super::protection::RestoreSupport;
 use super::put_back;
 use crate::backup::catalog::{BackupContents, BackupState, CatalogedBackup};
 use crate::names::CollectionName;
@@ -281,8 +280,6 @@ pub struct ExistingCollections {
     pub uuids: BTreeMap<CollectionName, Option<String>>,
     /// Each alias, with its collection.
     pub aliases: BTreeMap<CollectionName, CollectionName>,
-    /// What all members can do for a restore.
-    pub support: RestoreSupport,
 }
 
 impl ExistingCollections {
@@ -369,12 +366,11 @@ pub fn plan_job_collections(
         let mut aliases = BTreeSet::new();
         let (name, name_takeover) = match (&request.new_name, request.replace_existing, old) {
             (Some(name), false, _) => (name.clone(), NameTakeover::NoTakeover),
-            (None, _, None) if existing.support == RestoreSupport::ClosedNames => {
+            (None, _, None) => {
                 let name;
                 (name, aliases) = former_names(request, requested, entry, existing);
                 (name, NameTakeover::NoTakeover)
             }
-            (None, _, None) => (beside, NameTakeover::AliasUnusedOriginalName),
             (None, false, Some(_)) => {
                 let other_way = match request.collection {
                     Some(_) => {

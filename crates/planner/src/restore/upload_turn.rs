@@ -28,7 +28,7 @@ pub fn job_for_closed_name(
     let collections = plan_job_collections(request, manifest, existing)?;
     let owner = (job.requested_by.clone(), job.requested_at);
     let planned = RestoreJob::new(job.token.clone(), owner, job.backup, collections);
-    let planned = with_protections(planned, request, existing.support, !request.no_backup)?;
+    let planned = with_protections(planned, request, !request.no_backup)?;
     let planned = with_replaced_names_closed(&planned, &existing.aliases);
     Ok((planned.collections != job.collections).then_some(planned))
 }

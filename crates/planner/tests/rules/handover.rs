@@ -563,8 +563,6 @@ fn us() -> NodeClosedToClients {
     NodeClosedToClients {
         task: "us".into(),
         uri: "http://us".to_owned(),
-        closed_for: Duration::from_millis(650),
-        acks_after_all_replicas: false,
     }
 }
 
@@ -589,7 +587,6 @@ fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
         self::peers(1..=3)
     );
     assert_eq!(peers[&PeerId(1)], us());
-    assert_eq!(peers[&PeerId(3)].closed_for, Duration::from_millis(700));
     assert!(excluded_peers.is_empty());
     type Change = fn(&mut Scene);
     let cases: [(Change, SharedBackupWaitReason); 6] = [

@@ -6,7 +6,7 @@ use planner::records::backup::{
 };
 use planner::records::{
     AdmissionAndDrain, Claim, ClaimLease, ClaimOutcome, CleanShutdown, ClusterIdentity, DataLabel,
-    HeartbeatRecord, NodeReport, Operation, RestoreJob, RestoreProgress, StoreIdentity,
+    HeartbeatRecord, Image, NodeReport, Operation, RestoreJob, RestoreProgress, StoreIdentity,
 };
 use planner::restore::decision::OperatorRestoreDecision;
 use serde::Serialize;
@@ -100,6 +100,7 @@ fn the_node_report() {
             "verified": true, "peers": [1, 2], "peer_id": 1, "serves": true, "zone": "a", "hears": [2],
             "whole": true, "set": SET,
             "revision": "app:7", "qdrant": "1.19.0", "created": 5, "size": 3, "protocol": 2,
+            "patched": true, "write_fence": true,
             "repository": true, "other_stores": true, "compares": true, "closes_names": true,
             "restores_shards": true, "restores_whole_losses": true, "puts_points_back": true,
             "wanted": {"revision": "app:8", "tasks": 3, "full": true}, "undecided": 3, "ready": true,
@@ -235,5 +236,24 @@ fn records_of_operations() {
             "format": 1, "id": "word", "kind": kind, "requested_by": "ann", "requested_at": AT,
             "phase": phase, "ended_at": AT, "backup": SET, "outcome": "it is late",
         }));
+    }
+}
+
+#[test]
+fn this_release_and_0_5_0_agree_on_whose_qdrant_is_patched() {
+    for is_qdrant_patched in [true, false] {
+        let theirs = json!({"puts_points_back": true, "closes_names": is_qdrant_patched});
+        let read: Image = serde_json::from_value(theirs).unwrap();
+        assert_eq!(
+            (read.protocol, read.is_qdrant_patched),
+            (1, is_qdrant_patched)
+        );
+        let ours = json!(Image {
+            is_qdrant_patched,
+            ..Image::default()
+        });
+        for field in ["patched", "closes_names", "write_fence"] {
+            assert_eq!(ours[field], is_qdrant_patched, "{field}");
+        }
     }
 }

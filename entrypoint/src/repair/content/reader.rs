@@ -152,11 +152,7 @@ impl PageReader {
     pub(crate) fn witnesses(&self) -> Result<ReplicaCopyLineage> {
         let cluster = self.comparer.cluster();
         let cluster = cluster.context("this node is no longer the leader")?;
-        Ok(content::witness_groups(
-            &cluster.view,
-            &self.shard,
-            &self.clock_gaps,
-        ))
+        Ok(content::witness_groups(&cluster.view, &self.shard))
     }
 
     /// Counts the votes on the points that differ.

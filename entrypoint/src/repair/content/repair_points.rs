@@ -151,6 +151,10 @@ impl PointRepairer {
         points: &Points<'_>,
     ) -> Result<()> {
         let (verifier, shard) = (&reader.comparer, &reader.shard);
+        // Before the mark, which makes the replica the first to be dropped.
+        let cluster = verifier.cluster();
+        let cluster = cluster.context("this node is no longer the leader")?;
+        guard::may_outvote(&cluster.view).map_err(|refusal| anyhow!("{refusal}"))?;
         mark(reader, target).await?;
         let saving = (target, SaveReason::Overwritten);
         self.saver.save(reader, replicas, saving, points).await?;

@@ -161,7 +161,7 @@ impl RestoreRequests {
             collection: Some(name.clone()),
             ..RestoreRequest::default()
         };
-        let existing = self.existing(here.support).await?;
+        let existing = self.existing().await?;
         let found = self.deletion(name, now, &request, here, &existing).await?;
         Ok(found.and_then(|(time, uuid)| uuid.map(|_| time)))
     }

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::cluster::liveness::Liveness;
-use planner::ids::{PeerId, StoreId};
+use planner::ids::{PeerId, StoreId, TaskId};
 use planner::observed::Observed;
-use planner::records::Usage;
 use planner::records::write_log::Millis;
-use planner::restore::protection::RestoreSupport;
+use planner::records::{NodeState, Usage};
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::operations::Turn;
@@ -20,7 +19,8 @@ pub struct LocalView {
     pub store_id: Option<StoreId>,
     /// The oldest Qdrant version among the members.
     pub oldest_qdrant_version: Observed<String>,
-    pub support: RestoreSupport,
+    /// This task or a reachable member, if its Qdrant lacks the patches.
+    pub unpatched_member: Option<TaskId>,
     /// The disk of each task that can hold a replica; `None` for one that is not measured.
     pub disks: Vec<Option<Usage>>,
     /// The peers whose Qdrant does not respond.
@@ -48,6 +48,11 @@ impl LocalView {
         let others = peers.filter(|peer| peer.is_eligible_for_replicas());
         let tasks = others.map(|peer| &peer.details).chain([&status.details]);
         let reports = status.observations.other_node_reports.values();
+        let members = reports.clone().filter(|it| it.state == NodeState::Member);
+        let mut images = members
+            .map(|it| (&it.task, it.details.image))
+            .chain([(&status.task, status.details.image)]);
+        let unpatched = images.find(|(_, image)| !image.is_qdrant_patched);
         let reports = reports.map(|it| (it.peer_id, it.details.log_due));
         let log_due = reports.chain([(status.peer_id, status.details.log_due)]);
         Self {
@@ -56,7 +61,7 @@ impl LocalView {
             unreachable_peers: unreachable.map(|(id, _)| *id).collect(),
             store_id: status.store_id.clone(),
             oldest_qdrant_version: status.oldest_qdrant_version.clone(),
-            support: status.restore_support,
+            unpatched_member: unpatched.map(|(task, _)| task.clone()),
             client_gone: CancellationToken::new(),
             turn: state.signals.turn.clone(),
         }

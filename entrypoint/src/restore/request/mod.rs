@@ -29,7 +29,7 @@ use planner::records::{
 };
 use planner::release::UNKNOWN_VERSION;
 use planner::restore::capacity::check_capacity;
-use planner::restore::protection::{RestoreSupport, with_protections};
+use planner::restore::protection::{check_names_can_close, with_protections};
 use planner::restore::put_back;
 pub use planner::restore::request::RestoreRequest;
 use planner::restore::request::{
@@ -214,13 +214,14 @@ impl RestoreRequests {
         token: Token,
         owner: (String, Utc),
     ) -> Result<PlannedRestore, RequestError> {
-        let existing = self.existing(here.support).await?;
+        let existing = self.existing().await?;
         if let Some(planned) = self
             .plan_lost_shards(request, here, &existing, (&token, &owner))
             .await?
         {
             return Ok(planned);
         }
+        check_names_can_close(request, here.unpatched_member.as_ref())?;
         let source = match (&request.source_store_url, request.until) {
             (Some(url), _) => {
                 let (manifest, store) = self.manifest_in_other_store(url, request, here).await?;
@@ -252,7 +253,7 @@ impl RestoreRequests {
             until: source.until,
             ..RestoreJob::new(token, owner, source.manifest.backup, collections)
         };
-        let job = with_protections(job, request, here.support, self.backup_interval.is_some())?;
+        let job = with_protections(job, request, self.backup_interval.is_some())?;
         check_capacity(&job, &source.manifest, &here.disks)?;
         Ok(PlannedRestore {
             job,
@@ -284,7 +285,7 @@ impl RestoreRequests {
         Ok(operations::admit(&self.qdrant, work, Some(mode)).await?)
     }
 
-    async fn existing(&self, support: RestoreSupport) -> Result<ExistingCollections, RequestError> {
+    async fn existing(&self) -> Result<ExistingCollections, RequestError> {
         let identities = self.qdrant.collection_identities().await?.into_iter();
         let aliases = self.qdrant.aliases().await?.into_iter();
         Ok(ExistingCollections {
@@ -299,7 +300,6 @@ impl RestoreRequests {
                     )
                 })
                 .collect(),
-            support,
         })
     }
 

@@ -180,7 +180,7 @@ impl Recovery {
             client_gone: Default::default(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
-            support: Default::default(),
+            unpatched_member: None,
             disks: Vec::new(),
             turn: Default::default(),
         };

@@ -94,7 +94,7 @@ impl Staging {
             client_gone: self.client_gone.clone(),
             store_id: Some("store".into()),
             oldest_qdrant_version: Observed::Known("1.19.0".to_owned()),
-            support: Default::default(),
+            unpatched_member: None,
             disks: Vec::new(),
             turn: Default::default(),
         };

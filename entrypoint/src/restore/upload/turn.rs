@@ -7,7 +7,6 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, ManifestCollection};
 use planner::records::{RestoreJob, RestoreJobState, UndoBackup};
 use planner::restore::job::with_job_state;
-use planner::restore::protection::RestoreSupport;
 use planner::restore::request::ExistingCollections;
 use planner::restore::rollback::with_job_aborted;
 use planner::restore::upload::restore_request;
@@ -48,7 +47,6 @@ impl Restore<'_, RestoreJob> {
         let existing = ExistingCollections {
             uuids: uuids.collect(),
             aliases: self.context.aliases().await?,
-            support: RestoreSupport::ClosedNames,
         };
         let request = restore_request(&upload, self.context.backup_interval.is_some());
         let planned = job_for_closed_name(job, &request, &manifest, &existing);

@@ -18,7 +18,6 @@ use planner::ids::{GenerationId, PeerId, StoreId, TaskId};
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::{FORMAT, NodeDetails, NodeReport, NodeState};
-use planner::restore::protection::RestoreSupport;
 use qdrant_api::Role;
 use serde::{Deserialize, Serialize};
 
@@ -118,9 +117,6 @@ pub struct Status {
     /// The oldest Qdrant version among the members. Backup files must be compatible with that version.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant_version: Observed<String>,
-    /// What this task and all reachable members can do for a manual restore.
-    #[serde(skip)]
-    pub restore_support: RestoreSupport,
     /// The peers that responded to this task's last probe.
     #[serde(default)]
     #[serde(rename = "hears")]
@@ -202,7 +198,6 @@ impl Status {
             lost_log_lines: 0,
             reachable_peers: Default::default(),
             oldest_qdrant_version: Observed::Unknown("the node is still starting".to_owned()),
-            restore_support: RestoreSupport::default(),
             closed_to_clients_at: None,
             qdrant_process: serde_json::Value::Null,
             decision: serde_json::Value::Null,

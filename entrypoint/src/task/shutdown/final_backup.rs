@@ -166,8 +166,6 @@ impl Task {
             let ourselves = NodeClosedToClients {
                 task: self.settings.task.clone(),
                 uri: self.qdrant.uri().to_owned(),
-                closed_for: Duration::ZERO,
-                acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
             };
             let party = ParticipatingNodes::from([(peer, ourselves)]);
             let last =

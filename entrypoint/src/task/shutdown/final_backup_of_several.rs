@@ -15,6 +15,7 @@ use planner::observation::Probe;
 use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupTrigger};
+use planner::release::NeedsPatches;
 use planner::shutdown::final_backup::FinalBackupMode;
 use planner::shutdown::final_backup::of_several::{
     NodeClosedToClients, Participants, SharedBackupDecision, SharedBackupWaitReason,
@@ -207,6 +208,13 @@ impl Task {
                         .is_none_or(|running| running.has_other_participants(&party)) =>
                 {
                     log_absent(&party);
+                    if !self.qdrant.is_patched() {
+                        tracing::warn!(
+                            event = events::WARNING,
+                            "The final backup may miss the last acknowledged writes. Including them {}",
+                            NeedsPatches(self.settings.task.clone())
+                        );
+                    }
                     let peers = party.peers.keys().copied().collect();
                     let own_peer = party
                         .peers
@@ -262,16 +270,9 @@ impl Task {
     }
 
     fn ourselves(&self) -> NodeClosedToClients {
-        let shut = self.shared_state.borrow().status.closed_to_clients_at;
         NodeClosedToClients {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
-            // Measure the time until the last probe, so that it is comparable to the durations that the other tasks
-            // reported.
-            closed_for: shut.map_or(Duration::ZERO, |at| {
-                self.observer.last_probed_at().saturating_duration_since(at)
-            }),
-            acks_after_all_replicas: self.qdrant.acks_after_all_replicas(),
         }
     }
 

@@ -41,8 +41,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 const RECORDED: &str = include_str!("interface.txt");
-/// The list is empty with a Qdrant that has all patches.
-const LACKED_PATCH: &str = "GET /v1/status .child.lacks[]: text";
 const ROUTES: [&str; 7] = [
     "status", "hello", "plan", "overview", "peers", "events", "restores",
 ];
@@ -84,7 +82,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     loop {
         let missing: Vec<_> = RECORDED
             .lines()
-            .filter(|line| !seen.0.contains(*line) && (world.standin || *line != LACKED_PATCH))
+            .filter(|line| !seen.0.contains(*line))
             .collect();
         if missing.is_empty() {
             return end(world, points).await;

@@ -276,7 +276,7 @@ pub(crate) async fn upsert_local(
         let least = inner.fences.least(collection, *shard_id);
         Ok((known.replica(*shard_id, node.id), least))
     })?;
-    if *after < least && node.settings.fence {
+    if *after < least {
         return Err(ApiError::behind(format!(
             "entry {least} has to be applied to write to shard {shard_id}, and {after} is"
         )));

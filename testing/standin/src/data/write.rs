@@ -134,7 +134,7 @@ async fn send_to_replicas(
                         .all(|(id, state)| *state != ReplicaState::Active || written.contains(id));
                     Ok(has_it && inner.fences.least(name, shard_id) <= before)
                 })?;
-                if everybody || !wait || !node.settings.fence {
+                if everybody || !wait {
                     return Ok(());
                 }
                 ApiError::service("not every replica has confirmed it")

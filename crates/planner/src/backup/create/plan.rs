@@ -20,7 +20,6 @@
 
 use core::cmp::Reverse;
 use core::fmt;
-use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::liveness::Liveness;
@@ -103,10 +102,6 @@ pub struct BackupPlanInput {
     pub collections_being_restored: BTreeSet<CollectionName>,
     /// Replicas that could not be read for the previous backup.
     pub previously_failed_replicas: BTreeSet<(ShardRef, PeerId)>,
-    /// How long ago each peer stopped serving clients. Among the Active replicas, the planner prefers the one that
-    /// accepted client writes last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
-    /// clients, or if every Active replica is known to have every acknowledged write.
-    pub closed_to_clients_for: BTreeMap<PeerId, Duration>,
     /// The peer that uploaded each shard for the newest backup that lists the shard.
     pub previous_uploaders: PreviousShardUploaders,
     /// Collections known to have been deleted, see [`crate::restore::deleted_collections::deletions_to_record`].
@@ -302,11 +297,6 @@ fn assign_sources(
                     .replicas
                     .get(peer)
                     .and_then(|replica| replica.missing_data),
-                order
-                    .closed_to_clients_for
-                    .get(peer)
-                    .copied()
-                    .unwrap_or_default(),
                 is_leaving(view, *peer, node)
                     || transfers_from(view, &of, *peer).any(|t| !t.keeps_source || !t.is_snapshot),
                 previous(&of) != Some(*peer),

@@ -34,7 +34,7 @@ mod replicas;
 mod rewrite;
 
 pub use operator::{Replacement, may_replace, may_restart};
-pub use rewrite::may_overwrite_points;
+pub use rewrite::{may_outvote, may_overwrite_points};
 
 pub(crate) use checks::{
     has_healthy_replica, has_replacement_replica_on, peers_with_replacement_replica,

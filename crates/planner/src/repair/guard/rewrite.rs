@@ -6,9 +6,23 @@ use crate::cluster::lineage::ReplicaCopyLineage;
 use crate::cluster::view::{ClusterView, Peer, Replica};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
+use crate::release::NeedsPatches;
 use crate::repair::content::{PointDigestsByReplica, vote};
 use crate::repair::refusal::Refusal;
 use crate::repair::refusal::transfer_in_progress_refusal;
+
+/// Checks that every peer has the write fence. Without it, a write that only a minority has may have been acknowledged.
+///
+/// # Errors
+/// A peer's Qdrant lacks the patches.
+pub fn may_outvote(view: &ClusterView) -> Result<(), Refusal> {
+    let peers = view.peers.values();
+    let mut unpatched = peers.filter(|peer| !peer.details.image.is_qdrant_patched);
+    match unpatched.find_map(|peer| peer.task.clone()) {
+        Some(task) => Err(Refusal::OutvotingNeedsPatches(NeedsPatches(task))),
+        None => Ok(()),
+    }
+}
 
 /// Checks that points on `to` may be overwritten with the majority's values. Each of `points` comes with whether the
 /// store holds the value that it has on `to`.
@@ -26,6 +40,7 @@ pub fn may_overwrite_points<'a>(
     points: impl IntoIterator<Item = (&'a PointDigestsByReplica, bool)>,
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
+    may_outvote(view)?;
     let collection = collection_if_not_busy(view, &shard.collection)?;
     let replicas = &known_shard(collection, shard)?.replicas;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {

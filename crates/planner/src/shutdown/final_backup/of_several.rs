@@ -1,10 +1,8 @@
 //! Decides when several tasks that stop together can make one final backup, and which of them makes it.
 //!
 //! Each task restarts Qdrant closed to clients but open to its peers. Once all are closed, no more writes are
-//! acknowledged. The leader then makes a normal backup, except that it prefers the Active replicas on the task that
-//! closed last. Until the leader marks a replica Dead, only the node that acknowledged a write knows that the replica
-//! missed it, whereas the replica that stayed open longest was available for every acknowledged write. With the write
-//! fence on every node, any Active replica will do ([`closed_to_clients_durations`]).
+//! acknowledged. The leader then makes a normal backup. The write fence (patch 0005) ensures that every Active replica
+//! has every acknowledged write.
 //!
 //! No clean-shutdown record is written, because no task can be sure that the others have really stopped.
 
@@ -41,24 +39,6 @@ pub struct NodeClosedToClients {
     pub task: TaskId,
     /// The node's peer URI.
     pub uri: String,
-    /// How long the node has been closed to clients, by its own clock.
-    pub closed_for: Duration,
-    /// Whether the node's Qdrant acknowledges a write only after it has reached every replica listed in Raft (patch
-    /// 0005).
-    pub acks_after_all_replicas: bool,
-}
-
-/// How long each node has been closed to clients, used to rank the sources of the final backup. Empty if every node has
-/// the write fence (patch 0005): every Active replica then has every acknowledged write, so each shard can keep its
-/// usual source.
-pub fn closed_to_clients_durations(
-    nodes: &BTreeMap<PeerId, NodeClosedToClients>,
-) -> BTreeMap<PeerId, Duration> {
-    let matters = nodes.values().any(|node| !node.acks_after_all_replicas);
-    let ranked = nodes.iter().filter(|_| matters);
-    ranked
-        .map(|(peer, node)| (*peer, node.closed_for))
-        .collect()
 }
 
 /// The nodes that take part in the final backup.
@@ -103,8 +83,7 @@ pub enum SharedBackupWaitReason {
 }
 
 impl SharedShutdownTracker {
-    /// Decides what this task does next. `passed` is the time since the previous call, and `own` describes this node at
-    /// the time the others were probed.
+    /// Decides what this task does next. `passed` is the time since the previous call, and `own` describes this node.
     pub fn decide(
         &mut self,
         settings: &Settings,
@@ -184,12 +163,10 @@ impl SharedShutdownTracker {
                         peer,
                     ));
                 }
-                Some(since) => {
+                Some(_) => {
                     let shut = NodeClosedToClients {
                         task: report.task.clone(),
                         uri: report.peer_uri.clone(),
-                        closed_for: Duration::from_millis(since),
-                        acks_after_all_replicas: report.details.acks_after_all_replicas,
                     };
                     peers.insert(peer, shut);
                 }

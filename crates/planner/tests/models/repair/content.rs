@@ -9,6 +9,7 @@ use planner::cluster::missing_writes::{MissingData, WriteClockTicks};
 use planner::cluster::view::ClusterView;
 use planner::cluster::view::CollectionOperation;
 use planner::ids::PeerId;
+use planner::release::NeedsPatches;
 use planner::repair::clock_gaps::{GAP_PERMANENT_AFTER, WriteClockGaps};
 use planner::repair::content::{
     PointDigest, PointDigestsByReplica, PointVoteTally, READS_TO_CONFIRM_DIFFERENCE, RereadOutcome,
@@ -74,20 +75,17 @@ fn gaps(all: &[u64], apart: Duration) -> WriteClockGaps {
     gaps
 }
 
-/// Shard `c/0` is Active on peers 1, 2 and 3, which all have the write fence.
+/// Shard `c/0` is Active on peers 1, 2 and 3.
 fn three_replicas() -> ClusterView {
     let mut view = good();
     view.peers.insert(THREE, view.peers[&FOUR].clone());
     hold(&mut view, 0, THREE, true);
-    for peer in view.peers.values_mut() {
-        peer.details.acks_after_all_replicas = true;
-    }
     view
 }
 
 /// Whether peers 1 and 2 outvote peer 3.
-fn outvote(view: &ClusterView, gaps: &WriteClockGaps) -> bool {
-    vote(&values(&[1, 1, 2]), &witness_groups(view, &shard(0), gaps)).is_some()
+fn outvote(view: &ClusterView) -> bool {
+    vote(&values(&[1, 1, 2]), &witness_groups(view, &shard(0))).is_some()
 }
 
 #[test]
@@ -205,29 +203,12 @@ fn without_a_majority_the_alarm_names_some_points_and_each_value_is_saved_once()
 }
 
 #[test]
-fn a_write_that_only_a_minority_has_is_undone_only_if_it_cannot_have_been_acknowledged() {
-    let (mut view, ahead) = (three_replicas(), gaps(&[4, 4, 9], GAP_PERMANENT_AFTER));
-    assert!(outvote(&view, &ahead));
-    view.peers
-        .get_mut(&FOUR)
-        .unwrap()
-        .details
-        .acks_after_all_replicas = false;
-    assert!(!outvote(&view, &ahead));
-    assert!(outvote(&view, &gaps(&[9, 9, 4], GAP_PERMANENT_AFTER)));
-}
-
-#[test]
 fn replicas_that_have_missed_writes_vote_only_with_another_unless_all_have() {
     for mark in [MissingData::OutvotedOnManyPoints, MissingData::MissedWrites] {
         let mut view = three_replicas();
         for (peer, expected) in [(ONE, true), (TWO, false), (THREE, true)] {
             lack(&mut view, peer, Some(mark));
-            assert_eq!(
-                outvote(&view, &WriteClockGaps::default()),
-                expected,
-                "{peer}"
-            );
+            assert_eq!(outvote(&view), expected, "{peer}");
         }
     }
 }
@@ -237,13 +218,21 @@ fn a_point_is_overwritten_only_on_a_marked_replica_that_independent_ones_outvote
     let mut view = three_replicas();
     lack(&mut view, THREE, Some(MissingData::OutvotedOnSomePoints));
     let may = |view: &ClusterView, hashes: &[u64], is_saved| {
-        let witnesses = witness_groups(view, &shard(0), &WriteClockGaps::default());
+        let witnesses = witness_groups(view, &shard(0));
         let points = [(&values(hashes), is_saved)];
         may_overwrite_points(view, (&shard(0), THREE), &witnesses, points)
     };
     let whole = || Refusal::ShardNeedsRepairFirst(shard(0));
     let changes: Vec<Change> = vec![
         (|v| lack(v, THREE, None), Refusal::TargetIneligible(THREE)),
+        (
+            |v| {
+                let peer = v.peers.get_mut(&FOUR).unwrap();
+                peer.task = Some("official".into());
+                peer.details.image.is_qdrant_patched = false;
+            },
+            Refusal::OutvotingNeedsPatches(NeedsPatches("official".into())),
+        ),
         (
             |v| {
                 v.service

@@ -11,7 +11,6 @@ use planner::cluster::lineage::LineageTracker;
 use planner::cluster::view::{ClusterView, ReplicaState};
 use planner::ids::PeerId;
 use planner::names::ShardId;
-use planner::repair::clock_gaps::WriteClockGaps;
 use planner::repair::content::{PointDigestsByReplica, all_replicas_agree, vote, witness_groups};
 
 use crate::depth;
@@ -92,8 +91,7 @@ impl World {
 
     fn view(&self) -> ClusterView {
         let mut view = good();
-        let mut peer = view.peers[&ONE].clone();
-        peer.details.acks_after_all_replicas = true;
+        let peer = view.peers[&ONE].clone();
         view.peers = self.replicas.keys().map(|id| (*id, peer.clone())).collect();
         view.service.lineages = self.tracker.lineages().clone();
         let collection = collection(&mut view);
@@ -235,7 +233,7 @@ impl World {
                 self.observe();
             }
             Step::Compare => {
-                let witnesses = witness_groups(&view(self), &shard(0), &WriteClockGaps::default());
+                let witnesses = witness_groups(&view(self), &shard(0));
                 if let Some(majority) = vote(&self.values(), &witnesses) {
                     let winner = self.replicas[&majority.source_peer];
                     (self.replicas).extend(majority.outvoted.iter().map(|peer| (*peer, winner)));

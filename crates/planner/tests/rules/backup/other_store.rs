@@ -180,7 +180,6 @@ fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
     let existing = ExistingCollections {
         uuids: [(name("v1"), Some("uuid".to_owned()))].into(),
         aliases: [(name("live"), name("v1"))].into(),
-        ..ExistingCollections::default()
     };
     let replace = RestoreRequest {
         replace_existing: true,

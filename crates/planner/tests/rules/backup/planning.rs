@@ -16,9 +16,6 @@ use planner::observed::Observed;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::{BackupPlan, BackupScope, BackupTrigger, ShardKey, Sharding};
 use planner::shutdown::final_backup::could_retry_include_missing;
-use planner::shutdown::final_backup::of_several::{
-    NodeClosedToClients, closed_to_clients_durations,
-};
 use std::time::Duration;
 
 use crate::backup::sample::{
@@ -160,17 +157,6 @@ fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     failed.previously_failed_replicas = BTreeSet::from([(of.clone(), PeerId(2))]);
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
-
-    // In a shutdown, the source is the last node to stop serving clients, because it has all acknowledged writes.
-    let mut shut = order();
-    let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
-    shut.closed_to_clients_for =
-        BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
-    let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
-    assert_eq!(sources(&plan_)["articles/0"], 3);
-    shut.previously_failed_replicas = BTreeSet::from([(of.clone(), PeerId(3))]);
-    let plan_ = plan_backup(&shut, &cluster(), &described()).unwrap();
-    assert_eq!(sources(&plan_)["articles/0"], 2);
 
     let mut view = cluster();
     view.peers.get_mut(&PeerId(2)).unwrap().draining = true;
@@ -385,33 +371,6 @@ fn a_shard_keeps_its_source_when_a_collection_is_added_or_another_node_leads() {
     };
     assert_eq!(without_a(as_last_time()), sources(&planned()));
     assert_ne!(without_a(order()), sources(&planned()));
-}
-
-#[test]
-fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence() {
-    let final_sources = |unfenced: u64| {
-        let node = |peer: u64| NodeClosedToClients {
-            task: task(peer),
-            uri: String::new(),
-            closed_for: Duration::from_millis(peer),
-            acks_after_all_replicas: peer != unfenced,
-        };
-        let shut =
-            closed_to_clients_durations(&(1..=3).map(|peer| (PeerId(peer), node(peer))).collect());
-        sources(
-            &plan_backup(
-                &BackupPlanInput {
-                    closed_to_clients_for: shut,
-                    ..as_last_time()
-                },
-                &cluster(),
-                &described(),
-            )
-            .unwrap(),
-        )
-    };
-    assert_eq!(final_sources(0), sources(&planned()));
-    assert!(final_sources(3).values().all(|peer| *peer == 1));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use planner::restore::job::{
     with_collection_state, with_job_state,
 };
 use planner::restore::protection::{
-    RestoreSupport, may_delete_for_its_name, with_protections, with_replaced_names_closed,
+    check_names_can_close, may_delete_for_its_name, with_protections, with_replaced_names_closed,
 };
 use planner::restore::request::{
     ExistingCollections, Refusal, RestoreRequest, newest_usable_backup, plan_job_collections,
@@ -42,7 +42,6 @@ pub(crate) fn cluster_with(collection: &str, aliases: &[&str]) -> ExistingCollec
             .iter()
             .map(|it| (name(it), name(collection)))
             .collect(),
-        support: RestoreSupport::ClosedNames,
     }
 }
 
@@ -85,7 +84,7 @@ pub(crate) fn plan(
         further_losses: Default::default(),
         put_back: None,
     };
-    with_protections(job, request, existing.support, are_backups_enabled)
+    with_protections(job, request, are_backups_enabled)
 }
 
 pub(crate) fn replacing(keep_name: bool) -> RestoreJob {
@@ -197,7 +196,7 @@ fn keeping_the_name_ends_the_alias_of_an_earlier_restore() {
 #[test]
 fn nothing_is_deleted_first_without_its_protections() {
     let manifest = backup_of("notes", &[]);
-    let mut existing = cluster_with("notes", &[]);
+    let existing = cluster_with("notes", &[]);
     let unprotected = RestoreRequest {
         no_backup: true,
         ..replace(true)
@@ -206,9 +205,27 @@ fn nothing_is_deleted_first_without_its_protections() {
     assert!(why.message().contains("--no-backup"), "{why:?}");
     let job = plan(&unprotected, &manifest, &existing, false).unwrap();
     assert_eq!(job.undo_backup, None);
-    existing.support = RestoreSupport::UndoBackups;
-    let why = plan(&unprotected, &manifest, &existing, true).unwrap_err();
-    assert!(why.message().contains("closed-for-restore"), "{why:?}");
+}
+
+#[test]
+fn an_unpatched_member_refuses_every_restore_that_closes_a_name() {
+    let official = "7977f9".into();
+    let beside = RestoreRequest {
+        new_name: Some(name("copy")),
+        ..restore("notes")
+    };
+    for request in [restore("notes"), beside, replace(true), replace(false)] {
+        assert_eq!(check_names_can_close(&request, None), Ok(()));
+        let why = check_names_can_close(&request, Some(&official)).unwrap_err();
+        for part in ["node 7977f9", "without QDRANT_FROM=official"] {
+            assert!(why.message().contains(part), "{why:?}");
+        }
+    }
+    let put_back = RestoreRequest {
+        put_back: true,
+        ..restore("notes")
+    };
+    assert_eq!(check_names_can_close(&put_back, Some(&official)), Ok(()));
 }
 
 #[test]

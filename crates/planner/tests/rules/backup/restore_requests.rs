@@ -39,7 +39,6 @@ fn there(names: &[&str]) -> ExistingCollections {
             .map(|first| ("live".into(), sample::name(first)))
             .into_iter()
             .collect(),
-        ..ExistingCollections::default()
     }
 }
 
@@ -77,18 +76,9 @@ fn beside(name: &str) -> String {
 }
 
 #[test]
-fn without_closed_names_a_missing_collection_gets_its_name_as_an_alias() {
+fn a_missing_collection_gets_its_name_back() {
     let all = made(&of(None, None), &there(&["other"]));
-    let books = triple(
-        &beside("books"),
-        "books",
-        NameTakeover::AliasUnusedOriginalName,
-    );
-    let films = triple(
-        &beside("films"),
-        "films",
-        NameTakeover::AliasUnusedOriginalName,
-    );
+    let [books, films] = ["books", "films"].map(|it| triple(it, it, NameTakeover::NoTakeover));
     assert_eq!(all, [books.clone(), films]);
     assert_eq!(made(&of(Some("books"), None), &there(&["films"])), [books]);
 }
@@ -124,11 +114,7 @@ fn a_replacement_records_the_uuid_of_the_old_collection() {
     let all = made(&replace(of(None, None)), &there);
     let books = NameTakeover::ReplaceExisting { uuid: uuid.clone() };
     // `films` does not exist in the cluster, so there is nothing to replace.
-    let films = triple(
-        &beside("films"),
-        "films",
-        NameTakeover::AliasUnusedOriginalName,
-    );
+    let films = triple("films", "films", NameTakeover::NoTakeover);
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
     assert_eq!(named, [triple("new", "books", books.clone())]);
@@ -381,7 +367,12 @@ fn the_longest_name_is_restored_under_a_name_that_qdrant_accepts() {
     let mut manifest = manifest();
     let long = format!("n{}", "ä".repeat(127));
     manifest.collections[0].name = long.as_str().into();
-    let pieces = plan_job_collections(&of(Some(&long), None), &manifest, &there(&[])).unwrap();
+    let replace = RestoreRequest {
+        replace_existing: true,
+        keep_name: Some(false),
+        ..of(Some(&long), None)
+    };
+    let pieces = plan_job_collections(&replace, &manifest, &there(&[&long])).unwrap();
     let name = &pieces.keys().next().unwrap().0;
     assert!(name.len() <= 255 && name.ends_with(sample::SLOT), "{name}");
 }

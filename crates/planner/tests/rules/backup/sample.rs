@@ -162,7 +162,6 @@ pub fn order() -> BackupPlanInput {
         now: at("2026-02-28T09:15:02Z"),
         collections_being_restored: BTreeSet::new(),
         previously_failed_replicas: BTreeSet::new(),
-        closed_to_clients_for: BTreeMap::new(),
         previous_uploaders: BTreeMap::new(),
         uuids: uuids(),
         deleted_collections: BTreeMap::new(),

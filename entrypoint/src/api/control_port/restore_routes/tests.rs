@@ -5,7 +5,6 @@ use std::time::Instant;
 use planner::ids::PeerId;
 use planner::records::{RESTORE_JOB_METADATA_KEY, RESTORE_PROGRESS_KEY};
 use planner::restore::decision::DECISION_METADATA_KEY;
-use planner::restore::protection::RestoreSupport;
 use serde_json::json;
 
 use super::*;
@@ -97,18 +96,23 @@ async fn a_replacement_deletes_only_what_its_dry_run_listed() {
 }
 
 #[tokio::test]
-async fn a_replacement_keeps_the_name_by_default_or_is_refused() {
+async fn a_replacement_keeps_the_name_by_default_and_needs_the_patched_qdrant() {
     let qdrant = Standins::with_notes().await;
     let task = Task::start(qdrant.client.clone(), 1).await;
+    let set_patched = |is_patched| {
+        task.status
+            .send_modify(|shared| shared.status.details.image.is_qdrant_patched = is_patched);
+    };
+    set_patched(false);
     let replace = json!({"owner": "ann", "set": BACKUP, "replace": true});
     let (code, why) = task.send(START, replace.clone()).await;
     assert!(
-        code == 409 && why.to_string().contains("--alias"),
+        code == 409 && why.to_string().contains("without QDRANT_FROM=official"),
         "{code} {why}"
     );
+    assert_eq!(qdrant.key(planner::records::RESTORE_JOB_METADATA_KEY), None);
 
-    task.status
-        .send_modify(|shared| shared.status.restore_support = RestoreSupport::ClosedNames);
+    set_patched(true);
     let (code, started) = task.send(START, replace).await;
     assert_eq!(code, 202, "{started}");
     assert_eq!(started["job"]["keeps_names"], true);
