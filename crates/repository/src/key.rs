@@ -56,7 +56,7 @@ struct KeyFileJson {
     p: u64,
     salt: String,
     data: String,
-    /// The IDs of the key files for earlier passwords. restic and older releases ignore this field.
+    /// The IDs of the key files for earlier passwords. restic ignores this field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     replaces: BTreeSet<Id>,
 }

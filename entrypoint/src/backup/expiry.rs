@@ -1,5 +1,5 @@
 //! The times at which manual backups are deleted. They are stored apart from the backups, in `expiries/`, because
-//! released versions never remove a backup's directory that has a file which they do not know.
+//! a backup's directory is never removed while it has a file that is not part of the backup format.
 
 use std::collections::BTreeMap;
 

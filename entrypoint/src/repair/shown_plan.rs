@@ -13,7 +13,7 @@ use crate::log::node_names::with_node_names;
 use crate::runtime::cluster::count_replicas::ReplicaCounts;
 use crate::runtime::status::Status;
 
-/// The plan output after this task's term as leader. Released versions return this object in `/v1/status`, not `null`.
+/// The plan output after this task's term as leader. Clients of `/v1/status` expect this object, not `null`.
 pub(crate) fn after_leadership_lost() -> Value {
     json!({ "steward": false, "why": "this node is no longer the Raft leader" })
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-/// Not a field of the job, whose record earlier releases must be able to read.
+/// Not a field of the job, which loses its time once its backup is folded.
 const KEY: MetadataKey<Announcement> = MetadataKey::unversioned("entrypoint.restore_reach");
 
 #[derive(Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub(super) async fn record(
 }
 
 impl Announcement {
-    /// A request to an earlier release has announced nothing.
+    /// Only the request for a restore from the write log announces something.
     pub(super) async fn of(
         client: &Client,
         job: &RestoreJob,

@@ -466,8 +466,8 @@ impl Restore<'_, RestoreProgress> {
             let (manifest, manifest_entry) =
                 found.ok_or_else(|| WaitReason::NotInBackup(*backup, target_name.clone()))?;
             if !manifest_entry.has_all_shards {
-                // A record written by the first release does not name the older backup to use for an incomplete
-                // collection, so choose the backups again.
+                // A record that 0.1.0 has left in the cluster metadata does not name the older backup to use for an
+                // incomplete collection, so choose the backups again.
                 let record_to_write = Some(decision::without_chosen_backup(&self.record));
                 return Ok(BatchOutcome {
                     record_to_write,

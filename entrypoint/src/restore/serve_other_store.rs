@@ -1,8 +1,7 @@
 //! Serves files from another cluster's store to this task's Qdrant.
 //!
 //! The URL carries only the restore job's token; the store's location comes from the job's record. The route differs
-//! from the route for this cluster's backups, so a task of an older version returns 404 instead of serving this
-//! cluster's backup with the same id.
+//! from the route for this cluster's backups, which may have one with the same id.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -56,7 +56,7 @@ pub(crate) struct Settings {
     pub recovery_mode: Option<String>,
     /// `QDRANT_EXPECTS_RECOVERY` of the patch `closed-for-restore`.
     pub expects_recovery: bool,
-    /// Whether it tells entrypoints from clients. A released entrypoint does not name itself, and neither does its Qdrant
+    /// Whether it tells entrypoints from clients. An entrypoint of 0.5.0 does not name itself, and neither does its Qdrant
     /// ask for that. The stand-in recognizes one by the lack of `QDRANT_READ_LEASE`.
     pub tells_callers: bool,
 }

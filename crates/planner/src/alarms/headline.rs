@@ -5,8 +5,7 @@ use super::{ActiveAlarm, AlarmName};
 const MAX_BYTES: usize = 80;
 
 impl ActiveAlarm {
-    /// `backups_need_attention` has many causes, so each of its messages has the form `headline: details`. Those of
-    /// earlier releases may not.
+    /// `backups_need_attention` has many causes, so each of its messages has the form `headline: details`.
     pub fn headline(&self) -> String {
         match (self.name, self.message.split_once(": ")) {
             (AlarmName::BackupsNeedAttention, Some((cause, _))) if cause.len() <= MAX_BYTES => {

@@ -155,7 +155,7 @@ pub struct PinnedLoss {
 }
 
 impl PinnedLoss {
-    /// How the alarm's message begins, also in earlier releases.
+    /// How the alarm's message begins. The verdict recognizes the loss by it.
     pub const ALARM_HEADLINE: &'static str = "Disaster recovery lost data";
 
     pub fn alarm_message(&self) -> String {

@@ -28,7 +28,7 @@ pub enum MissingData {
     /// The replica was outvoted on some points, and may be wrong on others.
     #[serde(rename = "unclear")]
     OutvotedOnSomePoints,
-    /// The replica was outvoted on many points. Only older controllers set this mark.
+    /// The replica was outvoted on many points. No leader sets this mark, but the cluster metadata may still hold it.
     #[serde(rename = "points")]
     OutvotedOnManyPoints,
     /// The replica's clocks show that it missed writes.

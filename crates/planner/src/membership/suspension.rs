@@ -7,7 +7,7 @@
 //! suspended until a majority lists the peer again or fencing (R9) kills it.
 //!
 //! Qdrant is not killed outright, because a pause alone does not justify reloading all data. The `write-fence` patch
-//! is no substitute: it cannot help a node that knows of no other replica, and an image may lack the patch.
+//! is no substitute: it cannot help a node that knows of no other replica, and the official Qdrant lacks it.
 
 use core::time::Duration;
 

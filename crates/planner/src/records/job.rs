@@ -20,9 +20,6 @@ pub const RESTORE_JOB_METADATA_KEY: &str = "entrypoint.restore_job";
 pub const JOB_TOKEN_FIELD: &str = "entrypoint.restore_job";
 
 /// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
-///
-/// Releases up to 9928525f reject a record with a field that they do not know. Each later field is therefore written
-/// only when it is needed, and is removed when the job ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreJob {
     pub format: u32,
@@ -35,8 +32,7 @@ pub struct RestoreJob {
     pub requested_at: Utc,
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// The store that holds the backup, if it belongs to another cluster. Earlier releases do not know this field, so
-    /// they never restore their own backup with the same id by mistake.
+    /// The store that holds the backup, if it belongs to another cluster.
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
     pub source_store: Option<SourceStore>,
     /// The collections to restore, keyed by their new names.

@@ -1,7 +1,7 @@
 //! What a record is, derived from fields that were made for something else.
 //!
-//! Released readers reject unknown fields, so later kinds of backups, restores and pins were stored as conventions in
-//! task ids, tokens, owners and messages. This module alone knows those conventions, in both directions.
+//! The kinds of backups, restores and pins are stored as conventions in task ids, tokens, owners and messages. This
+//! module alone knows those conventions, in both directions.
 
 use super::backup::ids::BackupId;
 use super::backup::{BackupManifest, BackupTrigger, ManifestSnapshotEntry, Pin, Requester};
@@ -97,7 +97,7 @@ impl Requester {
         }
     }
 
-    /// The same for a backup ahead of that. Earlier releases take it for an undo backup that no job waits for.
+    /// The same for a backup ahead of that. Its token is that of an undo backup that no job waits for.
     pub fn ahead_of_undo_backup(job: &RestoreJob, attempt: u32) -> Self {
         Self {
             request_token: Token(format!("{UNDO_TOKEN_PREFIX}{AHEAD}{attempt}{}", job.token)),
@@ -105,8 +105,8 @@ impl Requester {
         }
     }
 
-    /// The requester of an upload's backup, whose name is also the owner of its restore. By its token, earlier releases
-    /// take it for an undo backup, which they never choose by default.
+    /// The requester of an upload's backup, whose name is also the owner of its restore. Its token is that of an
+    /// undo backup, which no restore chooses by default either.
     pub fn of_upload(backup: BackupId, unique: &str, sender: &str) -> Self {
         Self {
             request_token: Token(format!("{UNDO_TOKEN_PREFIX}{unique}")),

@@ -14,7 +14,7 @@ use crate::time::Utc;
 pub const OPERATION_KEY_PREFIX: &str = "entrypoint.operation.";
 
 /// A backup's record is stored from its request on. A restore's is stored at its end: until then it follows from the
-/// [`RestoreJob`], which Qdrant and the leaders of earlier releases act on.
+/// [`RestoreJob`], which Qdrant and the leader act on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub format: u32,

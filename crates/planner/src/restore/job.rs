@@ -115,7 +115,7 @@ pub fn with_collection_state(
     job
 }
 
-/// Returns the restore job with a new state. Ending a job clears the fields that older releases cannot read.
+/// Returns the restore job with a new state. Ending a job opens its names, and clears what only a running job needs.
 pub fn with_job_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     let mut job = RestoreJob {
         state,
@@ -148,8 +148,8 @@ pub fn with_recorded_end(job: &RestoreJob, record: &Operation) -> Option<Restore
     Some(with_job_state(job, state))
 }
 
-/// Whether `found` is the late write of a deposed leader, given what this leader has last `written` in its term. Besides
-/// it, only a task of an earlier release writes the record: a new job after an end, or a cancellation.
+/// Whether `found` is the late write of a deposed leader, given what this leader has last `written` in its term. A new
+/// job after an end and a cancellation stand, because a deposed leader may have told its client that they are accepted.
 pub fn is_late_write(written: &RestoreJob, found: &RestoreJob) -> bool {
     use RestoreJobState::{AssigningAliases, Failed, RollingBack, Running};
     if found.token != written.token {

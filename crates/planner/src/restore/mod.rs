@@ -6,7 +6,7 @@
 //! collection is restored when all replicas of each shard have the same point count.
 //!
 //! * After an election or the loss of a task, loaded replicas are kept. A collection starts over if a shard loses all
-//!   replicas, Qdrant crashes during a load, the counts differ, or a holder runs an older version that cannot resume.
+//!   replicas, Qdrant crashes during a load, or the counts differ.
 //! * Resuming or canceling waits until dead peers are removed from Raft, because a load that ends on one would activate
 //!   a stale replica. That takes up to `ENTRYPOINT_LOST_COPY_TIMEOUT` if one holds a shard's only replica.
 //! * Small collections may be spread over the zones only after the cluster serves. `entrypoint_shards_zone_short`

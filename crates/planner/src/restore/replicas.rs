@@ -50,7 +50,7 @@ pub struct ReplicaSnapshotLoad {
     pub snapshot_url_path: String,
     /// The progress of loading the file.
     pub state: SnapshotLoadState,
-    /// Set once the load of a lost shard has failed. Older images do not report it.
+    /// Set once the load of a lost shard has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<LoadFailure>,
 }

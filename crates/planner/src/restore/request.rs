@@ -26,11 +26,10 @@ pub struct RestoreRequest {
     /// The backup to restore. Defaults to the newest one that has the requested collections.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupId>,
-    /// Restore the state at this time, from the write log. Earlier releases refuse a request with this field.
+    /// Restore the state at this time, from the write log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Utc>,
-    /// Another cluster's store to restore from: a directory, or `s3://bucket/prefix`. Earlier releases refuse a
-    /// request with this field.
+    /// Another cluster's store to restore from: a directory, or `s3://bucket/prefix`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "from")]
     pub source_store_url: Option<String>,
@@ -48,22 +47,19 @@ pub struct RestoreRequest {
     #[serde(default)]
     #[serde(rename = "replace")]
     pub replace_existing: bool,
-    /// Whether those names stay collections, or become aliases; see [`Self::keeps_names`]. Earlier releases refuse a
-    /// request with this field or the next.
+    /// Whether those names stay collections, or become aliases; see [`Self::keeps_names`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_name: Option<bool>,
     /// Delete the existing collections without backing them up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_backup: bool,
-    /// Insert the points that the existing collection lacks, and restore nothing else. Earlier releases refuse a
-    /// request with this field.
+    /// Insert the points that the existing collection lacks, and restore nothing else.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub put_back: bool,
     /// Accept the loss of collections that disaster recovery cannot restore, or that only earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
-    /// Restore a backup from a newer Qdrant version without a prior test restore. The first release rejects a request
-    /// with this field.
+    /// Restore a backup from a newer Qdrant version without a prior test restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "newer_qdrant")]
     pub allow_newer_qdrant_backup: bool,

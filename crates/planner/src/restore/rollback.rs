@@ -1,8 +1,7 @@
 //! Decides how a manual restore ends early: whether it can be cancelled, and what brings the former data back.
 //!
 //! A rollback deletes what the job has created. If the job has deleted collections for their names, it then restores
-//! them from its undo backup while the names stay closed. The record needs no new field for that, so a leader of an
-//! earlier release can still end the job: it fails it, and names the undo backup.
+//! them from its undo backup while the names stay closed.
 
 use derive_more::Display;
 

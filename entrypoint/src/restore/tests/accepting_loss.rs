@@ -139,7 +139,7 @@ impl Recovery {
         (recovery, restorer)
     }
 
-    /// A recovery with a stored `--accept-loss` that no task has checked, as an earlier release leaves it.
+    /// A recovery with a stored `--accept-loss` that no task has checked.
     async fn requested(counts: Counts) -> (Self, Restorer) {
         let (recovery, restorer) = Self::new(counts).await;
         recovery

@@ -295,7 +295,7 @@ async fn wait_for_qdrant(client: &Client) -> Result<ClusterInfo> {
 }
 
 /// A task can be stopped before it has published the generation that it has just formed on its own disk. The next one
-/// would find its predecessor's predecessor in the cluster metadata, and an older release then fences itself.
+/// would find its predecessor's predecessor in the cluster metadata.
 async fn publish_identity(client: &Client, label: &DataLabel, service: &str) -> Result<()> {
     if label.quorum_loss_survivors.is_empty() {
         return Ok(());

@@ -35,7 +35,7 @@ const STORE: &str = "store";
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "recorded",
-    about: "a store that an earlier release has left is recovered whole",
+    about: "the store that each release has left is recovered whole",
     cases: &[
         case!("452adb7", |it| setup(it, 63), run, "452adb7").in_the_gate(),
         case!("ba80017", |it| setup(it, 62), run, "ba80017").in_the_gate(),

@@ -11,7 +11,7 @@ use crate::records::backup::ManifestCollection;
 use crate::records::backup::missing::MissingReason;
 use crate::records::{NameTakeover, RestoreJob, RestoreJobState};
 
-/// A text and not a [`MissingReason`] of its own, which released versions could not read.
+/// Stored in manifests as the text of [`MissingReason::CollectionUnreadable`], so it never changes.
 pub const BEING_REPLACED: &str = "a manual restore is replacing it";
 
 /// Lists the collections that `job` may have deleted for their names as unreadable, and returns them. The backup is then

@@ -100,7 +100,7 @@ pub fn may_replace(view: &ClusterView, task: &TaskId) -> Result<Replacement, Ref
     Ok(Replacement { moved, dropped })
 }
 
-/// Released versions cannot read an order with a reason of its own.
+/// The task stops before its replacement starts, as in a blocked deployment.
 pub(crate) fn drain_on_request(peer: PeerId, task: &TaskId) -> DrainOrder {
     DrainOrder {
         task: task.clone(),

@@ -76,8 +76,7 @@ fn to_move<'a>(
 }
 
 /// Moves a replica once the peer has stopped serving clients, because ECS may stop all other tasks meanwhile, which
-/// makes the move pointless. A task on an older image does not report that state and would not wait for the transfer,
-/// so its replicas are not moved.
+/// makes the move pointless.
 fn move_replica(
     builder: &mut PlanBuilder<'_>,
     name: &ShardRef,

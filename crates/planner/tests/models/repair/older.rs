@@ -52,7 +52,7 @@ fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
             Some("1.10.0"),
             TransferMethod::ConfiguredInQdrant,
         ),
-        // Tasks on older images do not report their Qdrant version.
+        // A task may fail to determine its Qdrant's version.
         (None, Some("1.19.0"), TransferMethod::StreamRecords),
         (Some("1.18.3"), None, TransferMethod::StreamRecords),
         (None, None, TransferMethod::StreamRecords),

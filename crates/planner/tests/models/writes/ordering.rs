@@ -31,7 +31,7 @@ const BACK: u8 = 2;
 pub enum Change {
     /// It is marked Dead and rebuilt.
     Failover,
-    /// The nodes choose another one, because the last peer of an earlier release leaves or one joins. All replicas stay
+    /// The nodes choose another one, because the last peer with an unpatched Qdrant leaves or one joins. All replicas stay
     /// Active, so no write fence moves.
     Switch,
 }

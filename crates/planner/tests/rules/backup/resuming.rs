@@ -115,7 +115,7 @@ fn a_backup_stalls_from_its_last_progress() {
     // A new leader gives the tasks a minute, and then believes the wall clock.
     assert_eq!(stalled(minutes(0), None, &[]), minutes(0));
     assert_eq!(stalled(minutes(1), None, &[]), minutes(300));
-    // Tasks of earlier releases show their progress only by the shards that they finish.
+    // A finished shard shows progress too.
     for (ended, expected) in [(now.minus(minutes(3)), 3), (now.plus(minutes(3)), 300)] {
         let mut results = parts(&scene.plan);
         results.truncate(1);
