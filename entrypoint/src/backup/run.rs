@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::{ClusterAtBackupEnd, NoManifestReason, create_manifest};
@@ -22,7 +21,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::missing::MissingShardOrCollection;
 use planner::records::backup::{
     BackupManifest, BackupPlan, BackupProvenance, BackupScope, BackupTrigger, ManifestCollection,
-    RESTIC_BACKUP_RECORD_FORMAT, ShardUploadOutcome, UploadResultRecord,
+    ShardUploadOutcome, UploadResultRecord,
 };
 use planner::restore::deleted_collections::{
     counted_as_deleted_after_quorum_recovery, deletions_to_record,
@@ -39,7 +38,7 @@ use crate::events;
 use crate::log::error_chain;
 use crate::qdrant::metadata;
 use crate::runtime::cluster::incomplete_replicas::IncompleteReplicaRecord;
-use crate::store::{CreateOutcome, StoreError};
+use crate::store::CreateOutcome;
 
 /// Replicas that could not be read for a backup. The next attempt chooses other replicas of those shards.
 pub(crate) type FailedReplicas = BTreeSet<(ShardRef, PeerId)>;
