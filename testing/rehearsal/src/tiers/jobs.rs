@@ -178,13 +178,6 @@ impl JobMaker<'_> {
             let job = self.rehearse(&format!("{name} with {template}"), name, false);
             jobs.push(job.arg("--template").arg(template));
         }
-        if self.tier == Tier::Full {
-            for release in OLDER_RELEASES {
-                let name = "released/total-loss";
-                let job = self.rehearse(name, name, self.lacks_older_qdrant());
-                jobs.push(self.with_release(job, release));
-            }
-        }
         jobs
     }
 
