@@ -232,7 +232,7 @@ async fn waiting_for_a_restore_ignores_a_task_that_lags() {
 #[tokio::test]
 async fn an_earlier_recovery_is_no_success_and_a_401_ends_the_wait() {
     let decided = json!({"wish": {"format": 1, "generation": {"number": 3, "token": "new"}, "by": "ann",
-        "at": "2026-12-27T05:19:57Z", "what": "accept_loss"}});
+        "at": "2026-12-27T05:19:57Z", "what": "accept_loss"}, "does": [], "costs": []});
     let earlier = json!({"job": null, "from_leader": true,
         "everything": {"format": 1, "generation": {"number": 2, "token": "old"}, "finished": true}});
     let outcome = run("restore --accept-loss --wait", [decided, earlier].map(ok)).await;
