@@ -219,6 +219,7 @@ pub(super) async fn rolled(
 
 /// How long ECS leaves a refused task running. An old leader would have drained a task several times over.
 const REFUSED_FOR: Duration = Duration::from_secs(30);
+const REFUSAL: &str = "deploy 0.5.0 first";
 
 fn setup_too_old(world: &mut Setup) {
     setup(world);
@@ -228,6 +229,7 @@ fn setup_too_old(world: &mut Setup) {
     world.policy.percent.maximum = 134;
     world.policy.rollback.unready = Some(REFUSED_FOR);
     world.allowed.alarms.push(AlarmName::NotAMember);
+    world.allowed.blocked = vec![REFUSAL];
 }
 
 /// Checks that this version refuses to join a release that is too old, whose tasks all go on until ECS has rolled back.
@@ -248,7 +250,7 @@ async fn too_old(world: &World) -> Result<(), Failure> {
                 .filter(|it| it.revision == THIS),
         )
     };
-    let refusal = || all_lines(ours()).find(|it| it.text.contains("deploy 0.5.0 first"));
+    let refusal = || all_lines(ours()).find(|it| it.text.contains(REFUSAL));
     world.aim("the refusal", timing::REST, refusal).await?;
     points.more(world, 30).await?;
     made(world).await?;
