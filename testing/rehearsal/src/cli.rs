@@ -164,7 +164,6 @@ fn exit_code(result: Result<ExitCode>) -> ExitCode {
 /// # Errors
 /// The arguments are invalid, or the run cannot start.
 async fn rehearse(mut args: Args) -> Result<ExitCode> {
-    args.scenario = todays_name(&args.scenario);
     if args.list {
         return match list() {
             // The reader, such as `head`, has seen enough.
@@ -289,20 +288,6 @@ pub(crate) fn plan(
     }
 }
 
-/// Maps the scenario and benchmark names of the first release to the current ones.
-fn todays_name(name: &str) -> String {
-    let parts = name.split('/').map(|part| match part {
-        "corrupt-set" => "corrupt-backup".to_owned(),
-        "snapshots" => "backups".to_owned(),
-        "snapshots-store" => "backups-store".to_owned(),
-        "set" => "backup".to_owned(),
-        "bench-heal" => "bench-repair".to_owned(),
-        "bench-keep" => "bench-backup".to_owned(),
-        other => other.replace("steward", "controller"),
-    });
-    parts.collect::<Vec<_>>().join("/")
-}
-
 /// Parses a `NAME=VALUE` argument.
 fn parameter(text: &str) -> Result<(String, String)> {
     let pair = text.split_once('=').context("write NAME=VALUE")?;
@@ -342,22 +327,6 @@ mod tests {
         let unknown = chosen("founder-dies/at-noon").unwrap_err().to_string();
         assert!(unknown.contains("no case `at-noon`"), "{unknown}");
         assert!(chosen("nonsense").is_err());
-    }
-
-    #[test]
-    fn old_names_still_choose() {
-        for old in [
-            "corrupt-set",
-            "snapshots/by-the-clock",
-            "steward-dies-mid-plan",
-            "snapshots-store/full",
-            "insert-during-snapshot/set",
-        ] {
-            assert!(
-                chosen(old).is_err() && chosen(&todays_name(old)).is_ok(),
-                "{old}"
-            );
-        }
     }
 
     #[test]

@@ -147,13 +147,6 @@ impl Setup {
         self.older || self.released.is_some()
     }
 
-    /// Selects the archive backup format of the first release. Each backup then has its own files, which a case can
-    /// corrupt or inspect.
-    pub(crate) fn archives(&mut self) {
-        self.env
-            .push(("ENTRYPOINT_BACKUP_FORMAT", "archives".to_owned()));
-    }
-
     /// Turns the write log off, for a case that checks what disaster recovery makes of the backups alone.
     pub(crate) fn without_write_log(&mut self) {
         self.env

@@ -73,12 +73,6 @@ impl Qdrant {
         build.is_ok_and(|build| build.patches.contains(name))
     }
 
-    /// Whether replicas reject writes from a peer that is unaware of the newest replica (the `write-fence` patch).
-    /// Without it, writes that a node acknowledges just after an absence can be lost. The stand-in implements it.
-    pub(crate) fn fences_writes(&self) -> bool {
-        self.standin || self.has_patch("write-fence")
-    }
-
     fn standin(folder: &Path) -> Result<Self> {
         let program = folder.join(STANDIN_NAME);
         let this = std::env::current_exe().context("locate the current executable")?;

@@ -81,7 +81,7 @@ impl Bucket {
     pub fn set(&self, fault: Fault) {
         let signals: &[Signal] = match fault {
             Fault::None | Fault::Slow(_) | Fault::Latency(_) => &[Signal::SIGCONT, Signal::SIGUSR2],
-            Fault::Hang | Fault::Stall => &[Signal::SIGSTOP],
+            Fault::Hang => &[Signal::SIGSTOP],
             Fault::ReadOnly | Fault::Full => &[Signal::SIGCONT, Signal::SIGUSR1],
         };
         for signal in signals {

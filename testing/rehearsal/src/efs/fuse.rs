@@ -42,12 +42,7 @@ enum Touch {
     Change,
     /// A change that needs additional space.
     Add,
-    /// A write to a backup's shard file.
-    Shard,
 }
-
-/// A substring of the temporary name that a backup's shard file has while it is being written.
-const SHARD: &str = ".shard.";
 
 /// The injected store fault, shared between the file system and the scenario.
 #[derive(Debug, Default)]
@@ -97,15 +92,14 @@ impl Gate {
                 Fault::ReadOnly if !matches!(touch, Touch::Attributes | Touch::Look) => {
                     return Err(io::Error::from_raw_os_error(30));
                 }
-                Fault::Full if matches!(touch, Touch::Add | Touch::Shard) => {
+                Fault::Full if touch == Touch::Add => {
                     return Err(io::Error::from_raw_os_error(28));
                 }
-                Fault::Stall if touch != Touch::Shard => return Ok(()),
                 Fault::ReadOnly | Fault::Full => return Ok(()),
-                Fault::Hang | Fault::Stall if is_killed(asker) => {
+                Fault::Hang if is_killed(asker) => {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
-                Fault::Hang | Fault::Stall => {
+                Fault::Hang => {
                     fault = self
                         .changed
                         .wait_timeout(fault, LOOK_FOR_KILLED)
@@ -145,20 +139,18 @@ pub(crate) struct Through {
     gate: Arc<Gate>,
     names: Mutex<HashMap<u64, BTreeSet<PathBuf>>>,
     open: Mutex<HashMap<u64, Arc<File>>>,
-    shards: Mutex<BTreeSet<u64>>,
     handles: AtomicU64,
 }
 
 impl Through {
     /// Creates a file system that passes operations through to `root`, subject to the fault set in `gate`.
     pub(crate) fn new(root: PathBuf, gate: Arc<Gate>) -> Self {
-        let (names, open, shards) = Default::default();
+        let (names, open) = Default::default();
         Self {
             root,
             gate,
             names,
             open,
-            shards,
             handles: AtomicU64::new(1),
         }
     }
@@ -421,9 +413,6 @@ impl Filesystem for Through {
                 _ => how.create_new(true),
             };
             let file = self.keep(how.open(&path)?);
-            if name.to_string_lossy().contains(SHARD) {
-                lock(&self.shards).insert(file.0);
-            }
             Ok((self.remember(&path)?, file))
         };
         answer!(self, request, Touch::Add, reply, { work() }, |(
@@ -475,11 +464,7 @@ impl Filesystem for Through {
         reply: ReplyWrite,
     ) {
         let work = || self.file(handle)?.write_all_at(data, offset);
-        let touch = match lock(&self.shards).contains(&handle.0) {
-            true => Touch::Shard,
-            false => Touch::Add,
-        };
-        answer!(self, request, touch, reply, { work() }, |()| reply
+        answer!(self, request, Touch::Add, reply, { work() }, |()| reply
             .written(data.len() as u32));
     }
 
@@ -498,7 +483,6 @@ impl Filesystem for Through {
         reply: ReplyEmpty,
     ) {
         lock(&self.open).remove(&handle.0);
-        lock(&self.shards).remove(&handle.0);
         reply.ok();
     }
 

@@ -32,8 +32,6 @@ pub(crate) enum Fault {
     ReadOnly,
     /// Operations that need more space fail with ENOSPC.
     Full,
-    /// Writes to a backup's shard files hang until the fault is cleared; everything else works.
-    Stall,
 }
 
 /// A task's claim to begin a generation, as read from the store.
@@ -374,14 +372,6 @@ mod tests {
         efs.set(Fault::Full);
         let refused = std::fs::write(efs.path().join("b"), "2").unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::StorageFull);
-        efs.set(Fault::Stall);
-        std::fs::write(efs.path().join("b"), "2").unwrap();
-        let shard = efs.path().join(".s0-7.shard.x.partial");
-        let stalled = std::thread::spawn(move || std::fs::write(shard, "2"));
-        let other = std::fs::write(efs.path().join("c"), "2");
-        assert!(other.is_ok() && !stalled.is_finished(), "{other:?}");
-        efs.set(Fault::None);
-        stalled.join().unwrap().unwrap();
 
         efs.set(Fault::Hang);
         let (done, finished) = std::sync::mpsc::channel();

@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::SystemTime;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use planner::records::backup::layout;
 
 use super::prelude::*;
-use super::repairing::{begin, end, end_unnoticed};
+use super::repairing::{begin, end_unnoticed};
 use super::scheduled_backups::{BACKUP_TIMEOUT, frequent_backups_with_faults, made};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
@@ -17,7 +17,7 @@ use crate::world::backups::{self, Backup};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups-store",
-    about: "the backup store is full, hung, slow or read-only, or a task dies while uploading a shard",
+    about: "the backup store is full, hung, slow or read-only, or has the partial files of a dead task",
     cases: &[
         Case {
             name: "full",
@@ -45,15 +45,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             tier: Tier::Full,
             setup,
             run: |world| Box::pin(misbehaves(world, Fault::ReadOnly, "the store is read-only")),
-        },
-        Case {
-            name: "source-dies-mid-stream",
-            tier: Tier::Full,
-            setup: |files| {
-                setup(files);
-                files.archives();
-            },
-            run: |world| Box::pin(source_dies(world)),
         },
         Case {
             name: "left-over",
@@ -113,46 +104,6 @@ async fn misbehaves(world: &World, fault: Fault, what: &str) -> Result<(), Failu
     end_unnoticed(world, points).await
 }
 
-async fn source_dies(world: &World) -> Result<(), Failure> {
-    let points = begin(world).await?;
-    let first = made(world, None).await?;
-    world.efs.set(Fault::Stall);
-    world.fault(&[], "shard uploads to the store stall");
-    let streaming = || {
-        let partial_files = backups::hidden(world).ok()?;
-        partial_files.iter().find_map(|file| writer(world, file))
-    };
-    let source = world
-        .aim("a shard upload", BACKUP_TIMEOUT, streaming)
-        .await?;
-    let open = backups::all(world)?;
-    let open = open
-        .last()
-        .map(|backup| backup.id)
-        .filter(|id| *id > first.id);
-    let open = open.ok_or_else(|| Failure::missed("a backup in progress"))?;
-    let since = world.timeline.now();
-    world.kill(&source, "it is uploading a shard").await?;
-    world.efs.set(Fault::None);
-    world.fault(&[], "the store recovers");
-    let ended = |_: &Sample| {
-        let all = backups::all(world)?;
-        let ended = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
-        match all.iter().find(|backup| backup.id == open) {
-            Some(backup) if !ended(backup) => bail!("backup {open} is still in progress"),
-            _ => Ok(()),
-        }
-    };
-    world
-        .until("the backup finishes or is cancelled", BACKUP_TIMEOUT, ended)
-        .await?;
-    world
-        .repaired("a backup source died", since, world.size())
-        .await?;
-    resumed(world).await?;
-    end(world, points).await
-}
-
 /// Plants the partial files that a killed process would leave, backdated so that they are due for cleanup.
 async fn left_over(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
@@ -209,17 +160,6 @@ async fn begun(world: &World, after: &Backup) -> Result<(), Failure> {
     world
         .aim("a backup in progress", BACKUP_TIMEOUT, begun)
         .await
-}
-
-/// Finds the task that is writing a partial shard file, from the peer id in the file name.
-fn writer(world: &World, partial: &Path) -> Option<Arc<Task>> {
-    let name = partial.file_name()?.to_str()?;
-    let (_, rest) = name.strip_prefix(".s")?.split_once('-')?;
-    let peer: u64 = rest.split_once(".shard.")?.0.parse().ok()?;
-    let sample = world.observer.latest();
-    let mut views = sample.running();
-    let is_writer = |view: &&View| view.raft.as_ref().is_some_and(|raft| raft.peer_id == peer);
-    world.ecs.task(&views.find(is_writer)?.id)
 }
 
 /// Checks that two more backups finish, that complete backups are intact, and that interrupted ones leave no files.

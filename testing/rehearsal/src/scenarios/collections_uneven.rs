@@ -14,9 +14,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         tier: Tier::Full,
         setup: |uneven| {
             setup(uneven);
-            // `ENTRYPOINT_COPIES=off` stops the controller from raising the replication factor of the test's
-            // collections.
-            uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
+            // The controller must not raise the replication factor of the test's collections.
+            uneven
+                .env
+                .push(("ENTRYPOINT_REPLICATION_FACTOR", "off".into()));
             // Four tasks join at once while collections are created, and Qdrant silently drops one of two concurrent
             // membership changes (conformance.rs).
             uneven.allowed.events.push("heal.failed");

@@ -39,7 +39,6 @@ fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
         ("ENTRYPOINT_BACKUP_VERIFY", "1s".to_owned()),
     ];
-    setup.archives();
     let events = [
         "set.missed",
         // Syncing a large file can delay a small record write past the store timeout.
@@ -51,6 +50,9 @@ fn setup(setup: &mut Setup) {
         // Syncing a large file can also make a file read time out.
         "set.not_lent",
         "proof.failed",
+        // The next backup finds the damaged packs, and pruning cannot read them.
+        "set.mended",
+        "set.kept",
         // The restore passes over the corrupt backups.
         "restore.skipped",
         "restore.counts",

@@ -76,7 +76,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 setup_single(hangs);
 
                 // A replication factor of 1 prevents the replacement task from receiving a replica.
-                hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
+                hangs
+                    .env
+                    .push(("ENTRYPOINT_REPLICATION_FACTOR", "1".to_owned()));
             },
             run: |world| Box::pin(single_replacement_hangs(world)),
         },

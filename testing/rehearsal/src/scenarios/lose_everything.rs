@@ -15,6 +15,7 @@ use super::repairing::{COLLECTION, begin, setup_of_several};
 use crate::direct::{Direct, Weight};
 use crate::observe::ask;
 use crate::world::backups::{self, Backup};
+use crate::world::damage::Damage;
 use crate::world::points::Points;
 use crate::world::points::rest::Target;
 use crate::world::restores;
@@ -46,22 +47,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             tier: Tier::Full,
             setup: |bad| {
                 setup(bad);
-                bad.archives();
-                allow_corrupt_backup(bad);
-            },
-            run: |world| Box::pin(newest_is_bad(world, Backup::spoil)),
-        },
-        Case {
-            name: "newest-packs-are-bad",
-            tier: Tier::Full,
-            setup: |bad| {
-                setup(bad);
                 allow_corrupt_backup(bad);
                 bad.allowed
                     .events
                     .extend(["set.mended", "set.kept", "proof.failed"]);
             },
-            run: |world| Box::pin(newest_is_bad(world, Backup::spoil_packs)),
+            run: |world| Box::pin(newest_is_bad(world)),
         },
         Case {
             name: "newest-lacks-a-shard",
@@ -232,17 +223,14 @@ async fn described(world: &World) -> Result<(), Failure> {
     }
 }
 
-async fn newest_is_bad(
-    world: &World,
-    corrupt: fn(&Backup) -> anyhow::Result<()>,
-) -> Result<(), Failure> {
+async fn newest_is_bad(world: &World) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     // The newest backup will be corrupted, so writes that are only in that backup may be lost.
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let bad = newest(world)?;
-    corrupt(&bad).context("corrupt a backup")?;
-    world.fault(&[], format!("one byte of backup {} is corrupted", bad.id));
+    bad.damage(Damage::Flip).context("corrupt a backup")?;
+    world.fault(&[], format!("the packs of backup {} are corrupted", bad.id));
     let mut older = finished(world)?;
     older.retain(|backup| backup.id < bad.id);
     let from = older.pop().map(|backup| backup.id);

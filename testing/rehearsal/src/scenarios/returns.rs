@@ -1,8 +1,5 @@
 //! Checks that no write is lost when a task returns after its replicas were rebuilt elsewhere, and immediately accepts
 //! writes with a stale view of the shard placement.
-//!
-//! A Qdrant without the `write-fence` patch loses some of those writes. On such a build the scenario reports how many,
-//! and checks that no other write is lost.
 
 use futures::future::LocalBoxFuture;
 use planner::alarms::AlarmName;
@@ -149,15 +146,8 @@ async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), F
     if wrong.is_none() {
         return end(world, points).await;
     }
-    let others = wrong.wrong.keys().any(|id| !direct.contains_key(id));
-    if others || world.qdrant.fences_writes() {
-        return Err(Failure::new(
-            "no acknowledged point is lost",
-            wrong.to_string(),
-        ));
-    }
-    world.step(
-        "this Qdrant has no `write-fence` patch: only writes through the returned tasks were lost",
-    );
-    Ok(())
+    Err(Failure::new(
+        "no acknowledged point is lost",
+        wrong.to_string(),
+    ))
 }

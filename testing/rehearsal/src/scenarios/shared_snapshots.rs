@@ -1,6 +1,5 @@
 //! Checks that all tasks can share one directory for Qdrant's own snapshots. Temporary files stay on each task's disk,
-//! so a starting Qdrant does not disturb another's snapshot, and collection snapshot names never collide. Other
-//! collisions need `patches/0002-durable-snapshot-paths`; on an unpatched Qdrant they are only reported.
+//! so a starting Qdrant does not disturb another's snapshot, and the names of snapshots never collide.
 //!
 //! The `at-once` case takes all kinds of snapshots repeatedly while tasks are replaced one by one.
 
@@ -63,6 +62,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.real = true;
+    setup.patch = Some(PATCH);
     setup.at_least = 4;
     setup.longest = Duration::from_secs(600);
     // Writing gigabytes can make store operations time out, and a busy machine can make peers time out.
@@ -271,8 +271,7 @@ async fn listed(direct: &Direct, host: &str) -> Result<Vec<String>> {
 /// The Qdrant patch that guarantees that every snapshot reported as created exists and is intact.
 const PATCH: &str = "durable-snapshot-paths";
 
-/// Takes shard snapshots, then full snapshots, on all tasks in the same second. An unpatched Qdrant does not put the
-/// peer id in their names, so they collide.
+/// Takes shard snapshots, then full snapshots, on all tasks in the same second.
 async fn names(world: &World, direct: &Direct, shared: &Path) -> Result<(), Failure> {
     let shard = format!("/collections/{COLLECTION}/shards/0/snapshots?wait=true");
     let folder = shared.join(COLLECTION).join("shards").join("0");
@@ -313,10 +312,9 @@ async fn collide(
         begun.elapsed().as_secs_f64()
     );
     world.step(summary.clone());
-    let broken = good == 0 || whole < good;
-    match broken && world.qdrant.has_patch(PATCH) {
+    match good == 0 || whole < good {
         true => Err(Failure::new(
-            "a patched Qdrant reports only intact snapshots",
+            "Qdrant reports only intact snapshots",
             summary,
         )),
         false => Ok(()),

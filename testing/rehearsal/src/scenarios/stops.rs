@@ -153,7 +153,7 @@ fn only_copy_setup(only: &mut Setup) {
     (only.size, only.least) = (4, 1);
     only.policy.stop = Duration::from_secs(60);
     only.env = vec![
-        ("ENTRYPOINT_COPIES", "off".into()),
+        ("ENTRYPOINT_REPLICATION_FACTOR", "off".into()),
         ("ENTRYPOINT_STOP_TIMEOUT", "60s".into()),
     ];
 }

@@ -45,7 +45,7 @@ fn setup(setup: &mut Setup) {
     // The log would ask for a backup of its own while the shard keys are created, and delay the case's.
     setup.without_write_log();
     setup.env.extend([
-        ("ENTRYPOINT_COPIES", "off".into()),
+        ("ENTRYPOINT_REPLICATION_FACTOR", "off".into()),
         ("ENTRYPOINT_DEAD_TIMEOUT", "3s".into()),
     ]);
     setup.allowed.events.extend(["peer.gone", "heal.failed"]);

@@ -97,7 +97,7 @@ fn leave_shards_uninitialized(disk: &Path) -> Result<()> {
     Ok((0..2).try_for_each(|shard| std::fs::write(flag(shard), ""))?)
 }
 
-/// Simulates the wrong replica state that an unpatched Qdrant can derive from replaying the Raft log.
+/// Makes the node's layout differ from that of the others.
 fn list_a_replica_as_dead(disk: &Path) -> Result<()> {
     let path = disk.join("storage/collections/points/0/replica_state.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&path)?)?;

@@ -228,10 +228,6 @@ fn real_partitions(network: &mut Setup) {
 fn with_release(release: &mut Setup) {
     setup(release);
     release.released = Some(older::NEWEST_RELEASE);
-    // The old names of the variables would select archives.
-    release
-        .env
-        .push(("ENTRYPOINT_BACKUP_FORMAT", "restic".to_owned()));
     release.allowed.events.extend(super::two_versions::EVENTS);
 }
 

@@ -33,9 +33,6 @@ const CONFIGURATION_WARNING: &str = "entrypoint.warning";
 const PREMATURE_JOIN: &str =
     "Can't initialize consensus: Failed to initialize Consensus for new Raft state";
 
-/// `not_a_member` as the first release logs it, without a name.
-const UNNAMED_NOT_A_MEMBER: &str = "has not belonged to a working cluster for";
-
 /// Warnings that a slow machine causes by itself, because it exceeds the harness's short store timeout, claim timeout
 /// or backup interval.
 const TIMEOUT_WARNINGS: [&str; 3] = ["store.lost", "founding_fails", "set.missed"];
@@ -62,8 +59,7 @@ impl Allowed {
                 // The limit of `not_a_member` is only seconds here, and each scenario has its own deadlines.
                 let mut alarms = self.alarms.iter().chain([&AlarmName::NotAMember]);
                 let is_allowed = alarms.any(|alarm| alarm.entry().name == name)
-                    || self.has_only_allowed_causes(&field(line, "message"))
-                    || line.text.contains(UNNAMED_NOT_A_MEMBER);
+                    || self.has_only_allowed_causes(&field(line, "message"));
                 (name, is_allowed)
             }
             event @ (PANIC | "qdrant.exited" | CONFIGURATION_WARNING) => (event.to_owned(), true),

@@ -127,7 +127,7 @@ pub(crate) async fn ask(task: &Task, collection: Option<&str>) -> Result<String>
         .build()
         .context("build the HTTP client")?;
     let answer = client
-        .post(format!("http://{}:6336/v1/sets", task.address))
+        .post(format!("http://{}:6336/v1/backups", task.address))
         .header("api-key", &task.api_key)
         .json(&json!({"owner": "rehearsal", "collection": collection}))
         .send()
@@ -163,10 +163,7 @@ pub(crate) fn left_over(world: &World) -> Result<Vec<PathBuf>> {
 }
 
 /// The hidden files in the backup directories, which are partial files that have not been renamed yet.
-///
-/// # Errors
-/// When the store cannot be read.
-pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
+fn hidden(world: &World) -> Result<Vec<PathBuf>> {
     let mut ahead = vec![world.efs.records().join(layout::BACKUPS_FOLDER)];
     let mut hidden = Vec::new();
     while let Some(folder) = ahead.pop() {
@@ -310,43 +307,6 @@ impl Backup {
                 length => bytes.extend(buffer.get(..length).unwrap_or_default()),
             }
         }
-    }
-
-    /// Corrupts the first byte of the backup's first file.
-    pub(crate) fn spoil(&self) -> Result<()> {
-        let manifest = self
-            .manifest
-            .as_ref()
-            .context("the backup has no manifest")?;
-        let mut files = manifest.collections.iter().flat_map(|there| &there.files);
-        let path = self
-            .folder
-            .join(&files.next().context("the backup has no files")?.path);
-        let mut bytes = fs::read(&path).context("read a file")?;
-        // This byte is in the first tar entry's name. Qdrant returns 500 for an archive that it cannot unpack.
-        *bytes.first_mut().context("the file is empty")? ^= 0xff;
-        fs::write(&path, bytes).context("write a file")
-    }
-
-    /// Corrupts the first byte of each pack that this backup added to the restic repository. Fails if it added none.
-    pub(crate) fn spoil_packs(&self) -> Result<()> {
-        let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
-        let from = written(&self.folder.join(layout::PLAN_FILE))?;
-        let made = from..=written(&self.folder.join(layout::MANIFEST_FILE))?;
-        let mut spoilt = 0;
-        for folder in fs::read_dir(self.folder.join("../../restic/data"))? {
-            for pack in fs::read_dir(folder?.path())? {
-                let pack = pack?.path();
-                if made.contains(&written(&pack)?) {
-                    let mut bytes = fs::read(&pack)?;
-                    *bytes.first_mut().context("a pack is empty")? ^= 0xff;
-                    fs::write(&pack, bytes)?;
-                    spoilt += 1;
-                }
-            }
-        }
-        anyhow::ensure!(spoilt > 0, "backup {} has added no pack", self.id);
-        Ok(())
     }
 
     /// Replaces the backup's manifest with one in an unsupported future format.

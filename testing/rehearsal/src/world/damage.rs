@@ -1,25 +1,25 @@
-//! Damages backup files: bit flips, truncation, deletion, or the wrong contents.
+//! Damages backups: their packs in the restic repository, or their records.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use planner::records::backup::layout;
 use planner::records::backup::missing::{MissingReason, MissingShardOrCollection};
 use planner::records::backup::{ManifestCollection, ShardUploadOutcome, UploadResultRecord};
-use store::sha256;
 
 use super::backups::Backup;
 
-/// The kind of damage to apply to the first file of a backup.
+/// The kind of damage to a backup. Earlier backups stay intact, because only the packs that it has added are changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// Flips one bit in the middle of the file.
+    /// Flips one bit of each pack.
     Flip,
-    /// Removes the second half of the file.
+    /// Removes the second half of each pack.
     Truncate,
-    /// Deletes the file.
+    /// Deletes each pack.
     Remove,
-    /// Replaces the file's contents with another shard's, and updates the recorded size and hash to match.
+    /// Makes the records name the second shard's data for the first shard, so that every hash is still right.
     Exchange,
 }
 
@@ -67,57 +67,84 @@ impl Backup {
         })
     }
 
-    /// Damages the backup's first file.
-    ///
     /// # Errors
     /// When the required files are missing from the backup or cannot be written.
     pub(crate) fn damage(&self, how: Damage) -> Result<()> {
+        match how {
+            Damage::Flip => self.edit_added_packs(|bytes| {
+                *bytes.first_mut().context("a pack is empty")? ^= 1;
+                Ok(())
+            }),
+            Damage::Truncate => self.edit_added_packs(|bytes| {
+                bytes.truncate(bytes.len() / 2);
+                Ok(())
+            }),
+            Damage::Remove => {
+                let packs = self.added_packs()?;
+                let removed = packs.iter().try_for_each(fs::remove_file);
+                removed.context("remove a pack")
+            }
+            Damage::Exchange => self.exchange_shard(),
+        }
+    }
+
+    /// The packs that were written between the plan and the manifest. Fails if there are none.
+    fn added_packs(&self) -> Result<Vec<PathBuf>> {
+        let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
+        let from = written(&self.folder.join(layout::PLAN_FILE))?;
+        let during = from..=written(&self.folder.join(layout::MANIFEST_FILE))?;
+        let mut packs = Vec::new();
+        for folder in fs::read_dir(self.folder.join("../../restic/data"))? {
+            for pack in fs::read_dir(folder?.path())? {
+                let pack = pack?.path();
+                if during.contains(&written(&pack)?) {
+                    packs.push(pack);
+                }
+            }
+        }
+        ensure!(!packs.is_empty(), "backup {} has added no pack", self.id);
+        Ok(packs)
+    }
+
+    fn edit_added_packs(&self, edit: fn(&mut Vec<u8>) -> Result<()>) -> Result<()> {
+        for pack in self.added_packs()? {
+            let mut bytes = fs::read(&pack).context("read a pack")?;
+            edit(&mut bytes)?;
+            fs::write(&pack, bytes).context("write a pack")?;
+        }
+        Ok(())
+    }
+
+    fn exchange_shard(&self) -> Result<()> {
         let manifest = self
             .manifest
             .as_ref()
             .context("the backup has no manifest")?;
-        let there = manifest
+        let collection = manifest
             .collections
             .first()
             .context("the backup has no collections")?;
-        let [first, rest @ ..] = &there.files[..] else {
-            bail!("the collection has no files");
+        let [first, second, ..] = &collection.files[..] else {
+            bail!("the collection has fewer than two files");
         };
-        let path = self.folder.join(&first.path);
-        if how == Damage::Remove {
-            return fs::remove_file(&path).context("remove a file");
-        }
-        let mut bytes = fs::read(&path).context("read a file")?;
-        let middle = bytes.len() / 2;
-        match how {
-            Damage::Flip => *bytes.get_mut(middle).context("the file is empty")? ^= 1,
-            Damage::Truncate => bytes.truncate(middle),
-            Damage::Exchange | Damage::Remove => {
-                let other = rest.first().context("the collection has only one file")?;
-                bytes = fs::read(self.folder.join(&other.path)).context("read a file")?;
-            }
-        }
-        fs::write(&path, &bytes).context("write a file")?;
-        if how != Damage::Exchange {
-            return Ok(());
-        }
-        let (size, sum) = (bytes.len() as u64, Some(sha256(&bytes)));
-        self.edit_manifest(&there.name.0, |entry| {
+        self.edit_manifest(&collection.name.0, |entry| {
             let file = entry.files.first_mut();
             let file = file.context("the collection has no files")?;
-            (file.bytes, file.sha256) = (size, sum);
+            file.bytes = second.bytes;
+            file.restic_tree_id = second.restic_tree_id;
             Ok(())
         })?;
         let part =
-            layout::upload_result_path(there.directory_index, first.shard, first.source_peer);
+            layout::upload_result_path(collection.directory_index, first.shard, first.source_peer);
         let part = self.folder.join(part);
         let text = fs::read(&part).context("read a part")?;
         let mut record: UploadResultRecord =
             serde_json::from_slice(&text).context("read a part")?;
-        let ShardUploadOutcome::Stored(taken) = &mut record.outcome else {
+        let ShardUploadOutcome::Stored(stored) = &mut record.outcome else {
             bail!("the part record lists no file");
         };
-        (taken.bytes, taken.sha256) = (size, sum);
+        stored.bytes = second.bytes;
+        stored.restic_tree_id = second.restic_tree_id;
         let text = serde_json::to_vec(&record).context("write a part")?;
         fs::write(part, text).context("write a part")
     }

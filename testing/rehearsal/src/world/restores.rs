@@ -43,7 +43,6 @@ pub(crate) async fn decide(task: &Task, ask: &RestoreRequest) -> Result<()> {
     }
 }
 
-/// Ignores the response's other fields, as the released commands do.
 async fn submit(task: &Task, ask: &RestoreRequest) -> Result<AcceptedRequest> {
     #[derive(Deserialize)]
     struct Response {

@@ -144,7 +144,7 @@ async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
         ("ENTRYPOINT_LOSS_TIMEOUT", &format!("{}s", LOSS.as_secs())),
         ("ENTRYPOINT_PROBE_TIMEOUT", "1s"),
         ("ENTRYPOINT_STORE_TIMEOUT", "5s"),
-        ("ENTRYPOINT_COPIES", &copies.to_string()),
+        ("ENTRYPOINT_REPLICATION_FACTOR", &copies.to_string()),
         // The interval is long enough that scheduled backups practically never run.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h"),
