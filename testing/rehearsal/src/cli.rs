@@ -25,7 +25,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-restore`, `bench-restic`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-idle`, `bench-verification`, `bench-ordering`, `bench-snapshot`, `bench-upload`, `bench-log` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-restore`, `bench-large`, `bench-small`, `bench-many[/grow|/replace|/drain]`, `bench-rollout`, `bench-ordering`, `bench-snapshot`, `bench-log` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -65,7 +65,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub repeat: u16,
     /// How many tasks `kill-any` kills [default: 3] and `thousand` replaces [default: 12]; how many
-    /// collections `random-collections` has [default: 20], `bench-many` [default: 300] and `bench-idle` [default: 1];
+    /// collections `random-collections` has [default: 20], `bench-many` [default: 300] and `bench-small` [default: 100];
     /// how many days `recoveries/daily-keys` lasts [default: 12]; how many minutes of writes `bench-log` adds [default: 0];
     /// how many `histories` are played [default: 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=3000))]
@@ -78,11 +78,10 @@ pub(crate) struct Args {
     #[arg(long = "fault", value_name = "TEXT")]
     pub fault_filter: Option<String>,
     /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`; the length of a window
-    /// at rest in `bench-idle` and `bench-rollout`, and of each window in `bench-verification`; how long `histories`
-    /// shrinks a failure
+    /// at rest in `bench-rollout`; how long `histories` shrinks a failure
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
-    /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout` and `bench-verification`
+    /// Write requests a second, instead of the scenario's own rate; searches a second in `bench-rollout`
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: Option<u32>,
     /// Qdrant binary, or `standin` [default: $QDRANT_BIN, else standin]
@@ -94,7 +93,7 @@ pub(crate) struct Args {
     /// Build the entrypoint in the release profile, for benchmarks
     #[arg(long)]
     pub release: bool,
-    /// Write all measurements to this file
+    /// Write the scenarios' report to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Print verdicts only
@@ -106,13 +105,13 @@ pub(crate) struct Args {
     /// Create the store in this directory, for example on another device than the disks
     #[arg(long, value_name = "DIR")]
     pub store_in: Option<PathBuf>,
-    /// Points of `bench-backup`, `bench-restore`, `bench-restic`, `bench-snapshot`, `bench-upload`, `bench-rollout` and `bench-large` [default: 200000], and of `bench-verification` [default: 10000]
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
-    pub points: Option<u64>,
+    /// Points of `bench-restore`, `bench-snapshot`, `bench-rollout` and `bench-large`
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    pub points: u64,
     /// Vector dimensions of those points
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
-    /// Bytes of payload in each point of `bench-snapshot` and `bench-upload`
+    /// Bytes of payload in each point of `bench-snapshot`
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
     pub payload: u32,
     /// Runs of a benchmark, each with its baseline
@@ -199,27 +198,17 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     if let Some(tier) = args.tier {
         return tiers::run(tier, &args, &plan);
     }
-    let (tasks, runs, json) = (args.tasks.into(), args.runs.into(), args.json.as_deref());
-    let points = args.points.unwrap_or(match args.scenario.as_str() {
-        "bench-verification" => bench::verification::POINTS,
-        _ => 200_000,
-    });
+    let (tasks, runs, points) = (args.tasks.into(), args.runs.into(), args.points);
     let amount = bench::backup::Amount {
         points,
         dimensions: args.dim.into(),
     };
     match args.scenario.as_str() {
-        "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
-        "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-snapshot" => {
             return bench::snapshot::main(&plan, tasks, runs, amount, args.payload as usize).await;
         }
-        "bench-upload" => {
-            return bench::upload::main(&plan, tasks, runs, amount, args.payload as usize).await;
-        }
         "bench-log" => return bench::write_log::main(&plan, tasks, runs, amount).await,
-        "bench-verification" => return bench::verification::main(&plan, runs, amount).await,
         "bench-large" => return bench::backup::large::main(&plan, tasks, runs, points).await,
         "bench-small" => {
             return bench::backup::small::main(&plan, tasks, runs, plan.times.unwrap_or(100)).await;
@@ -228,10 +217,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
             let case = name.trim_start_matches("bench-many");
             return bench::many::main(&plan, case, tasks, runs).await;
         }
-        "bench-idle" => return bench::idle::main(&plan, tasks, runs).await,
         "bench-rollout" => return bench::rollout::main(&plan, tasks, runs, amount).await,
-        "bench-backup" => return bench::backup::main(&plan, tasks, runs, amount, json).await,
-        "bench-restic" => return bench::backup::restic::main(&plan, runs, amount).await,
         "bench-restore" => return bench::backup::restore::main(&plan, tasks, runs, amount).await,
         _ => {}
     }

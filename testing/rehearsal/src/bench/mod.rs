@@ -2,24 +2,18 @@
 //! ("raw") in the same run.
 
 pub(crate) mod backup;
-pub(crate) mod form;
-pub(crate) mod idle;
 mod managed;
 mod manual;
 pub(crate) mod many;
 pub(crate) mod ordering;
 mod placement;
 pub(crate) mod raw;
-pub(crate) mod repair;
 pub(crate) mod rollout;
 pub(crate) mod snapshot;
-pub(crate) mod upload;
-pub(crate) mod verification;
 pub(crate) mod write_log;
 
 use anyhow::anyhow;
 use planner::alarms::AlarmName;
-use serde::Serialize;
 
 use crate::report::figures::Spread;
 use crate::verdict::{Allowed, Failure};
@@ -34,7 +28,7 @@ fn any_warning() -> Allowed {
 }
 
 /// A measurement of the entrypoint and of the baseline.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Pair {
     ours: Option<Spread>,
     raw: Option<Spread>,

@@ -1,4 +1,4 @@
-//! The baseline for cluster formation: plain Qdrant processes, started in the known good order without the entrypoint.
+//! The cluster of the baselines: plain Qdrant processes, started in the known good order without the entrypoint.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -13,17 +13,6 @@ use crate::observe::ask;
 use crate::timing;
 use crate::tools::Qdrant;
 use crate::world::API_KEY;
-
-/// Baseline times, in seconds.
-#[derive(Debug, Clone, Copy, serde::Serialize)]
-pub(crate) struct Raw {
-    /// From the first start until all nodes are voters and list all peers.
-    pub all_voters_s: f64,
-    /// From the first start until every `/readyz` returns 200.
-    pub all_ready_s: f64,
-    /// From the start of a killed node's replacement until it is a voter.
-    pub replacement_voter_s: f64,
-}
 
 /// A Qdrant process that runs without the entrypoint.
 pub(super) struct Node {
@@ -42,8 +31,6 @@ pub(crate) struct Bench<'a> {
     /// Number of nodes started so far, used to assign zones round-robin.
     started: usize,
     pub(super) nodes: Vec<Node>,
-    /// Additional environment variables for the first nodes, in start order.
-    pub(super) env: Vec<Vec<(&'static str, String)>>,
 }
 
 impl Drop for Bench<'_> {
@@ -52,44 +39,6 @@ impl Drop for Bench<'_> {
             node.process.signal(nix::sys::signal::Signal::SIGKILL);
         }
     }
-}
-
-/// Measures how long `size` plain Qdrant nodes take to form a cluster, and how long it takes to replace the last one.
-///
-/// # Errors
-/// When a Qdrant exits or a step takes longer than five minutes.
-pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> {
-    let mut bench = Bench::new(qdrant, zones)?;
-    let begun = Instant::now();
-    let first = bench.form(size).await?;
-    let all_voters_s = begun.elapsed().as_secs_f64();
-    bench
-        .until("all nodes to become ready", async |bench| {
-            bench.ready().await
-        })
-        .await?;
-    let all_ready_s = begun.elapsed().as_secs_f64();
-    if size >= 3 {
-        let victim = bench.nodes.pop().context("no node")?;
-        victim.process.signal(nix::sys::signal::Signal::SIGKILL);
-        victim.process.wait().await;
-        tokio::time::sleep(timing::REPLACE).await;
-    }
-    let again = Instant::now();
-    bench.start(Some(first)).await?;
-    let newest = bench.nodes.len() - 1;
-    bench
-        .until("the new node to become a voter", async |bench| {
-            bench.votes(newest).await
-        })
-        .await?;
-    let replacement_voter_s = again.elapsed().as_secs_f64();
-    bench.end().await;
-    Ok(Raw {
-        all_voters_s,
-        all_ready_s,
-        replacement_voter_s,
-    })
 }
 
 impl<'a> Bench<'a> {
@@ -109,7 +58,6 @@ impl<'a> Bench<'a> {
             zones,
             started: 0,
             nodes: Vec::new(),
-            env: Vec::new(),
         })
     }
 
@@ -175,7 +123,6 @@ impl<'a> Bench<'a> {
             env: env
                 .into_iter()
                 .chain(founder)
-                .chain(self.env.get(number).cloned().unwrap_or_default())
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             log: self.folder.path().join(format!("{address}.log")),
@@ -225,17 +172,6 @@ impl<'a> Bench<'a> {
             .flatten()
             .filter(|raft| raft.is_voter && raft.peers.len() == size);
         good.count() == size
-    }
-
-    async fn ready(&self) -> bool {
-        let hosts = self.hosts();
-        let asked = hosts
-            .iter()
-            .map(|host| ask::qdrant_ready(&self.client, host));
-        futures::future::join_all(asked)
-            .await
-            .into_iter()
-            .all(|ready| ready)
     }
 
     /// Polls until the condition `good` is true, for at most five minutes: a new node creates every collection.

@@ -24,7 +24,7 @@ const REPLICAS: usize = 3;
 type Holders = Vec<(u64, Vec<String>)>;
 
 /// A cluster with the timing of production, which makes no backup by itself.
-pub(super) async fn start(plan: &Plan, tasks: usize) -> Result<World> {
+async fn start(plan: &Plan, tasks: usize) -> Result<World> {
     let mut setup = Setup::new(tasks);
     let own = [
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
@@ -51,19 +51,14 @@ pub(super) async fn start(plan: &Plan, tasks: usize) -> Result<World> {
 }
 
 /// The cluster once it has the collection `c`.
-pub(super) struct Filled {
+struct Filled {
     /// The task that gets the requests.
     pub receiver: Arc<Task>,
     pub hosts: Vec<String>,
     pub weight: Weight,
 }
 
-pub(super) async fn fill(
-    world: &World,
-    direct: &Direct,
-    amount: Amount,
-    payload: usize,
-) -> Result<Filled> {
+async fn fill(world: &World, direct: &Direct, amount: Amount, payload: usize) -> Result<Filled> {
     let running = world.ecs.running();
     let hosts: Vec<_> = running.iter().map(|it| it.address.to_string()).collect();
     let receiver = running.into_iter().next().context("no task runs")?;
@@ -136,7 +131,7 @@ pub(crate) async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn timed(work: impl Future<Output = Result<()>>) -> Result<f64> {
+async fn timed(work: impl Future<Output = Result<()>>) -> Result<f64> {
     let began = Instant::now();
     work.await?;
     Ok(began.elapsed().as_secs_f64())
@@ -183,7 +178,7 @@ async fn upload_shards(direct: &Direct, hosts: &[String], folder: &Path) -> Resu
     Ok(())
 }
 
-pub(super) async fn curl(arguments: &[&str]) -> Result<()> {
+async fn curl(arguments: &[&str]) -> Result<()> {
     let mut curl = Command::new("curl");
     curl.args([
         "--silent",

@@ -64,7 +64,6 @@ impl std::fmt::Display for Exit {
 pub(crate) struct Spawned {
     /// The process id, which is also the process group id.
     pub pid: i32,
-    pub started: Instant,
     exit: watch::Receiver<Option<Exit>>,
 }
 
@@ -144,7 +143,6 @@ fn spawn(guard: &PathBuf, launch: &Launch) -> Result<Spawned> {
         .append(true)
         .open(&launch.log)
         .with_context(|| format!("open {}", launch.log.display()))?;
-    let started = Instant::now();
     let mut command = Command::new(guard);
     if let Some(group) = launch.group {
         command.gid(group);
@@ -176,7 +174,7 @@ fn spawn(guard: &PathBuf, launch: &Launch) -> Result<Spawned> {
             }));
         })
         .context("start a waiting thread")?;
-    Ok(Spawned { pid, started, exit })
+    Ok(Spawned { pid, exit })
 }
 
 /// Requests SIGKILL on the parent's death, then execs the program. Returns only on failure.
@@ -303,7 +301,6 @@ mod tests {
         let (end, exit) = watch::channel(None);
         let spawned = Spawned {
             pid: std::process::id() as i32,
-            started: Instant::now(),
             exit,
         };
         assert!(spawned.descendants().contains(&(child.id() as i32)));

@@ -173,15 +173,6 @@ pub(crate) async fn qdrant(
     answer.get("result").cloned()
 }
 
-/// Whether Qdrant's own `/readyz` succeeds.
-pub(crate) async fn qdrant_ready(client: &reqwest::Client, host: &str) -> bool {
-    let answer = client
-        .get(format!("http://{host}:{REST}/readyz"))
-        .send()
-        .await;
-    answer.is_ok_and(|answer| answer.status().is_success())
-}
-
 async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: String, key: &str) -> Option<T> {
     let answer = client.get(url).header("api-key", key).send().await.ok()?;
     answer.error_for_status().ok()?.json().await.ok()

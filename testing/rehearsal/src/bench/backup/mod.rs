@@ -1,26 +1,14 @@
-//! `bench-backup`: measures the cost of backups, against a manual baseline on the same data in the same run.
-//!
-//! The two sides of each comparison alternate, so that background load affects both.
+//! The cluster and the backup from which the benchmarks of a recovery begin.
 
 pub(crate) mod large;
-mod latency;
 mod plain;
-mod publish;
-pub(crate) mod restic;
 pub(crate) mod restore;
 pub(crate) mod small;
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use futures::future::try_join_all;
-use serde::Serialize;
 
-use self::latency::{Latency, Steady};
-use self::publish::Publishing;
 use super::broken;
 use crate::direct::{Direct, Weight};
 use crate::ecs::process;
@@ -45,81 +33,6 @@ pub(crate) struct Amount {
     pub dimensions: usize,
 }
 
-/// All results of the backup benchmark.
-#[derive(Debug, Serialize)]
-struct Figured {
-    format: u32,
-    qdrant: String,
-    tasks: usize,
-    runs: usize,
-    points: u64,
-    dimensions: usize,
-    shards: usize,
-    copies: usize,
-    /// The size of one backup's files.
-    set_bytes: u64,
-    publishing: Publishing,
-    latency: Latency,
-    searches: Latency,
-    /// The peak resident memory of any entrypoint during the benchmark.
-    entrypoint_peak_kib: Option<u64>,
-}
-
-/// Runs the benchmark, prints the results and writes them to `json`.
-///
-/// # Errors
-/// When one of the runs fails.
-pub(crate) async fn main(
-    plan: &Plan,
-    tasks: usize,
-    runs: usize,
-    amount: Amount,
-    json: Option<&Path>,
-) -> Result<ExitCode> {
-    if plan.qdrant.standin {
-        println!(
-            "skipped: the stand-in's timings are not representative of Qdrant; pass --qdrant PATH"
-        );
-        return Ok(ExitCode::SUCCESS);
-    }
-    let weight = Weight {
-        dimensions: amount.dimensions,
-        payload: 0,
-    };
-    let loaded = Loaded::begin(cluster(plan, tasks, COPIES).await?, amount, weight, COPIES).await?;
-    let publishing = publish::measure(&loaded, runs).await?;
-    let latency = latency::measure(&loaded, runs, false).await?;
-    let searches = latency::measure(&loaded, runs, true).await?;
-    let entrypoint_peak_kib = loaded.peak_kib();
-    loaded.print_memory().await;
-    let figured = Figured {
-        format: 1,
-        qdrant: plan.qdrant.label.clone(),
-        tasks,
-        runs,
-        points: amount.points,
-        dimensions: amount.dimensions,
-        shards: SHARDS,
-        copies: COPIES,
-        set_bytes: publishing.set_bytes,
-        publishing,
-        latency,
-        searches,
-        entrypoint_peak_kib,
-    };
-    loaded.world.end().await;
-    figured.publishing.print();
-    figured.latency.print("writes");
-    figured.searches.print("searches");
-    let peak = figured.entrypoint_peak_kib.unwrap_or_default() as f64 / 1024.0;
-    println!("entrypoints: peak resident memory {peak:.1} MiB");
-    if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&figured).context("write the figures")?;
-        std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
 /// A cluster with the given replication factor that makes backups on request.
 async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
     ensure!(
@@ -127,15 +40,11 @@ async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
         "each replica needs its own task: pass --tasks {} or more",
         SHARDS * COPIES
     );
-    start(plan, Setup::new(tasks), copies).await
-}
-
-async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
     let quiet = Plan {
         quiet: true,
         ..plan.clone()
     };
-    let tasks = setup.size;
+    let mut setup = Setup::new(tasks);
     let env = [
         // A fast reconcile loop would take CPU from the measurement, and short timeouts expire on a busy disk.
         ("ENTRYPOINT_HEARTBEAT", "2s"),
@@ -185,24 +94,10 @@ async fn backup(world: &World, collection: Option<&str>) -> Result<Backup> {
     bail!("no backup after {LIMIT:?}");
 }
 
-/// The total size in bytes of the backup's shard files.
-fn size_of(backup: &Backup) -> u64 {
-    let collections = backup
-        .manifest
-        .iter()
-        .flat_map(|manifest| &manifest.collections);
-    collections
-        .flat_map(|entry| &entry.files)
-        .map(|file| file.bytes)
-        .sum()
-}
-
 /// A cluster that holds the benchmark's collection.
 struct Loaded {
     world: World,
     direct: Direct,
-    weight: Weight,
-    amount: Amount,
 }
 
 impl Loaded {
@@ -211,8 +106,6 @@ impl Loaded {
         let loaded = Self {
             world,
             direct: Direct::new()?,
-            weight,
-            amount,
         };
         let first = loaded.hosts().into_iter().next().context("a task")?;
         loaded
@@ -280,28 +173,6 @@ impl Loaded {
         backup(&self.world, None).await
     }
 
-    /// Streams every shard from Qdrant concurrently and discards the data. This is the minimum cost of any full backup.
-    async fn bare_streams(&self) -> Result<()> {
-        let mut from = BTreeMap::new();
-        for host in self.hosts() {
-            let here = self.direct.local_shards(&host, COLLECTION).await?;
-            for shard in here {
-                from.entry(shard).or_insert_with(|| host.clone());
-            }
-        }
-        ensure!(
-            from.len() == SHARDS,
-            "only {} shards have a replica",
-            from.len()
-        );
-        let streams = from.into_iter().map(|(shard, host)| async move {
-            let mut answer = self.direct.stream(&host, COLLECTION, shard).await?;
-            while answer.chunk().await.context("read a stream")?.is_some() {}
-            anyhow::Ok(())
-        });
-        try_join_all(streams).await.map(drop)
-    }
-
     async fn print_memory(&self) {
         // Wait until the entrypoint has returned memory to the OS, which it does every ten seconds.
         tokio::time::sleep(Duration::from_secs(12)).await;
@@ -319,15 +190,5 @@ impl Loaded {
         let tasks = self.world.ecs.running();
         let pids = tasks.iter().filter_map(|task| Some(task.process()?.pid));
         pids.filter_map(process::peak_kib).max()
-    }
-
-    /// A client that writes at a steady rate through all tasks, with its own range of ids.
-    fn writer(&self) -> Steady {
-        Steady::new(
-            self.direct.clone(),
-            self.hosts(),
-            self.weight,
-            self.amount.points,
-        )
     }
 }
