@@ -1,5 +1,5 @@
-//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes. As a control, Qdrant's
-//! own collection snapshot must have a gap, unless the build has `patches/0003-whole-snapshots`.
+//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes. So must Qdrant's own
+//! collection snapshot, which has a gap without `patches/0003-whole-snapshots`.
 //!
 //! A single writer inserts consecutive ids, each after the previous one was acknowledged, so any gap in the restored
 //! ids is a lost write.
@@ -19,7 +19,7 @@ use crate::world::backups::{self, Backup};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "insert-during-snapshot",
-    about: "a backup taken during inserts has no gaps; a collection snapshot has none only on a patched Qdrant",
+    about: "a backup or a collection snapshot taken during inserts has no gaps",
     cases: &[
         Case {
             name: "backup",
@@ -39,6 +39,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |real| {
                 setup(real);
                 real.real = true;
+                real.patch = Some("whole-snapshots");
             },
             run: |world| Box::pin(collection_snapshot_under_inserts(world)),
         },
@@ -258,28 +259,13 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
     let recovered = direct.put(&host, &path, &body).await;
     recovered.context("restore the collection snapshot")?;
     let found = workload.found(world).await?;
-    let (last, missing) = gaps(&found);
-    let summary = format!(
+    let held = is_prefix(&found, before, after + 1);
+    let held = held.map_err(|why| Failure::new("a snapshot has no gap", format!("{why:#}")))?;
+    world.step(format!(
         "the collection snapshot took {took:.1} s; {before} writes were acknowledged before, {after} at \
-         its end; the restored ids go up to {last}, and {} of them are missing",
-        missing.len()
-    );
-    world.step(summary.clone());
-    if world.qdrant.has_patch("whole-snapshots") {
-        let held = is_prefix(&found, before, after + 1);
-        let held =
-            held.map_err(|why| Failure::new("a patched snapshot has no gap", format!("{why:#}")))?;
-        world.step(format!(
-            "the restored collection holds exactly the first {held}"
-        ));
-        return Ok(());
-    }
-    if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
-        world.step(format!("the missing ids range from {first} to {end}"));
-        return Ok(());
-    }
-    // If unpatched Qdrant snapshots no longer have a gap, the patch, this case and their documentation can be removed.
-    Err(Failure::new("an unpatched snapshot has a gap", summary))
+         its end; the restored collection holds exactly the first {held}"
+    ));
+    Ok(())
 }
 
 /// Waits until the backup with this request token has finished.

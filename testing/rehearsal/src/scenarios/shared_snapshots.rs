@@ -62,7 +62,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.real = true;
-    setup.patch = Some(PATCH);
+    setup.patch = Some("durable-snapshot-paths");
     setup.at_least = 4;
     setup.longest = Duration::from_secs(600);
     // Writing gigabytes can make store operations time out, and a busy machine can make peers time out.
@@ -267,9 +267,6 @@ async fn listed(direct: &Direct, host: &str) -> Result<Vec<String>> {
     let names = list.iter().filter_map(|one| one.get("name")?.as_str());
     Ok(names.map(str::to_owned).collect())
 }
-
-/// The Qdrant patch that guarantees that every snapshot reported as created exists and is intact.
-const PATCH: &str = "durable-snapshot-paths";
 
 /// Takes shard snapshots, then full snapshots, on all tasks in the same second.
 async fn names(world: &World, direct: &Direct, shared: &Path) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::super::prelude::*;
-use super::{COLLECTION, PATCH, addresses, named, verify_checksum};
+use super::{COLLECTION, addresses, named, verify_checksum};
 use crate::direct::{Direct, Weight};
 
 const RESTORED: &str = "restored";
@@ -179,7 +179,7 @@ async fn holder_of(world: &World, direct: &Direct, shard: u64) -> Result<String>
     bail!("no task holds shard {shard}")
 }
 
-/// Verifies every reported snapshot and counts the results by kind. On a patched Qdrant all must be intact.
+/// Verifies every reported snapshot and counts the results by kind. All must be intact.
 async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Result<(), Failure> {
     let host = world.leader()?.address.to_string();
     let mut expected = Expected::new();
@@ -218,11 +218,8 @@ async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Resul
     }
     let wrong = counted.values().find_map(|(_, _, first)| first.clone());
     match wrong {
-        Some(why) if world.qdrant.has_patch(PATCH) => Err(Failure::new(
-            "a patched Qdrant reports only intact snapshots",
-            why,
-        )),
-        _ => Ok(()),
+        Some(why) => Err(Failure::new("Qdrant reports only intact snapshots", why)),
+        None => Ok(()),
     }
 }
 
