@@ -45,7 +45,6 @@ mod restore_in_use;
 mod restore_interrupted;
 mod restore_many;
 mod restore_resize;
-mod restore_under_writers;
 mod returns;
 mod rolling;
 mod rollouts;
@@ -220,7 +219,6 @@ pub(crate) const ALL: &[&Scenario] = &[
     &restore_many::SCENARIO,
     &restore_resize::SCENARIO,
     &restore_beside::SCENARIO,
-    &restore_under_writers::SCENARIO,
     &restore_in_use::SCENARIO,
     &write_log::SCENARIO,
     &losses::SCENARIO,

@@ -24,7 +24,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 /// The name of the restored collection.
-pub(super) const BESIDE: &str = "points-again";
+const BESIDE: &str = "points-again";
 /// The backup interval.
 const EVERY: Duration = Duration::from_secs(6);
 /// How long to wait for a backup. A scheduled one may be missed right after the controller changes.
@@ -36,7 +36,7 @@ const RESTORED: Duration = Duration::from_secs(90);
 /// restored count differs from the recorded ones.
 pub(super) const EVENTS: [&str; 3] = ["restore.done", "restore.waits", "restore.counts"];
 
-pub(super) fn setup(setup: &mut Setup) {
+fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.env = vec![
         (
@@ -60,13 +60,13 @@ pub(super) fn setup(setup: &mut Setup) {
 }
 
 /// A cluster under write load, one of its backups, and the writes acknowledged before that backup.
-pub(super) struct Begun {
-    pub(super) points: Points,
-    pub(super) then: BTreeMap<u64, u64>,
-    pub(super) backup: Backup,
+struct Begun {
+    points: Points,
+    then: BTreeMap<u64, u64>,
+    backup: Backup,
 }
 
-pub(super) async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
+async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
     let points = begin(world).await?;
     let then = points.acknowledged();
     let backup = super::scheduled_backups::next(world).await?;
@@ -250,7 +250,7 @@ pub(super) async fn restored(
 }
 
 /// Checks that the live collection lost nothing and that no request to it was rejected.
-pub(super) async fn untouched(world: &World, points: Points) -> Result<(), Failure> {
+async fn untouched(world: &World, points: Points) -> Result<(), Failure> {
     super::repairing::end_unnoticed(world, points).await
 }
 

@@ -1,10 +1,10 @@
-//! Checks that a restore finishes if the bootstrap task dies, and that a new controller loads no replica twice.
+//! Checks that a new controller continues a restore, and loads no replica twice.
 
 use planner::restore::request::RestoreRequest;
 
-use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
+use super::lose_everything::{self, RESTORED};
 use super::prelude::*;
-use super::repairing::{begin, followers};
+use super::repairing::followers;
 use super::restore_beside::{at_work, finished};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
@@ -15,19 +15,8 @@ use crate::world::restores;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-interrupted",
-    about: "a restore finishes although the bootstrap task or the controller dies",
+    about: "the controller dies during a restore, and the next one loads no replica twice",
     cases: &[
-        Case {
-            name: "formed",
-            tier: Tier::Full,
-            setup: |alone| {
-                lose_everything::setup(alone);
-                // The bootstrap task dies before any other task joins, so a third generation must be bootstrapped.
-                alone.generations = 3;
-                alone.allowed.events.push("qdrant.killed");
-            },
-            run: |world| Box::pin(formed(world)),
-        },
         Case {
             name: "resumed",
             tier: Tier::Full,
@@ -48,21 +37,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// Time limit for a restore from a slow store.
 const LONGEST: Duration = Duration::from_secs(240);
-
-async fn formed(world: &World) -> Result<(), Failure> {
-    let (mut points, then) = one_more(world, begin(world).await?).await?;
-    let since = lose(world, &mut points, then).await?;
-    let formed = || world.efs.formed(2).then(|| world.claimant(2)).flatten();
-    let founder = world
-        .aim("the new generation to form", RESTORED, formed)
-        .await?;
-    world
-        .kill(&founder, "it has just bootstrapped the cluster")
-        .await?;
-    let from = newest(world)?.id;
-    let size = world.size();
-    restored_within(world, points, since, from, size, RESTORED).await
-}
 
 fn slow_store(setup: &mut Setup) {
     lose_everything::quiet_setup(setup);

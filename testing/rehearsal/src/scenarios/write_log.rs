@@ -14,10 +14,10 @@ use std::time::Instant;
 
 use planner::alarms::AlarmName;
 
-use self::changes::{bulk, catalog, exact, recovered, uploaded};
-use self::damage::{bit_flipped, damaged, poisoned, poisoned_in_election, refused, store_hangs};
+use self::changes::{bulk, catalog, exact};
+use self::damage::{bit_flipped, poisoned, poisoned_in_election, refused, store_hangs};
 pub(super) use self::damage::{corrupt, sessions};
-use self::deaths::{cut_off, one_by_one, revived, source_first, sources_die, unacknowledged};
+use self::deaths::{revived, unacknowledged};
 pub(super) use self::endings::stop_and_start;
 use self::endings::{
     emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
@@ -38,9 +38,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "all tasks die under writes, and the write log brings back all but the last seconds",
     cases: &[
         case!("killed", setup, killed),
-        case!("sources-die", four_tasks, sources_die),
-        case!("source-first", setup, source_first),
-        case!("one-by-one", without_quorum, one_by_one),
         case!("revived", logged_transfers, revived),
         case!("unacknowledged", real_partitions, unacknowledged),
         case!("bulk", real_single, bulk),
@@ -49,10 +46,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("leader-dies", four_tasks, leader_dies),
         case!("password", with_password, password),
         case!("s3", bucket, once),
-        case!("cut-off", partitions, cut_off),
         case!("store-hangs", breakable_store, store_hangs),
         case!("refused", refusing, refused),
-        case!("damaged", setup, damaged),
         case!("bit-flipped", failing_verification, bit_flipped),
         case!("poisoned", with_poison, poisoned),
         case!("poisoned-in-election", real_poison, poisoned_in_election),
@@ -63,8 +58,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("emptied", single, emptied),
         case!("emptied-twice", stopped_single, emptied_twice),
         case!("catalog", setup, catalog),
-        case!("recovered", one_replica, recovered),
-        case!("uploaded", uploading, uploaded),
         case!("exact", real_kills, exact),
         case!("until", restoring, until),
         case!("until-damaged", failing_restore, until_damaged),
@@ -97,12 +90,6 @@ fn rolling(rolling: &mut Setup) {
         .allowed
         .events
         .extend(["handover.short", "protection.refused", "protection.lost"]);
-}
-
-fn without_quorum(minority: &mut Setup) {
-    setup(minority);
-    // On a busy machine, the last task lives long enough to begin one.
-    super::quorum_loss::allow_quorum_recovery(minority);
 }
 
 fn restoring(restoring: &mut Setup) {
@@ -166,13 +153,6 @@ fn one_replica(one: &mut Setup) {
         .push(("ENTRYPOINT_REPLICATION_FACTOR", "1".to_owned()));
 }
 
-fn partitions(network: &mut Setup) {
-    setup(network);
-    network.breakable_network = true;
-    network.allowed.events.extend(super::returns::EVENTS);
-    network.allowed.alarms.extend(super::returns::ALARMS);
-}
-
 fn breakable_store(store: &mut Setup) {
     setup(store);
     store.breakable_store = true;
@@ -192,17 +172,6 @@ fn bucket(bucket: &mut Setup) {
     bucket.allowed.events.push("store.unchecked");
 }
 
-fn real(real: &mut Setup) {
-    setup(real);
-    real.real = true;
-}
-
-fn uploading(uploading: &mut Setup) {
-    real(uploading);
-    uploading.patch = Some("cluster-snapshots");
-    uploading.allowed.events.extend(super::uploads::EVENTS);
-}
-
 fn real_kills(kills: &mut Setup) {
     setup(kills);
     kills.real = true;
@@ -215,14 +184,16 @@ fn logged_transfers(logged: &mut Setup) {
     logged.env.push(("QDRANT__LOG_LEVEL", level.to_owned()));
 }
 
-fn real_single(single: &mut Setup) {
-    real(single);
-    (single.size, single.at_least) = (1, 1);
+fn real_single(real: &mut Setup) {
+    single(real);
+    real.real = true;
 }
 
 fn real_partitions(network: &mut Setup) {
-    partitions(network);
-    network.real = true;
+    setup(network);
+    (network.real, network.breakable_network) = (true, true);
+    network.allowed.events.extend(super::returns::EVENTS);
+    network.allowed.alarms.extend(super::returns::ALARMS);
 }
 
 fn with_release(release: &mut Setup) {
@@ -289,22 +260,6 @@ pub(super) fn times_logged(world: &World, text: &str) -> usize {
 
 fn host(world: &World) -> Result<String, Failure> {
     Ok(world.leader()?.address.to_string())
-}
-
-/// Waits for a complete backup that was not requested, and that begins from now on.
-async fn until_new_base(world: &World) -> Result<(), Failure> {
-    let now = jiff::Timestamp::now().as_second().unsigned_abs();
-    let is_made = || {
-        let mut manifests = crate::world::backups::all(world)
-            .ok()?
-            .into_iter()
-            .filter_map(|it| it.manifest);
-        let is_base = manifests.any(|it| {
-            it.started.unix_seconds() > now && it.collections.iter().all(|it| it.has_all_shards)
-        });
-        is_base.then_some(())
-    };
-    world.aim("a new base", RESTORED, is_made).await
 }
 
 /// Creates the collection, and backs it up under writes.

@@ -1,4 +1,4 @@
-//! Collections, shard keys, indexes and aliases change after the backup, and users load snapshots.
+//! Changes of every kind and size after the backup, which the shipper reads from Qdrant's files.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::ledger::{WINDOW, dump, expect_same};
-use super::{NAME, WEIGHT, begin, expect, host, made, pass, replace_all};
+use super::{NAME, WEIGHT, expect, host, made, pass, replace_all};
 use crate::direct::{Direct, Weight};
 use crate::scenarios::prelude::*;
 
@@ -93,69 +93,6 @@ pub(super) async fn catalog(world: &World) -> Result<(), Failure> {
     tenant("second", 3).await?;
     tenant("third", 4).await?;
     lose_nothing(world, &["again", "live", "tenants"]).await
-}
-
-/// The log says nothing about the points that a snapshot brings, so a new backup follows.
-pub(super) async fn recovered(world: &World) -> Result<(), Failure> {
-    let (ledger, direct) = (begin(world, 1).await?, Direct::new()?);
-    let mut snapshots = Vec::new();
-    for host in world.ecs.running().iter().map(|it| it.address.to_string()) {
-        for shard in direct.local_shards(&host, NAME).await? {
-            let path = format!("/collections/{NAME}/shards/{shard}/snapshot");
-            let file = direct.download(&host, &path).await?;
-            snapshots.push((host.clone(), shard, file));
-        }
-    }
-    ledger.during(world, pass(WINDOW)).await;
-    for (host, shard, file) in snapshots {
-        let url = serve(world, file).await?;
-        direct.recover(&host, NAME, shard, &url, None).await?;
-    }
-    super::until_new_base(world).await?;
-    ledger.during(world, pass(WINDOW / 2)).await;
-    lose_nothing(world, &[NAME]).await
-}
-
-/// A user uploads another collection's snapshot, whose clocks are further, and all tasks die before the next backup.
-/// The collection comes back with that, and with the writes since.
-pub(super) async fn uploaded(world: &World) -> Result<(), Failure> {
-    const OTHER: &str = "other";
-    form(world).await?;
-    let (direct, host) = (Direct::new()?, host(world)?);
-    for (name, ids) in [(NAME, 0..10), (OTHER, 100..140)] {
-        world.repairing.unpromised(name);
-        direct.create(&host, name, WEIGHT, 2, 3).await?;
-        for id in ids {
-            direct.write(&host, name, id, WEIGHT).await?;
-        }
-    }
-    pass(WINDOW / 2).await;
-    made(world).await?;
-    direct.write(&host, NAME, 10, WEIGHT).await?;
-    pass(WINDOW).await;
-    let file = direct.snapshot(&host, OTHER).await?;
-    direct
-        .upload(&host, &format!("/collections/{NAME}"), "wait=true", &file)
-        .await?;
-    direct.write(&host, NAME, 200, WEIGHT).await?;
-    pass(WINDOW).await;
-    let before = dump(world, NAME).await?;
-    replace_all(world).await?;
-    let found = dump(world, NAME).await?;
-    expect(
-        "the upload is covered without a backup",
-        found == before && found.len() == 41,
-        found.keys(),
-    )
-}
-
-/// Serves a file on the test's own network, and returns its URL.
-async fn serve(world: &World, file: Vec<u8>) -> anyhow::Result<String> {
-    let listener = tokio::net::TcpListener::bind((world.network.stranger(), 0)).await?;
-    let url = format!("http://{}/shard.snapshot", listener.local_addr()?);
-    let files = axum::Router::new().fallback(move || async move { file });
-    tokio::spawn(axum::serve(listener, files).into_future());
-    Ok(url)
 }
 
 /// One of ten kinds of writes, on the few points that all clients share.

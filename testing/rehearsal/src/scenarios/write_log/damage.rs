@@ -1,16 +1,15 @@
-//! The store hangs or refuses the log, objects are lost or spoilt, and the log holds an entry that Qdrant cannot read.
+//! The store hangs or refuses the log, an object is corrupt, and the log holds an entry that Qdrant cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use planner::alarms::AlarmName;
 use planner::records::backup::ids::BackupId;
 
 use super::ledger::WINDOW;
-use super::{RESTORED, begin, check, expect, has_logged, host, kill, lose, pass, recover};
+use super::{RESTORED, begin, expect, has_logged, host, lose, pass};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;
@@ -152,43 +151,6 @@ pub(super) async fn bit_flipped(world: &World) -> Result<(), Failure> {
     let is_found = (verified.as_ref()).is_err_and(|why| why.to_string().contains("is corrupt"));
     expect("the verification fails", is_found, verified)?;
     until_alarm(world, AlarmName::VerificationFails, true).await
-}
-
-/// One intact replica is enough. Without any, the recovery goes up to the gap and has nothing from after it.
-pub(super) async fn damaged(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    let killed = kill(world, &ledger, WINDOW * 3).await?;
-    let spoil = || {
-        let all = sessions(world)?;
-        let [one, other, _] = &all[..] else {
-            anyhow::bail!("three tasks have {} sessions", all.len());
-        };
-        let ([.., swapped, with, _, _], [.., spoilt, _, _, _, _]) = (&one[..], &other[..]) else {
-            anyhow::bail!("there are too few objects");
-        };
-        fs::rename(with, swapped)?;
-        corrupt(spoilt)?;
-        Ok(all.len())
-    };
-    let earlier = spoil()?;
-    recover(world).await?;
-    check(world, &ledger, killed).await?;
-
-    ledger.during(world, pass(WINDOW * 2)).await;
-    let (before, time) = (sessions(world)?.concat(), Instant::now());
-    kill(world, &ledger, WINDOW * 2).await?;
-    let mut removed = 0;
-    for objects in sessions(world)? {
-        if let Some(first) = objects.iter().find(|it| !before.contains(it)) {
-            fs::remove_file(first).context("remove an object")?;
-            removed += 1;
-        }
-    }
-    expect("each task has a gap", removed == earlier, removed)?;
-    recover(world).await?;
-    let lost = ledger.check(world, time - WINDOW).await?;
-    let stops = lost.is_some_and(|at| at < time + WINDOW);
-    expect("the recovery stops at the gap", stops, lost)
 }
 
 /// The recovery gives up the end of the log by itself, and keeps that of the other collections.

@@ -1,93 +1,14 @@
-//! Replicas die, are cut off and come back between the backup and the loss of all tasks.
+//! What a real Qdrant logs when a replica dies. The planner's model of the fold only assumes it.
 
-use anyhow::Context;
 use futures::future::try_join_all;
 
 use super::changes::lose_nothing;
 use super::ledger::WINDOW;
-use super::{WEIGHT, begin, check, expect, has_logged, host, kill, lose, made, pass, recover};
+use super::{WEIGHT, begin, expect, has_logged, host, lose, made, pass};
 use crate::direct::{Direct, Weight};
 use crate::ecs::task::Pause;
 use crate::scenarios::prelude::*;
 use crate::world::absence::Away;
-
-/// The replicas that were backed up die one by one.
-pub(super) async fn sources_die(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    let deaths = async {
-        let manifest = made(world).await?.manifest.context("no manifest")?;
-        for file in manifest.collections.iter().flat_map(|it| &it.files) {
-            if let Some(task) = world
-                .ecs
-                .task(&file.source_task.0)
-                .filter(|it| it.running())
-            {
-                pass(Duration::from_secs(1)).await;
-                world.kill(&task, "a source of the backup").await?;
-                settled(world).await?;
-            }
-        }
-        Ok::<_, Failure>(())
-    };
-    ledger.during(world, deaths).await?;
-    lose(world, &ledger).await
-}
-
-/// A task that is cut off from its peers ships on, and its replicas still call themselves Active.
-pub(super) async fn cut_off(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    let revival = async {
-        let absence = world.send_away(&[ordinary(world)?], Away::CutOff)?;
-        pass(timing::DEAD).await;
-        world.bring_back(absence);
-        settled(world).await
-    };
-    ledger.during(world, revival).await?;
-    let absence = world.send_away(&[ordinary(world)?], Away::CutOff)?;
-    let killed = kill(world, &ledger, WINDOW * 3).await?;
-    world.bring_back(absence);
-    recover(world).await?;
-    check(world, &ledger, killed).await
-}
-
-/// A source of the backup dies 1, 10 and 60 seconds before the others, and is not replaced.
-pub(super) async fn source_first(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    for seconds in [1, 10, 60] {
-        let death = async {
-            let manifest = made(world).await?.manifest.context("no manifest")?;
-            let mut files = manifest.collections.iter().flat_map(|it| &it.files);
-            let source = files.find_map(|it| world.ecs.task(&it.source_task.0));
-            pass(WINDOW * 2).await;
-            world.ecs.shut_all_zones();
-            world
-                .kill(&source.context("no source")?, "a source of the backup")
-                .await
-        };
-        ledger.during(world, death).await?;
-        let killed = kill(world, &ledger, Duration::from_secs(seconds)).await?;
-        recover(world).await?;
-        check(world, &ledger, killed).await?;
-    }
-    Ok(())
-}
-
-/// The tasks die one by one, so the last one ships without a quorum.
-pub(super) async fn one_by_one(world: &World) -> Result<(), Failure> {
-    let ledger = begin(world, 3).await?;
-    world.ecs.shut_all_zones();
-    let deaths = async {
-        for task in world.ecs.running().iter().skip(1) {
-            pass(WINDOW * 2).await;
-            world.kill(task, "one of all").await?;
-        }
-        Ok::<_, Failure>(())
-    };
-    ledger.during(world, deaths).await?;
-    let killed = kill(world, &ledger, WINDOW / 2).await?;
-    recover(world).await?;
-    check(world, &ledger, killed).await
-}
 
 /// Qdrant crashes under writes, and gets what it has missed from another replica's log.
 pub(super) async fn revived(world: &World) -> Result<(), Failure> {
