@@ -5,17 +5,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
+use crate::http;
 use crate::world::API_KEY;
 
 /// Request timeout, longer than any operation here should take.
 const LIMIT: Duration = Duration::from_secs(600);
-/// How long idle connections are pooled: less than Qdrant's five-second keep-alive, so that Qdrant never closes a
-/// connection while a request is in flight.
-const KEEP_IDLE: Duration = Duration::from_secs(3);
 /// Approximate size in bytes of one bulk upsert request.
 const REQUEST: usize = 1 << 20;
 /// Number of concurrent bulk upserts.
@@ -38,31 +36,13 @@ pub(crate) struct Direct {
 
 impl Direct {
     pub(crate) fn new() -> Result<Self> {
-        let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
-        let client = client.pool_idle_timeout(KEEP_IDLE).build();
-        Ok(Self {
-            client: client.context("build a client")?,
-        })
+        let client = http::client(LIMIT).context("build a client")?;
+        Ok(Self { client })
     }
 
     /// Sends the request and returns the `result` field of the response.
     async fn ask(&self, request: reqwest::RequestBuilder) -> Result<Value> {
-        let answer = request.header("api-key", API_KEY).send().await;
-        let answer = answer.context("send the request to Qdrant")?;
-        let (status, text) = (
-            answer.status(),
-            answer.text().await.context("read Qdrant's response")?,
-        );
-        if !status.is_success() {
-            let start: String = text.chars().take(300).collect();
-            bail!("{status}: {start}");
-        }
-        let mut answer: Value = serde_json::from_str(&text).context("parse Qdrant's response")?;
-        if answer.get("status").is_some_and(|it| it == "accepted") {
-            return Ok(Value::Null);
-        }
-        let result = answer.get_mut("result").map(Value::take);
-        result.with_context(|| format!("the response has no result: {text}"))
+        Ok(http::result(request, API_KEY).await?)
     }
 
     /// Sends a GET to `host` and returns the response's `result`.
@@ -199,10 +179,7 @@ impl Direct {
         let request = self.client.put(url(host, &path));
         let request = request.header("content-type", "application/json");
         let result = self.ask(request.body(points(ids, weight))).await?;
-        match result.get("status").and_then(Value::as_str) {
-            Some("completed") => Ok(()),
-            _ => bail!("the write was not applied: {result}"),
-        }
+        Ok(http::completed(result)?)
     }
 
     /// Upserts each point by an operation of its own, so that each is an entry of the log. Does not wait for them.

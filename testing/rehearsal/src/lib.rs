@@ -15,6 +15,7 @@ mod direct;
 mod ecs;
 mod efs;
 mod histories;
+mod http;
 mod observe;
 mod older;
 mod report;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
+use crate::http::refusal;
 use crate::world::backups::made;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -47,7 +48,7 @@ async fn writes(world: &World) -> Result<(), Failure> {
                     .await
                 {
                     Ok(()) => _ = acknowledged.insert(id),
-                    Err(why) => refused += usize::from(why.to_string().starts_with("503")),
+                    Err(why) => refused += usize::from(refusal(&why) == Some(503)),
                 }
             }
             tokio::time::sleep(timing::AIM).await;
@@ -101,7 +102,7 @@ pub(super) async fn with_early_reads(
             for task in world.ecs.running() {
                 match ask(&direct, &task).await {
                     Ok(answer) if !answers.contains(&answer) => answers.push(answer),
-                    Err(why) if why.to_string().starts_with("404") => return why,
+                    Err(why) if refusal(&why) == Some(404) => return why,
                     // The task has no Qdrant yet, or refuses the request.
                     _ => {}
                 }

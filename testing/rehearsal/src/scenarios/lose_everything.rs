@@ -434,7 +434,7 @@ pub(super) async fn restored_within(
 /// collection.
 pub(super) async fn end_without_stale_reads(world: &World, points: Points) -> Result<(), Failure> {
     let tally = points.audit(world).await?;
-    let absent = |complaint: &&String| complaint.contains("404");
+    let absent = |complaint: &&String| complaint.contains(": 404: ");
     let absent = tally.complaints.iter().filter(absent).count();
     match (tally.stale_reads, absent) {
         (0, 0) => Ok(()),

@@ -21,13 +21,14 @@ use self::unusual::{
 };
 use super::prelude::*;
 use super::rescue::command;
-use super::write_log::{self, Ledger, NAME, WINDOW, dump, expect, has_logged, pass};
+use super::write_log::{self, NAME, WINDOW, dump, expect, has_logged, pass};
 use crate::direct::Direct;
 use crate::ecs::api;
 use crate::report::figures::Spread;
 use crate::world::absence::Away;
 use crate::world::backups;
 use crate::world::backups::made;
+use crate::world::points::timed::TimedLedger;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "losses",
@@ -215,7 +216,7 @@ fn three(three: &mut Setup) {
     three.allowed.events.push("restore.done");
 }
 
-pub(super) async fn begin(world: &World) -> Result<Ledger, Failure> {
+pub(super) async fn begin(world: &World) -> Result<TimedLedger, Failure> {
     let ledger = write_log::begin(world, world.size().min(3)).await?;
     world.observer.sample_every(timing::STILL / 2);
     until_whole(world).await?;
@@ -223,7 +224,7 @@ pub(super) async fn begin(world: &World) -> Result<Ledger, Failure> {
 }
 
 /// Returns the seconds from the loss until all shards serve.
-async fn lose(world: &World, ledger: &Ledger, victims: Victims) -> Result<f64, Failure> {
+async fn lose(world: &World, ledger: &TimedLedger, victims: Victims) -> Result<f64, Failure> {
     let mut tasks = world.ecs.running();
     match victims {
         Victims::Holders => tasks = holders_of(world, 0).await?,
@@ -313,7 +314,7 @@ async fn shard_in_transfers(world: &World) -> Result<(), Failure> {
     lose_in_transfers(world, &begin(world).await?).await
 }
 
-async fn lose_in_transfers(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+async fn lose_in_transfers(world: &World, ledger: &TimedLedger) -> Result<(), Failure> {
     let loss = Loss::in_transfers(world, ledger, 0).await?;
     until_served(world, ledger).await?;
     until_whole(world).await?;
@@ -424,7 +425,7 @@ async fn any(world: &World) -> Result<(), Failure> {
 }
 
 /// Loses any tasks, every other time twice in a row, or else a majority after a partition. Checks the ledger.
-pub(super) async fn lose_any(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+pub(super) async fn lose_any(world: &World, ledger: &TimedLedger) -> Result<(), Failure> {
     if world.size() >= 3 && world.draw(5) == 0 {
         return lose_after_partition(world, ledger, Newest::InLog).await;
     }

@@ -1,7 +1,6 @@
 //! Checks restores under an [`Application`]: it never finds its collection missing, and loses no write that it should
 //! keep.
 
-pub(super) mod application;
 mod snapshots;
 
 use std::collections::BTreeSet;
@@ -16,7 +15,6 @@ use planner::records::{RestoreJob, RestoreJobState};
 use planner::restore::request::RestoreRequest;
 use serde_json::json;
 
-use self::application::Application;
 use self::snapshots::{dashboard, download};
 use super::lose_everything::{RESTORED, newest, quiet_setup};
 use super::prelude::*;
@@ -25,6 +23,7 @@ use super::restore_beside::{at_work, ended, finished, get};
 use super::write_log;
 use crate::direct::{Direct, Weight};
 use crate::world::backups::made;
+use crate::world::points::application::Application;
 use crate::world::{backups, restores};
 
 pub(crate) const SCENARIO: Scenario = Scenario {

@@ -2,9 +2,13 @@
 
 use std::time::Instant;
 
+use anyhow::Context;
+use futures::future::join_all;
+
 use super::prelude::*;
-use super::repairing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
-use crate::world::load::Load;
+use super::repairing::{COLLECTION, Wanted, begin, begin_with, end, end_unnoticed, setup};
+use crate::world::points::rest::Rest;
+use crate::world::points::{LIGHT, Load, Points};
 
 /// Checks that a cluster whose processes all died restarts from its disks, with the same generation and the same peers.
 pub(super) const ALL_RESTART: Scenario = Scenario {
@@ -62,20 +66,30 @@ fn unprotected(setup: &mut Setup) {
 async fn stop_all(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let tasks = world.ecs.running();
-    let load = Load::start(&tasks).await;
-    match &load {
-        Some(_) => world.step("points are written through every task"),
-        None => world.step("this Qdrant accepts no points; running without a write load"),
-    }
-    if let Some(load) = &load {
-        let some = || (load.written() >= 50).then_some(());
-        world
-            .aim("50 acknowledged writes", timing::REST, some)
-            .await?;
-    }
+    let (rest, leader) = (Rest::new().context("build a client")?, world.leader()?);
+    let created = rest.create(&leader, COLLECTION, None, 1).await;
+    created.context("create the collection")?;
+    let load = Load {
+        writers: 1,
+        ..LIGHT
+    };
+    let points = Points::start(world, COLLECTION, load).await?;
+    let writers = join_all(tasks.iter().map(|task| points.to_the_end(task)));
+    let stop = async {
+        points.more(world, 50).await?;
+        stop_cleanly(world, &tasks).await
+    };
+    let (written, ()) = tokio::try_join!(async { Ok(writers.await) }, stop)?;
+    world.step(format!(
+        "all tasks exited with code 0; they acknowledged {written:?} writes"
+    ));
+    Ok(())
+}
+
+async fn stop_cleanly(world: &World, tasks: &[Arc<Task>]) -> Result<(), Failure> {
     let asked = Instant::now();
     world.ecs.scale(0);
-    for task in &tasks {
+    for task in tasks {
         let ended = || task.ended();
         let exit = world
             .aim("every task to exit", timing::STOP * 2, ended)
@@ -94,10 +108,6 @@ async fn stop_all(world: &World) -> Result<(), Failure> {
             return Err(Failure::new("Qdrant shuts down gracefully", detail));
         }
     }
-    let written = load.as_ref().map_or(0, Load::written);
-    world.step(format!(
-        "all tasks exited with code 0; {written} writes were acknowledged"
-    ));
     Ok(())
 }
 

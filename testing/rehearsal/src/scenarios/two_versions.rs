@@ -21,8 +21,8 @@ use crate::tools::Qdrant;
 use crate::world::backups::made;
 use crate::world::backups::{self, Backup};
 use crate::world::carried::Carried;
-use crate::world::deletions::Deletions;
 use crate::world::points::TURNOVER;
+use crate::world::points::deletions::Deletions;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "two-versions",

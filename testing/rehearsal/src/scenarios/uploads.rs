@@ -17,9 +17,9 @@ use self::queue::{cancelled, repeated, stopped};
 use super::lose_everything::quiet_setup;
 use super::prelude::*;
 use super::restore_in_use::WEIGHT;
-use super::restore_in_use::application::Application;
 use crate::direct::Direct;
 use crate::observe::logs::Tails;
+use crate::world::points::application::Application;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "uploads",

@@ -2,10 +2,10 @@
 //! whatever happened to the replicas and to the store since the last backup.
 
 mod changes;
+mod contents;
 mod damage;
 mod deaths;
 mod endings;
-mod ledger;
 mod releases;
 mod until;
 
@@ -15,6 +15,7 @@ use std::time::Instant;
 use planner::alarms::AlarmName;
 
 use self::changes::{bulk, catalog, exact};
+pub(super) use self::contents::{dump, expect_same};
 use self::damage::{bit_flipped, poisoned, poisoned_in_election, refused, store_hangs};
 pub(super) use self::damage::{corrupt, sessions};
 use self::deaths::{revived, unacknowledged};
@@ -22,7 +23,6 @@ pub(super) use self::endings::stop_and_start;
 use self::endings::{
     emptied, emptied_twice, fatal, restarted, restarted_twice, restarted_unlogged,
 };
-pub(super) use self::ledger::{Ledger, WINDOW, dump, expect_same};
 use self::releases::of_release;
 use self::until::{until, until_damaged};
 use super::lose_everything::{RESTORED, replace_all};
@@ -32,6 +32,7 @@ use super::restore_in_use::WEIGHT;
 use crate::direct::Direct;
 use crate::older;
 use crate::world::backups::made;
+use crate::world::points::timed::TimedLedger;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "write-log",
@@ -67,6 +68,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
+/// A write that was acknowledged this long before all tasks died must come back.
+pub(super) const WINDOW: Duration = Duration::from_secs(5);
 pub(super) const NAME: &str = "notes";
 const PASSWORD: &str = "ENTRYPOINT_BACKUP_PASSWORD";
 
@@ -263,13 +266,13 @@ fn host(world: &World) -> Result<String, Failure> {
 }
 
 /// Creates the collection, and backs it up under writes.
-pub(super) async fn begin(world: &World, copies: usize) -> Result<Ledger, Failure> {
+pub(super) async fn begin(world: &World, copies: usize) -> Result<TimedLedger, Failure> {
     form(world).await?;
     world.repairing.unpromised(NAME);
     Direct::new()?
         .create(&host(world)?, NAME, WEIGHT, 2, copies)
         .await?;
-    let ledger = Ledger::new(NAME)?;
+    let ledger = TimedLedger::new(NAME)?;
     let backup = async {
         pass(Duration::from_secs(2)).await;
         made(world).await
@@ -279,7 +282,7 @@ pub(super) async fn begin(world: &World, copies: usize) -> Result<Ledger, Failur
 }
 
 /// Kills all tasks under writes, `after` they have gone on for that long, and returns when.
-async fn kill(world: &World, ledger: &Ledger, after: Duration) -> Result<Instant, Failure> {
+async fn kill(world: &World, ledger: &TimedLedger, after: Duration) -> Result<Instant, Failure> {
     let kill = async {
         pass(after).await;
         world.ecs.shut_all_zones();
@@ -309,7 +312,7 @@ pub(super) async fn recover_after(world: &World, lost: Option<usize>) -> Result<
     settled(world).await
 }
 
-async fn check(world: &World, ledger: &Ledger, killed: Instant) -> Result<(), Failure> {
+async fn check(world: &World, ledger: &TimedLedger, killed: Instant) -> Result<(), Failure> {
     let lost = ledger.check(world, killed - WINDOW).await?;
     let lost = lost
         .map(|at| killed.saturating_duration_since(at))
@@ -319,7 +322,7 @@ async fn check(world: &World, ledger: &Ledger, killed: Instant) -> Result<(), Fa
 }
 
 /// Loses all tasks once the clients have written for longer than may be lost.
-async fn lose(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+async fn lose(world: &World, ledger: &TimedLedger) -> Result<(), Failure> {
     let killed = kill(world, ledger, WINDOW + Duration::from_secs(2)).await?;
     recover(world).await?;
     check(world, ledger, killed).await

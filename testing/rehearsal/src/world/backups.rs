@@ -14,15 +14,16 @@ use planner::records::backup::{
     BackupManifest, BackupPlan, ManifestSnapshotEntry, VerificationRecord,
 };
 use repository::{OPEN, Repository};
+use reqwest::Method;
 use serde_json::json;
 use store::DirectoryStore;
 use store::restic::StoreFiles;
 
 use super::World;
 use crate::ecs::task::Task;
+use crate::http::control;
 use crate::observe::logs::Tails;
 use crate::observe::sample::Sample;
-use crate::timing;
 use crate::verdict::Failure;
 
 /// How long one requested backup may take.
@@ -121,26 +122,13 @@ pub(crate) async fn wait_for(
 
 /// Requests a backup of one collection, or of all, and returns the request's token.
 pub(crate) async fn ask(task: &Task, collection: Option<&str>) -> Result<String> {
-    let client = reqwest::Client::builder()
-        .timeout(timing::REST)
-        .no_proxy()
-        .build()
-        .context("build the HTTP client")?;
-    let answer = client
-        .post(format!("http://{}:6336/v1/backups", task.address))
-        .header("api-key", &task.api_key)
-        .json(&json!({"owner": "rehearsal", "collection": collection}))
-        .send()
-        .await
-        .context("request a backup")?;
-    let (code, text) = (answer.status(), answer.text().await?);
-    if !code.is_success() {
-        bail!("{} returned {code}: {text}", task.name());
+    #[derive(serde::Deserialize)]
+    struct Accepted {
+        token: String,
     }
-    let record: serde_json::Value =
-        serde_json::from_str(&text).context("parse the backup request record")?;
-    let token = record.get("token").and_then(serde_json::Value::as_str);
-    Ok(token.context("the backup request has no token")?.to_owned())
+    let body = json!({"owner": "rehearsal", "collection": collection});
+    let accepted: Accepted = control(task, Method::POST, "/v1/backups", Some(&body)).await?;
+    Ok(accepted.token)
 }
 
 fn record<R: Record>(folder: &Path, backup: BackupId, path: &str) -> Result<Option<R>> {

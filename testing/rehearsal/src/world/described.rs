@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::World;
-use crate::timing;
+use crate::{http, timing};
 
 impl World {
     /// Creates a payload index on this field.
@@ -115,32 +115,13 @@ impl World {
         body: Option<Value>,
     ) -> Result<Value> {
         let leader = self.leader().context("find the leader")?;
-        let client = reqwest::Client::builder()
-            .timeout(timing::REST)
-            .no_proxy()
-            .build()
-            .context("build the HTTP client")?;
-        let mut request = client
-            .request(method, format!("http://{}:6333{path}", leader.address))
-            .header("api-key", &leader.api_key);
+        let client = http::client(timing::REST).context("build the HTTP client")?;
+        let mut request = client.request(method, format!("http://{}:6333{path}", leader.address));
         if let Some(body) = &body {
             request = request.json(body);
         }
-        let answer = request
-            .send()
-            .await
-            .with_context(|| format!("request {path}"))?;
-        let status = answer.status();
-        if !status.is_success() {
-            let said = answer.text().await.unwrap_or_default();
-            bail!("{path}: {status}: {said}");
-        }
-        let mut said: Value = answer
-            .json()
-            .await
-            .with_context(|| format!("read {path}"))?;
-        let result = said.get_mut("result").map(Value::take);
-        Ok(result.unwrap_or_default())
+        let result = http::result(request, &leader.api_key).await;
+        result.with_context(|| format!("request {path}"))
     }
 }
 

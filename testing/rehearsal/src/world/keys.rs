@@ -6,8 +6,9 @@ use std::time::Instant;
 use anyhow::Context;
 
 use super::World;
-use super::points::rest::{Rest, RestError, Target};
+use super::points::rest::{Rest, Target};
 use crate::ecs::task::Task;
+use crate::http::RestError;
 use crate::timing;
 use crate::verdict::Failure;
 use crate::verdict::repaired::Wanted;

@@ -11,11 +11,12 @@ use serde::Serialize;
 
 use super::World;
 use super::points::Tally;
-use super::points::rest::{Rest, RestError};
+use super::points::rest::Rest;
 use super::rollout::Rollout;
 use super::tried::Tried;
 use crate::ecs::Ecs;
 use crate::ecs::task::{Pause, Task};
+use crate::http::RestError;
 use crate::lock;
 use crate::observe::copies::Look;
 use crate::observe::watcher::Watcher;

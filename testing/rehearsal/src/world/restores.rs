@@ -1,18 +1,19 @@
 //! Requests manual restores through a task's control API and reads their progress.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use planner::records::RestoreJob;
 use planner::restore::decision::OperatorRestoreDecision;
 use planner::restore::request::RestoreRequest;
-use reqwest::{Method, StatusCode};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use reqwest::Method;
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::ecs::task::Task;
-use crate::timing;
+use crate::http::control;
 use crate::verdict::Failure;
 use crate::world::World;
+
+const PATH: &str = "/v1/restores";
 
 /// The record that an accepted request has written.
 #[derive(Deserialize)]
@@ -49,13 +50,14 @@ async fn submit(task: &Task, ask: &RestoreRequest) -> Result<AcceptedRequest> {
         #[serde(flatten)]
         accepted: AcceptedRequest,
     }
-    let response: Response = request(task, Method::POST, Some(ask)).await?;
+    let response: Response = control(task, Method::POST, PATH, Some(ask)).await?;
     Ok(response.accepted)
 }
 
 /// Cancels the running restore.
 pub(crate) async fn call_off(task: &Task, requester: &str) -> Result<RestoreJob> {
-    request(task, Method::DELETE, Some(&json!({"owner": requester}))).await
+    let body = json!({"owner": requester});
+    control(task, Method::DELETE, PATH, Some(&body)).await
 }
 
 /// The latest manual restore that this task knows of.
@@ -64,7 +66,7 @@ pub(crate) async fn job(task: &Task) -> Result<Option<RestoreJob>> {
     struct Response {
         job: Option<RestoreJob>,
     }
-    let response: Response = request::<(), _>(task, Method::GET, None).await?;
+    let response: Response = control(task, Method::GET, PATH, None::<&()>).await?;
     Ok(response.job)
 }
 
@@ -79,27 +81,4 @@ pub(crate) async fn until_known_everywhere(
         Ok(())
     };
     world.eventually("every task has the job", known).await
-}
-
-async fn request<B: Serialize, T: DeserializeOwned>(
-    task: &Task,
-    method: Method,
-    body: Option<&B>,
-) -> Result<T> {
-    let client = reqwest::Client::builder()
-        .timeout(timing::REST)
-        .no_proxy()
-        .build()
-        .context("build the HTTP client")?;
-    let url = format!("http://{}:6336/v1/restores", task.address);
-    let mut request = client.request(method, url).header("api-key", &task.api_key);
-    if let Some(body) = body {
-        request = request.json(body);
-    }
-    let answer = request.send().await.context("send the restore request")?;
-    let (code, text) = (answer.status(), answer.text().await?);
-    if !matches!(code, StatusCode::OK | StatusCode::ACCEPTED) {
-        bail!("{} returned {code}: {text}", task.name());
-    }
-    serde_json::from_str(&text).with_context(|| format!("parse {text}"))
 }

@@ -16,8 +16,6 @@ use crate::world::World;
 
 /// In a healthy cluster, a node that takes longer than this to respond counts as hung.
 pub(crate) const HANG: Duration = Duration::from_secs(10);
-/// How long an idle connection is kept. Qdrant closes it after five seconds, even if a request is in flight.
-const KEEP_IDLE: Duration = Duration::from_secs(3);
 
 /// A request failure. After `Timeout` or `Failed`, the request may still take effect.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -65,10 +63,8 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new() -> anyhow::Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(HANG);
-        let http = http.pool_idle_timeout(KEEP_IDLE).build();
         Ok(Self {
-            http: http.context("build a client")?,
+            http: crate::http::client(HANG).context("build a client")?,
             grpc: Grpc::new()?,
         })
     }

@@ -18,8 +18,8 @@ use crate::histories::wire::client::nodes;
 use crate::scenarios::prelude::*;
 use crate::scenarios::restore_beside::{ended, finished};
 use crate::scenarios::restore_in_use::WEIGHT;
-use crate::scenarios::restore_in_use::application::Application;
 use crate::world::backups::made;
+use crate::world::points::application::Application;
 use crate::world::{backups, restores};
 
 /// It has the prefix of restored collections, which the other checks skip.

@@ -28,7 +28,7 @@ use crate::lock;
 use crate::scenarios::losses;
 use crate::scenarios::prelude::*;
 use crate::scenarios::repairing::{USUAL, Wanted};
-use crate::scenarios::write_log::Ledger;
+use crate::world::points::timed::TimedLedger;
 
 /// The number of clients that send generated requests.
 const GENERATED: u64 = 3;
@@ -115,7 +115,7 @@ struct Repair {
 
 struct Run<'c> {
     world: &'c World,
-    ledger: Option<Ledger>,
+    ledger: Option<TimedLedger>,
     clients: &'c Clients<'c>,
     writers: Writers<'c>,
     generated: Vec<Generated<'c>>,

@@ -12,8 +12,9 @@ use crate::direct::Direct;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
-use crate::scenarios::write_log::{Ledger, NAME, WINDOW, expect, pass};
+use crate::scenarios::write_log::{NAME, WINDOW, expect, pass};
 use crate::world::backups;
+use crate::world::points::timed::TimedLedger;
 
 const SHARDS: u64 = 2;
 /// So many points are on all shards.
@@ -81,7 +82,7 @@ pub(super) fn ready_task(world: &World) -> anyhow::Result<Arc<Task>> {
 }
 
 /// Waits until all shards can be read and written.
-pub(super) async fn until_served(world: &World, ledger: &Ledger) -> Result<(), Failure> {
+pub(super) async fn until_served(world: &World, ledger: &TimedLedger) -> Result<(), Failure> {
     let direct = Direct::new()?;
     let attempt = async || {
         let task = ready_task(world)?;
@@ -147,7 +148,7 @@ impl Loss {
     /// Kills the `tasks`, after writes for longer than may be lost.
     pub(super) async fn cause(
         world: &World,
-        ledger: &Ledger,
+        ledger: &TimedLedger,
         tasks: &[Arc<Task>],
     ) -> Result<Self, Failure> {
         let kill = async {
@@ -180,7 +181,7 @@ impl Loss {
     /// Kills the holders of a shard just after its transfers to all other tasks have begun.
     pub(super) async fn in_transfers(
         world: &World,
-        ledger: &Ledger,
+        ledger: &TimedLedger,
         shard: u64,
     ) -> Result<Self, Failure> {
         ledger.during(world, pass(WINDOW)).await;
@@ -230,7 +231,7 @@ impl Loss {
     }
 
     /// Checks that only the last writes to the lost shards are missing, and that a pin says so. Removes the pins.
-    pub(super) async fn check(&self, world: &World, ledger: &Ledger) -> Result<(), Failure> {
+    pub(super) async fn check(&self, world: &World, ledger: &TimedLedger) -> Result<(), Failure> {
         let lost = ledger.check_except(world, self.since..self.ended).await?;
         let pins = acknowledge(world).await?;
         let is_forgotten = async || {

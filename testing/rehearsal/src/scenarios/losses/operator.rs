@@ -3,13 +3,14 @@
 use super::loss::until_served;
 use crate::scenarios::lose_everything::RESTORED;
 use crate::scenarios::prelude::*;
-use crate::scenarios::write_log::{Ledger, NAME};
+use crate::scenarios::write_log::NAME;
+use crate::world::points::timed::TimedLedger;
 
 /// Waits until all shards serve. If only rejoining survivors have data, and all raise their alarm, it stops them as
 /// `docs/runbook.md` says. No other state gets that help.
 pub(super) async fn until_served_with_operator(
     world: &World,
-    ledger: &Ledger,
+    ledger: &TimedLedger,
 ) -> Result<(), Failure> {
     let stranded = || {
         let sample = world.observer.latest();

@@ -8,9 +8,10 @@ use crate::direct::Direct;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;
 use crate::scenarios::restore_in_use::WEIGHT;
-use crate::scenarios::write_log::{Ledger, NAME, WINDOW, expect, has_logged, pass};
+use crate::scenarios::write_log::{NAME, WINDOW, expect, has_logged, pass};
 use crate::world::absence::Away;
 use crate::world::backups;
+use crate::world::points::timed::TimedLedger;
 
 pub(super) async fn left_behind(world: &World) -> Result<(), Failure> {
     lose_after_partition(world, &begin(world).await?, Newest::InLog).await?;
@@ -35,7 +36,7 @@ pub(super) enum Newest {
 /// A minority is cut off, the others go on and die, and the minority returns. The store has more than it.
 pub(super) async fn lose_after_partition(
     world: &World,
-    ledger: &Ledger,
+    ledger: &TimedLedger,
     newest: Newest,
 ) -> Result<(), Failure> {
     let (mut others, mut away) = (world.ecs.running(), Vec::new());
@@ -72,7 +73,7 @@ pub(super) async fn before_first_backup(world: &World) -> Result<(), Failure> {
     Direct::new()?
         .create(&host, NAME, WEIGHT, 2, world.size().min(3))
         .await?;
-    let ledger = Ledger::new(NAME)?;
+    let ledger = TimedLedger::new(NAME)?;
     world.ecs.shut_all_zones();
     let loss = Loss::cause(world, &ledger, &world.ecs.running()).await?;
     for backup in backups::all(world)? {

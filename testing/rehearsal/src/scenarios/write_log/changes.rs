@@ -1,42 +1,12 @@
 //! Changes of every kind and size after the backup, which the shipper reads from Qdrant's files.
 
-use std::collections::BTreeMap;
-
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::ledger::{WINDOW, dump, expect_same};
-use super::{NAME, WEIGHT, expect, host, made, pass, replace_all};
+use super::contents::lose_nothing;
+use super::{NAME, WEIGHT, WINDOW, host, made, pass};
 use crate::direct::{Direct, Weight};
 use crate::scenarios::prelude::*;
-
-type Contents = (Value, BTreeMap<String, BTreeMap<u64, Value>>);
-
-/// The settings and aliases of all collections, and the points of these.
-async fn contents(world: &World, names: &[&str]) -> Result<Contents, Failure> {
-    let mut points = BTreeMap::new();
-    for name in names {
-        points.insert((*name).to_owned(), dump(world, name).await?);
-    }
-    Ok((world.described().await?, points))
-}
-
-/// Loses all tasks when no client writes, and expects exactly what they had.
-pub(super) async fn lose_nothing(world: &World, names: &[&str]) -> Result<(), Failure> {
-    pass(WINDOW).await;
-    let before = contents(world, names).await?;
-    replace_all(world).await?;
-    let after = contents(world, names).await?;
-    expect(
-        "the settings are back",
-        before.0 == after.0,
-        (&before.0, &after.0),
-    )?;
-    for (before, after) in before.1.values().zip(after.1.values()) {
-        expect_same("the points are back", before, after)?;
-    }
-    Ok(())
-}
 
 pub(super) async fn catalog(world: &World) -> Result<(), Failure> {
     form(world).await?;

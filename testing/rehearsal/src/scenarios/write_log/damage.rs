@@ -8,8 +8,7 @@ use anyhow::{Context, Result, ensure};
 use planner::alarms::AlarmName;
 use planner::records::backup::ids::BackupId;
 
-use super::ledger::WINDOW;
-use super::{RESTORED, begin, expect, has_logged, host, lose, pass};
+use super::{RESTORED, WINDOW, begin, expect, has_logged, host, lose, pass};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::scenarios::prelude::*;

@@ -2,9 +2,8 @@
 
 use futures::future::try_join_all;
 
-use super::changes::lose_nothing;
-use super::ledger::WINDOW;
-use super::{WEIGHT, begin, expect, has_logged, host, lose, made, pass};
+use super::contents::lose_nothing;
+use super::{WEIGHT, WINDOW, begin, expect, has_logged, host, lose, made, pass};
 use crate::direct::{Direct, Weight};
 use crate::ecs::task::Pause;
 use crate::scenarios::prelude::*;

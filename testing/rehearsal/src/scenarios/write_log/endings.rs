@@ -7,10 +7,9 @@ use planner::records::CLUSTER_IDENTITY_KEY;
 use planner::records::backup::{Pin, layout};
 use serde_json::json;
 
-use super::changes::lose_nothing;
-use super::ledger::WINDOW;
+use super::contents::lose_nothing;
 use super::{
-    NAME, RESTORED, WEIGHT, begin, check, expect, host, kill, lose, made, pass, recover,
+    NAME, RESTORED, WEIGHT, WINDOW, begin, check, expect, host, kill, lose, made, pass, recover,
     replace_all, sessions,
 };
 use crate::direct::Direct;

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::ledger::{WINDOW, dump};
-use super::{NAME, begin, check, expect, host, kill};
+use super::contents::dump;
+use super::{NAME, WINDOW, begin, check, expect, host, kill};
 use crate::direct::Direct;
 use crate::older;
 use crate::scenarios::prelude::*;

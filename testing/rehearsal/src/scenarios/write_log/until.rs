@@ -4,8 +4,8 @@ use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::ledger::{WINDOW, dump, expect_same};
-use super::{NAME, begin, expect, host, pass, sessions};
+use super::contents::{dump, expect_same};
+use super::{NAME, WINDOW, begin, expect, host, pass, sessions};
 use crate::direct::Direct;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rescue::command;

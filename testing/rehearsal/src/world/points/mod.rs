@@ -1,9 +1,15 @@
-//! A continuous, rate-limited workload that writes and reads points through every ready task during faults, and finally
-//! checks that no acknowledged write was lost.
+//! The write loads. [`Points`] writes and reads points through every ready task during faults, retries each write, and
+//! finally checks that no acknowledged write was lost. [`deletions`] adds deletions by filter to it.
+//!
+//! Two loads never retry, because their faults may take acknowledged writes back: [`timed`] knows which writes a loss
+//! of tasks may cost, and [`application`] shows what a client meets during a restore.
 
+pub(crate) mod application;
 mod copies;
+pub(crate) mod deletions;
 pub(crate) mod ledger;
 pub(crate) mod rest;
+pub(crate) mod timed;
 mod unaudited;
 mod workers;
 

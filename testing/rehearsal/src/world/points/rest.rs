@@ -7,31 +7,15 @@ use serde_json::{Value, json};
 
 use super::ledger::Write;
 use crate::ecs::task::Task;
+use crate::http::{self, RestError, completed};
 use crate::verdict::repaired::Wanted;
 
 /// The request timeout, which is longer than a Raft election. A write that times out is retried on another task.
 const LIMIT: Duration = Duration::from_secs(10);
-/// How long idle connections are pooled: less than Qdrant's five-second `service.http_keep_alive_timeout_sec`, so that
-/// Qdrant never closes a connection while a request is in flight.
-const KEEP_IDLE: Duration = Duration::from_secs(3);
 /// Points per scroll page.
 const PAGE: usize = 1000;
 /// Seconds that Qdrant may wait for all peers when it creates a collection.
 const CREATE_SECS: u64 = 5;
-
-/// Why a request failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RestError {
-    /// No complete response arrived; the request may still have been applied.
-    #[error("no response")]
-    Silent(#[from] reqwest::Error),
-    /// An error response, with its status and body.
-    #[error("{0}: {1}")]
-    Refused(u16, String),
-    /// An expected field is missing from the response.
-    #[error("invalid response: {0}")]
-    Strange(String),
-}
 
 /// Where points are written and read: a collection, or one of its shard keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,8 +60,7 @@ pub(crate) struct Rest {
 
 impl Rest {
     pub(crate) fn new() -> reqwest::Result<Self> {
-        let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
-        let client = client.pool_idle_timeout(KEEP_IDLE).build()?;
+        let client = http::client(LIMIT)?;
         Ok(Self { client })
     }
 
@@ -104,7 +87,7 @@ impl Rest {
         };
         let path = format!("/collections/{name}?timeout={CREATE_SECS}");
         let request = self.client.put(url(task, &path)).json(&body);
-        self.send(task, request).await.map(drop)
+        send(task, request).await.map(drop)
     }
 
     /// Creates a collection with custom sharding, which has no shards yet.
@@ -125,7 +108,7 @@ impl Rest {
         });
         let path = format!("/collections/{name}?timeout={CREATE_SECS}");
         let request = self.client.put(url(task, &path)).json(&body);
-        self.send(task, request).await.map(drop)
+        send(task, request).await.map(drop)
     }
 
     /// Creates a shard key. Without a replica count it inherits the collection's replication factor.
@@ -146,7 +129,7 @@ impl Rest {
         let name = &target.collection;
         let path = format!("/collections/{name}/shards?timeout={CREATE_SECS}");
         let request = self.client.put(url(task, &path)).json(&body);
-        self.send(task, request).await.map(drop)
+        send(task, request).await.map(drop)
     }
 
     /// Writes or deletes points and waits until Qdrant has applied the changes.
@@ -162,23 +145,33 @@ impl Rest {
         let (deletions, points): (Vec<Write>, _) = points.iter().partition(|w| w.deletes());
         if !deletions.is_empty() {
             let ids: Vec<u64> = deletions.iter().map(|write| write.id).collect();
-            let path = format!("/collections/{}/points/delete?wait=true", target.collection);
-            let body = target.body(json!({"points": ids}));
-            let request = self.client.post(url(task, &path)).json(&body);
-            completed(self.send(task, request).await?)?;
+            completed(self.delete(task, target, &ids).await?)?;
         }
         match points.is_empty() {
             true => Ok(()),
-            false => self.upsert(task, target, &points).await,
+            false => completed(self.upsert(task, target, &points).await?),
         }
     }
 
-    async fn upsert(
+    /// Deletes points with `wait=true`, and returns the response's `result`.
+    pub(super) async fn delete(
+        &self,
+        task: &Task,
+        target: &Target,
+        ids: &[u64],
+    ) -> Result<Value, RestError> {
+        let path = format!("/collections/{}/points/delete?wait=true", target.collection);
+        let body = target.body(json!({"points": ids}));
+        send(task, self.client.post(url(task, &path)).json(&body)).await
+    }
+
+    /// Upserts each of these versions with `wait=true`, and returns the response's `result`.
+    pub(super) async fn upsert(
         &self,
         task: &Task,
         target: &Target,
         points: &[Write],
-    ) -> Result<(), RestError> {
+    ) -> Result<Value, RestError> {
         let point = |write: &Write| {
             let part = (write.id % 97) as f32 / 97.0;
             json!({
@@ -191,31 +184,25 @@ impl Rest {
         let path = format!("/collections/{}/points?wait=true", target.collection);
         let request = self.client.put(url(task, &path));
         let body = target.body(json!({"points": points}));
-        completed(self.send(task, request.json(&body)).await?)
+        send(task, request.json(&body)).await
     }
 
-    /// The version of one point at read consistency 1; `None` if it does not exist.
+    /// The versions of those of these points that exist, at read consistency 1.
     ///
     /// # Errors
     /// [`RestError`].
-    pub(crate) async fn version(
+    pub(super) async fn versions(
         &self,
         task: &Task,
         target: &Target,
-        id: u64,
-    ) -> Result<Option<u64>, RestError> {
+        ids: &[u64],
+    ) -> Result<BTreeMap<u64, u64>, RestError> {
         let path = format!("/collections/{}/points?consistency=1", target.collection);
-        let body = json!({"ids": [id], "with_payload": true, "with_vector": false});
-        let body = target.body(body);
-        let result = self
-            .send(task, self.client.post(url(task, &path)).json(&body))
-            .await?;
+        let body = target.body(json!({"ids": ids, "with_payload": true, "with_vector": false}));
+        let result = send(task, self.client.post(url(task, &path)).json(&body)).await?;
         let found = result.as_array();
         let found = found.ok_or_else(|| RestError::Strange(result.to_string()))?;
-        found
-            .first()
-            .map(|point| id_and_version(point).map(|(_, v)| v))
-            .transpose()
+        found.iter().map(id_and_version).collect()
     }
 
     /// Scrolls through all points and returns each point's version by id.
@@ -258,7 +245,7 @@ impl Rest {
                 "limit": PAGE, "offset": offset, "with_payload": true, "with_vector": false,
             });
             let request = self.client.post(url(task, path)).json(&target.body(body));
-            let result = self.send(task, request).await?;
+            let result = send(task, request).await?;
             let points = result.get("points").and_then(Value::as_array);
             for point in points.ok_or_else(|| RestError::Strange(result.to_string()))? {
                 let (id, version) = id_and_version(point)?;
@@ -283,33 +270,12 @@ impl Rest {
         body: &Value,
     ) -> Result<Value, RestError> {
         let request = self.client.request(method, url(task, path)).json(body);
-        self.send(task, request).await
-    }
-
-    async fn send(
-        &self,
-        task: &Task,
-        request: reqwest::RequestBuilder,
-    ) -> Result<Value, RestError> {
-        let answer = request.header("api-key", &task.api_key).send().await?;
-        let status = answer.status();
-        let text = answer.text().await?;
-        if !status.is_success() {
-            let start: String = text.chars().take(200).collect();
-            return Err(RestError::Refused(status.as_u16(), start));
-        }
-        let body: Value = serde_json::from_str(&text).unwrap_or_default();
-        let result = body.get("result").cloned();
-        result.ok_or(RestError::Strange(text))
+        send(task, request).await
     }
 }
 
-/// With `wait=true`, any status but `completed` means that the write was not applied on every replica.
-fn completed(result: Value) -> Result<(), RestError> {
-    match result.get("status").and_then(Value::as_str) {
-        Some("completed") => Ok(()),
-        _ => Err(RestError::Strange(result.to_string())),
-    }
+async fn send(task: &Task, request: reqwest::RequestBuilder) -> Result<Value, RestError> {
+    http::result(request, &task.api_key).await
 }
 
 fn url(task: &Task, path: &str) -> String {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use super::ledger::Ledger;
-use super::rest::RestError;
 use super::workers::Shared;
+use crate::http::RestError;
 use crate::lock;
 use crate::verdict::Failure;
 

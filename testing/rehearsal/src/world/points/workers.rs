@@ -9,10 +9,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::{Ledger, Write};
-use super::rest::{Rest, RestError, Target};
+use super::rest::{Rest, Target};
 use super::{Load, SETTLE, Tally};
 use crate::ecs::Ecs;
 use crate::ecs::task::Task;
+use crate::http::RestError;
 use crate::lock;
 use crate::observe::sample::Sample;
 use crate::timing;
@@ -96,30 +97,31 @@ impl Shared {
         ready.get(at).cloned()
     }
 
-    /// Retries the write on successive tasks until it is acknowledged.
-    pub(super) async fn write(&self, writes: &[Write]) {
+    /// Sends a request to successive tasks until one acknowledges it. Returns whether the first did.
+    pub(super) async fn until_acknowledged<F>(&self, send: impl Fn(Arc<Task>) -> F) -> bool
+    where
+        F: Future<Output = Result<(), RestError>>,
+    {
         let mut at_once = true;
         loop {
-            let done = match self.next() {
-                Some(task) => {
-                    let done = self.rest.write(&task, &self.target, writes).await;
-                    done.map_err(|error| (task.name(), error))
-                }
-                None => {
-                    tokio::time::sleep(AGAIN).await;
-                    continue;
-                }
-            };
-            match done {
-                Ok(()) => break,
-                Err((task, error)) => {
-                    at_once = false;
-                    *lock(&self.last_complaint) = format!("{task}: {:#}", chain(error));
-                    lock(&self.tally).0.repeated += 1;
-                    tokio::time::sleep(AGAIN).await;
-                }
+            if let Some(task) = self.next() {
+                let name = task.name();
+                let Err(error) = send(task).await else {
+                    return at_once;
+                };
+                at_once = false;
+                *lock(&self.last_complaint) = format!("{name}: {:#}", chain(error));
+                lock(&self.tally).0.repeated += 1;
             }
+            tokio::time::sleep(AGAIN).await;
         }
+    }
+
+    /// Retries the write on successive tasks until it is acknowledged.
+    pub(super) async fn write(&self, writes: &[Write]) {
+        let send =
+            |task: Arc<Task>| async move { self.rest.write(&task, &self.target, writes).await };
+        let at_once = self.until_acknowledged(send).await;
         {
             let mut ledger = lock(&self.ledger);
             for write in writes {
@@ -156,7 +158,8 @@ impl Shared {
         let Some((task, wanted)) = self.next().zip(lock(&self.ledger).pick(place)) else {
             return;
         };
-        let found = self.rest.version(&task, &self.target, wanted.id).await;
+        let found = self.rest.versions(&task, &self.target, &[wanted.id]).await;
+        let found = found.map(|versions| versions.get(&wanted.id).copied());
         if !usable(&task) {
             // The task was killed or stopped during the read, so the result is meaningless.
             return;

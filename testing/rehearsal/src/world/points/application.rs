@@ -5,24 +5,31 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 
-use super::super::prelude::*;
-use super::WEIGHT;
-use crate::direct::Direct;
+use crate::direct::{Direct, Weight};
+use crate::ecs::task::Task;
+use crate::http::refusal;
+use crate::timing;
+use crate::verdict::Failure;
+use crate::world::World;
 
 /// The application's ids are above those that the scenario writes itself.
 const FIRST_ID: u64 = 1_000_000;
+const WEIGHT: Weight = Weight {
+    dimensions: 4,
+    payload: 0,
+};
 
-pub(in crate::scenarios) struct Application {
+pub(crate) struct Application {
     direct: Direct,
     collection: String,
     sent: Cell<u64>,
-    pub(in crate::scenarios) acknowledged: RefCell<BTreeSet<u64>>,
+    pub(crate) acknowledged: RefCell<BTreeSet<u64>>,
     /// How often it was told that its collection does not exist.
-    pub(in crate::scenarios) misses: Cell<u64>,
+    pub(crate) misses: Cell<u64>,
 }
 
 impl Application {
-    pub(in crate::scenarios) fn new(collection: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(collection: &str) -> Result<Self, Failure> {
         Ok(Self {
             direct: Direct::new()?,
             collection: collection.to_owned(),
@@ -33,7 +40,7 @@ impl Application {
     }
 
     /// Runs during `work`, and then until another write is acknowledged.
-    pub(in crate::scenarios) async fn during<T>(
+    pub(crate) async fn during<T>(
         &self,
         world: &World,
         work: impl Future<Output = Result<T, Failure>>,
@@ -64,12 +71,12 @@ impl Application {
     }
 
     /// Only an acknowledgement and a 404 matter. Tasks also refuse connections and requests, as the scenario intends.
-    pub(in crate::scenarios) async fn write(&self, task: &Task) {
+    pub(crate) async fn write(&self, task: &Task) {
         let id = FIRST_ID + self.sent.replace(self.sent.get() + 1);
         let (host, name) = (task.address.to_string(), &self.collection);
         match self.direct.write(&host, name, id, WEIGHT).await {
             Ok(()) => _ = self.acknowledged.borrow_mut().insert(id),
-            Err(why) if why.to_string().starts_with("404") => {
+            Err(why) if refusal(&why) == Some(404) => {
                 self.misses.set(self.misses.get() + 1);
                 _ = self.direct.create(&host, name, WEIGHT, 1, 1).await;
             }
