@@ -576,7 +576,7 @@ fn qdrants_files_are_read_in_its_order() {
 
     write("local.yaml", "storage:\n  snapshots_path: ./storage/s\n");
     let refused = Config::from_env(&EnvWithFiles(map(&[]), dir.path().to_owned()));
-    let line = refused.unwrap_err().to_string();
+    let line = refused.unwrap_err()[0].to_string();
     assert!(
         line.contains("cleared") && line.contains("local.yaml"),
         "{line}"

@@ -23,7 +23,7 @@ use serde_json::Value;
 use store::testing::files;
 
 use super::prelude::*;
-use super::released::deploy_with_its_default_format;
+use super::released::deploy_release;
 use super::write_log::{self, NAME, WINDOW, dump, expect, expect_same, pass};
 use crate::ecs::network::Network;
 use crate::older;
@@ -95,7 +95,7 @@ async fn recover(world: &World, recording: &Path) -> Result<(), Failure> {
 
 /// Lets the release write a backup, and a log of later writes if it has one, and kills its tasks.
 async fn record(world: &World, recording: &Path) -> Result<(), Failure> {
-    deploy_with_its_default_format(world)?;
+    deploy_release(world)?;
     let ledger = write_log::begin(world, 3).await?;
     made(world).await?;
     if world.efs.records().join("log").exists() {

@@ -74,13 +74,9 @@ pub(super) fn setup(setup: &mut Setup) {
 
 /// Revision 1 of the task definition always runs the version under test.
 pub(super) const THIS: u32 = 1;
-/// The first release does not have this variable, and refuses to start with it.
-const FORMAT_VARIABLE: &str = "ENTRYPOINT_BACKUP_FORMAT";
 
 async fn run(world: &World) -> Result<(), Failure> {
-    let released = world
-        .ecs
-        .deploy(older::image(&world.qdrant, world.folder())?);
+    let released = deploy_release(world)?;
     let points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
 
@@ -100,20 +96,16 @@ async fn run(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Deploys the release, with its backups in a restic repository.
-pub(super) fn deploy_with_its_default_format(world: &World) -> Result<(), Failure> {
-    let mut released = older::image(&world.qdrant, world.folder())?;
-    // The interval's old name selects archives.
-    released
-        .env
-        .insert(FORMAT_VARIABLE.to_owned(), "restic".to_owned());
-    world.ecs.deploy(released);
-    Ok(())
+/// Deploys the release, and returns its revision.
+pub(super) fn deploy_release(world: &World) -> Result<u32, Failure> {
+    Ok(world
+        .ecs
+        .deploy(older::image(&world.qdrant, world.folder())?))
 }
 
 /// Checks that this version restores the released version's backup after all tasks and disks are lost.
 async fn total_loss(world: &World) -> Result<(), Failure> {
-    deploy_with_its_default_format(world)?;
+    deploy_release(world)?;
     let mut points = begin(world).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
     let format = backup.manifest.as_ref().map(|manifest| manifest.format);
