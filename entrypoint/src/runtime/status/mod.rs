@@ -4,6 +4,7 @@
 mod backups;
 mod canary;
 mod jobs;
+mod known_alarms;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,8 +98,7 @@ pub struct Status {
     #[serde(rename = "alarms")]
     pub alarm_texts: Vec<String>,
     /// The `name` and `text` of each active alarm.
-    // Never read back, so that a command can show the status of a newer task, with alarms that it does not know.
-    #[serde(rename = "raised", skip_deserializing)]
+    #[serde(rename = "raised", deserialize_with = "known_alarms::deserialize")]
     #[schema(value_type = Vec<Object>)]
     pub active_alarms: Vec<ActiveAlarm>,
     /// The task's memory, disk and other resource usage.
