@@ -427,7 +427,7 @@ fn every_spelling_that_qdrant_reads_is_read() {
         line.starts_with("QDRANT__SERVICE__HTTP_PORT is set twice"),
         "{line}"
     );
-    let line = error(&[("entrypoint_beat", "1s")]);
+    let line = error(&[("entrypoint_heartbeat", "1s")]);
     assert!(
         line.contains("did you mean ENTRYPOINT_HEARTBEAT?"),
         "{line}"

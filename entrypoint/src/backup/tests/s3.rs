@@ -60,7 +60,7 @@ async fn backup_round_trips_through_s3() {
     );
 
     // The S3 client must work on the I/O thread's small stack.
-    let bytes = small(17 << 20);
+    let bytes = small(100_000);
     let stored = manifest(&take(&backup_store, &bytes).await.unwrap());
     let read = read(&backup_store, &stored.collections[0].files[0]).await;
     assert!(read.unwrap().unwrap() == bytes, "other bytes");

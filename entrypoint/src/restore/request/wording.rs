@@ -239,7 +239,10 @@ mod tests {
         let idle = idle
             .iter()
             .map(|it| (CollectionName("copy".to_owned()), ShardId(*it)));
-        let response: RestoreResponse = serde_json::from_str(&response.to_string()).unwrap();
+        let mut unworded = response.clone();
+        unworded["does"] = json!([]);
+        unworded["costs"] = json!([]);
+        let response: RestoreResponse = serde_json::from_str(&unworded.to_string()).unwrap();
         response.worded(&request, &idle.collect())
     }
 

@@ -238,7 +238,10 @@ fn a_collection_that_changed_is_not_complete() {
         entry.aliases.clear();
         entry.config["optimizer_config"] = json!({"flush_interval_sec": 1});
     });
-    assert_eq!(harmless.assemble().unwrap(), manifest());
+    assert_eq!(
+        harmless.assemble().unwrap(),
+        Scene::new().assemble().unwrap()
+    );
 
     let mut scene = Scene::new();
     collection(&mut scene.view, "articles").running_operation =
@@ -261,7 +264,7 @@ fn a_collection_that_is_created_again_with_the_same_settings_is_incomplete() {
     scene.plan.collections[0].uuid = None;
     assert_eq!(
         scene.assemble().unwrap(),
-        manifest(),
+        Scene::new().assemble().unwrap(),
         "the plan has no uuid"
     );
 }
