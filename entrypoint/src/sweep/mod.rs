@@ -259,51 +259,61 @@ fn a_restore_that_switches_an_alias() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_that_replaces() {
     sweep(Operation::Replace);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_that_keeps_the_name() {
     sweep(Operation::KeepName);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_that_keeps_all_names() {
     sweep(Operation::KeepAllNames);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_to_a_time() {
     sweep(Operation::ReplaceFromLog);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_that_puts_points_back() {
     sweep(Operation::PutBack);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_from_another_store() {
     sweep(Operation::KeepNameFromOtherStore);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_from_another_store_that_leaves_an_alias() {
     sweep(Operation::ReplaceFromOtherStore);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn an_upload_of_a_collection() {
     sweep(Operation::Upload(&[0, 1]));
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn several_uploads_and_their_repeats() {
     sweep(Operation::Uploads);
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn an_upload_of_one_shard() {
     sweep(Operation::Upload(&[0]));
 }
@@ -314,6 +324,7 @@ fn a_restore_of_a_lost_shard() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_of_a_whole_loss() {
     sweep(Operation::WholeLoss);
 }

@@ -208,12 +208,14 @@ async fn first_backup_behind(run: &Run<'_>, holder: Holder) -> Result<()> {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_first_backup_behind_a_transfer_and_a_total_loss() {
     let test = async |run: &Run<'_>| first_backup_behind(run, Holder::Transfer).await;
     at_each_size(test, Some(Version::Live));
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_first_backup_behind_the_snapshot_of_a_client() {
     at_each_size(
         async |run| first_backup_behind(run, Holder::ClientSnapshot).await,
@@ -222,6 +224,7 @@ fn a_first_backup_behind_the_snapshot_of_a_client() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_backup_gives_up_a_stream_that_never_begins() {
     let test = async |run: &Run<'_>| {
         run.hardware.state().next_holder = Some(Holder::Stuck);
@@ -264,6 +267,7 @@ fn a_backup_whose_streams_break_resumes() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_new_leader_finishes_a_long_backup() {
     let test = async |run: &Run<'_>| {
         run.begin(None);
@@ -295,6 +299,7 @@ fn a_final_backup_beside_a_transfer() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_verification_beside_long_backups() {
     let test = async |run: &Run<'_>| {
         run.back_up().await?;
@@ -318,6 +323,7 @@ fn a_verification_beside_long_backups() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_under_another_name() {
     let test = async |run: &Run<'_>| {
         run.back_up().await?;
@@ -332,6 +338,7 @@ fn a_restore_under_another_name() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_that_keeps_the_name() {
     let test = async |run: &Run<'_>| {
         run.back_up().await?;
@@ -349,6 +356,7 @@ fn a_restore_that_keeps_the_name() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_restore_of_a_lost_shard() {
     let test = async |run: &Run<'_>| {
         run.back_up().await?;
@@ -368,6 +376,7 @@ fn a_restore_of_a_lost_shard() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn an_upload() {
     let test = async |run: &Run<'_>| {
         let file = run.cluster.prepare_upload(&[0, 1]).await?;

@@ -280,6 +280,7 @@ fn run(steps: &[Step], is_store_full: bool) -> Result<()> {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn a_total_loss_returns_what_the_store_has_had() {
     let choices = WEIGHTED
         .iter()

@@ -147,6 +147,7 @@ fn check(sequences: impl Iterator<Item = (String, Vec<Step>)>) {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn examples() {
     check((EXAMPLES.into_iter()).map(|(name, steps)| (name.to_owned(), steps.to_vec())));
 }

@@ -14,6 +14,9 @@ use crate::world::Plan;
 /// How many faults each case of `chaos` injects.
 const FAULTS: &str = "20";
 
+/// Selects the tests of the sweep and of the models that tier 1 ignores because they take long.
+const LONG_SEARCHES: &str = "--ignored sweep:: model:: writes:: repair:: --skip repair::speed::";
+
 /// The scenarios that also run with a template's variables, timeouts and ports.
 const WITH_TEMPLATE: [(&str, &str, Tier); 6] = [
     ("cold-start", "deploy/cluster-full.yaml", Tier::Gate),
@@ -91,26 +94,45 @@ struct JobMaker<'a> {
 impl JobMaker<'_> {
     fn tests(&self) -> Vec<Job> {
         // A test that lacks a prerequisite passes and says so in its output, which Cargo shows only on request.
-        let test = |name, load, selection| {
-            let words = format!("cargo test --locked --no-fail-fast {selection} -- --show-output");
+        let test = |name, load, selection, filter| {
+            let words =
+                format!("cargo test --locked --no-fail-fast {selection} -- --show-output {filter}");
             self.with_real_qdrant(Job::new(name, load, &words))
         };
         let two_tasks = "--package planner --test models two_tasks_and_one_fault";
         let mut jobs = vec![
-            test("tier 1", Load::Machine, ""),
+            test("tier 1", Load::Machine, "", ""),
+            test(
+                "the long searches",
+                Load::Machine,
+                "--lib --test models",
+                LONG_SEARCHES,
+            ),
             test(
                 "conformance and the harness",
                 Load::Core,
                 "--package rehearsal",
+                "",
             ),
-            test("the repository's files", Load::Core, "--package ci"),
-            test("exhaustive search with two tasks", Load::Core, two_tasks).env("MODEL_LONG", "1"),
+            test("the repository's files", Load::Core, "--package ci", ""),
+            test(
+                "exhaustive search with two tasks",
+                Load::Core,
+                two_tasks,
+                "",
+            )
+            .env("MODEL_LONG", "1"),
         ];
         if self.tier == Tier::Full {
             // It runs far longer than it compiles, so it is optimised, which `.cargo/rustc` would prevent. Without
             // `--package`, it shares all dependencies with tier 1.
             let optimised = "--config profile.dev.package.entrypoint.opt-level=1 --lib sweep::";
-            let sweep = test("the whole sweep", Load::Machine, optimised);
+            let sweep = test(
+                "the whole sweep",
+                Load::Machine,
+                optimised,
+                "--include-ignored",
+            );
             jobs.push(sweep.env("SWEEP", "").env("RUSTC_WRAPPER", ""));
             let ageing = "cargo test --locked --package entrypoint --lib ageing -- --ignored";
             jobs.push(Job::new("fifteen months of backups", Load::Core, ageing));

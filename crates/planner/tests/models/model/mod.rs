@@ -41,6 +41,7 @@ fn holds(tasks: u8, start: Start, faults: u8, ticks: u8, rest_every: u64) {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn one_task_and_two_faults() {
     holds(1, Start::Empty, 2, 14, 16);
 }
@@ -117,6 +118,7 @@ fn ecs_reports_the_lost_tasks() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn seeded_schedules() {
     let count = depth::schedules(100_000);
     if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::schedule) {
@@ -141,6 +143,7 @@ fn schedules_that_begin_with_a_lost_majority() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn schedules_that_begin_with_survivors_that_were_left_behind() {
     let count = depth::schedules(30_000);
     if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::left_behind_schedule) {
@@ -199,6 +202,7 @@ fn a_paused_member_is_given_up_early_only_if_ecs_is_wrong() {
 
 /// Validates the model itself: it must detect each deliberately broken rule.
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn deliberately_broken_rules_are_detected() {
     for (sabotage, schedule) in [
         (Sabotage::Overwrite, schedules::schedule as fn(_, _) -> _),

@@ -27,6 +27,7 @@ const RECOVERY_ITERATIONS: u32 = 600;
 const QUIET_ITERATIONS: u32 = 30;
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn seeded_schedules() {
     let count = crate::depth::schedules(100_000);
     let began = std::time::Instant::now();

@@ -283,6 +283,7 @@ fn search(uses_lineage: bool, most_steps: usize) -> Result<(usize, usize), Vec<S
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn no_repair_or_drain_destroys_a_value_that_no_write_has_replaced() {
     let (states, repairs) = search(true, if depth::long() { 12 } else { 9 }).unwrap();
     println!("{states} states, {repairs} repairs");

@@ -39,6 +39,7 @@ fn breaks(property: &str, name: &str, setting: Setting) {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn two_replicas() {
     let entries = if deep() { 6 } else { 4 };
     holds(
@@ -51,6 +52,7 @@ fn two_replicas() {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn two_replicas_with_one_restart() {
     let setting = Setting {
         restarts: 1,
@@ -180,6 +182,7 @@ fn partitioned(setting: ordering::Ordering) -> ordering::Ordering {
 }
 
 #[test]
+#[ignore = "a long search, which the gate runs"]
 fn ordered_writes_leave_all_replicas_equal() {
     for setting in [TIMEOUTS, FAILOVER, SWITCH].map(partitioned) {
         match ordering::search(setting) {
