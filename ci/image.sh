@@ -103,6 +103,8 @@ for task in $(tasks); do
     [ "$code" = 0 ] || refuse "$task exited with code $code after SIGTERM"
 done
 echo "all containers exited with code 0"
+# Their logs would hide the cause of a later failure.
+"${compose[@]}" down --volumes
 
 if has_real_qdrant; then
     IMAGE="$image" python3 deploy/tests/as_people_run_it.py

@@ -71,4 +71,4 @@ build_image() {
         --build-arg ENTRYPOINT_FROM=binary --build-arg "ENTRYPOINT_BINARY_IMAGE=$name-entrypoint" .
 }
 
-remove_image() { is_finished_image || "$docker" image rm --force "$name" "$name-entrypoint" "$name-qdrant" || true; }
+remove_image() { is_finished_image || "$docker" image rm --force "$name" "$name-entrypoint" "$name-qdrant" >/dev/null || true; }

@@ -156,7 +156,8 @@ impl JobMaker<'_> {
                 Tier::Full => templates.env("SCENARIOS", "all"),
             },
             self.notices(),
-            in_containers("image", Load::Core, "ci/image.sh"),
+            // Seven containers and four clients, none of whose requests may fail.
+            in_containers("image", Load::TwoCores, "ci/image.sh"),
             Job::new("the store on NFS", Load::Core, "ci/nfs.sh"),
         ];
         if self.tier == Tier::Full {
