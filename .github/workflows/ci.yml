@@ -159,7 +159,7 @@ jobs:
       - run: |
           rust="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
           rustup toolchain install "$rust" --profile minimal
-          MODEL_LONG=1 cargo "+$rust" test --locked --package planner
+          MODEL_LONG=1 cargo "+$rust" test --locked --package planner -- --include-ignored --skip repair::speed::
 
   # Lints the workflows. `.ci/run` lints everything else.
   lint:
