@@ -8,9 +8,17 @@ const SHOWN: usize = 120;
 /// A configuration error. Its message names the variable, the problem and the fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// An unknown `ENTRYPOINT_…` variable, or a misspelled Qdrant variable that Qdrant would ignore.
-    #[error("{variable}: no such variable; did you mean {nearest}? Correct the name or remove it")]
+    /// An `ENTRYPOINT_…` variable that resembles no known one.
+    #[error(
+        "{variable}: no such variable; look for its new name in the changelog, and otherwise remove it"
+    )]
     UnknownVariable {
+        /// The name as it was given.
+        variable: LogSafeText,
+    },
+    /// A misspelled `ENTRYPOINT_…` variable, or a misspelled Qdrant variable that Qdrant would ignore.
+    #[error("{variable}: no such variable; did you mean {nearest}? Correct the name or remove it")]
+    MisspelledVariable {
         /// The name as it was given.
         variable: LogSafeText,
         /// The known name with the most similar spelling.
@@ -65,7 +73,8 @@ impl ConfigError {
     /// The name of the variable that the user must change.
     pub fn variable(&self) -> &str {
         match self {
-            Self::UnknownVariable { variable, .. }
+            Self::UnknownVariable { variable }
+            | Self::MisspelledVariable { variable, .. }
             | Self::SetTwice { variable }
             | Self::NotUtf8 { variable } => variable.as_str(),
             Self::UnreadableQdrantConfig { .. } => "RUN_MODE",

@@ -161,7 +161,7 @@ pub(super) fn classify(name: &str, has_key: bool) -> QdrantVariableClass {
     }
 }
 
-fn resembles(name: &str, known: &str) -> bool {
+pub(super) fn resembles(name: &str, known: &str) -> bool {
     let last = known.rsplit("__").next().unwrap_or_default();
     last.len() >= SHORTEST && strsim::damerau_levenshtein(name, known) <= MISTAKES
 }

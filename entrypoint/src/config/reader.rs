@@ -265,10 +265,16 @@ impl Reader {
             let meant = if upper.starts_with(ENTRYPOINT_PREFIX) {
                 let ours = self.declared.iter().map(|var| var.name());
                 let ours = ours.filter(|known| known.starts_with(ENTRYPOINT_PREFIX));
-                match ours.clone().any(|known| known == name) {
-                    true => None,
-                    false => most_similar_name(&name, ours),
+                if ours.clone().any(|known| known == name) {
+                    continue;
                 }
+                let similar = most_similar_name(&name, ours);
+                let similar = similar.filter(|known| known::resembles(&upper, known));
+                if similar.is_none() {
+                    let variable = LogSafeText::new(&name);
+                    self.errors.push(ConfigError::UnknownVariable { variable });
+                }
+                similar
             } else if upper.starts_with("QDRANT_") {
                 match known::classify(&upper, has_key) {
                     QdrantVariableClass::Valid => None,
@@ -303,7 +309,7 @@ impl Reader {
                 None
             };
             self.errors
-                .extend(meant.map(|nearest| ConfigError::UnknownVariable {
+                .extend(meant.map(|nearest| ConfigError::MisspelledVariable {
                     variable: LogSafeText::new(&name),
                     nearest,
                 }));

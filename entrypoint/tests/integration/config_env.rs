@@ -395,7 +395,7 @@ fn invalid_utf8_is_an_error() {
     let lines = Config::from_env(&BTreeMap::from([(name, bad.clone())])).unwrap_err();
     assert_matches!(
         &lines[0],
-        ConfigError::UnknownVariable {
+        ConfigError::MisspelledVariable {
             nearest: "ENTRYPOINT_HEARTBEAT",
             ..
         }
@@ -836,19 +836,28 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     error(&[factor("0")]);
 }
 
-/// Ignoring one of these could switch a backup setting off.
+/// Ignoring one of these could switch a backup setting off, and so could a wrong guess at what it means.
 #[test]
-fn a_name_that_no_longer_exists_is_refused() {
+fn a_name_that_no_longer_exists_is_refused_without_a_guess() {
     for name in [
-        "ENTRYPOINT_SETS",
-        "ENTRYPOINT_KEEP_DAILY",
-        "ENTRYPOINT_PROOF",
+        "SETS",
+        "KEEP_ALL",
+        "KEEP_HOURLY",
+        "KEEP_DAILY",
+        "KEEP_MONTHLY",
+        "PROOF",
+        "BEAT",
+        "HEAL",
+        "REQUORUM",
+        "GONE_TIMEOUT",
+        "COPIES",
+        "BACKUP_FORMAT",
     ] {
-        let line = error(&[(name, "1")]);
-        assert!(
-            line.starts_with(&format!("{name}: no such variable")),
-            "{line}"
+        let name = format!("ENTRYPOINT_{name}");
+        let expected = format!(
+            "{name}: no such variable; look for its new name in the changelog, and otherwise remove it"
         );
+        assert_eq!(error(&[(&name, "1")]), expected);
     }
 }
 
