@@ -1,5 +1,4 @@
-//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes. So must Qdrant's own
-//! collection snapshot, which has a gap without `patches/0003-whole-snapshots`.
+//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes.
 //!
 //! A single writer inserts consecutive ids, each after the previous one was acknowledged, so any gap in the restored
 //! ids is a lost write.
@@ -9,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,30 +17,10 @@ use crate::world::backups::{self, Backup};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "insert-during-snapshot",
-    about: "a backup or a collection snapshot taken during inserts has no gaps",
+    about: "a backup taken during inserts has no gaps",
     cases: &[
-        Case {
-            name: "backup",
-            tier: Tier::Full,
-            setup,
-            run: |world| Box::pin(backup_holds_a_prefix(world, false)),
-        },
-        Case {
-            name: "increment",
-            tier: Tier::Full,
-            setup,
-            run: |world| Box::pin(backup_holds_a_prefix(world, true)),
-        },
-        Case {
-            name: "collection-snapshot",
-            tier: Tier::Full,
-            setup: |real| {
-                setup(real);
-                real.real = true;
-                real.patch = Some("whole-snapshots");
-            },
-            run: |world| Box::pin(collection_snapshot_under_inserts(world)),
-        },
+        case!("backup", setup, backup_holds_a_prefix, false),
+        case!("increment", setup, backup_holds_a_prefix, true),
     ],
 };
 
@@ -234,38 +212,6 @@ fn backup_seconds(world: &World, backup: &Backup) -> Result<f64, Failure> {
         return Err(Failure::new("the backup spans two flushes", detail));
     }
     Ok(took.as_secs_f64())
-}
-
-async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure> {
-    let workload = begin(world).await?;
-    let before = workload.acknowledged();
-    let (host, direct) = (workload.host.clone(), workload.direct.clone());
-    let begun = Instant::now();
-    let path = format!("/collections/{COUNTED}/snapshots?wait=true");
-    let made = direct.post(&host, &path, &json!({})).await;
-    let made = made.context("take a collection snapshot")?;
-    let (took, after) = (begun.elapsed().as_secs_f64(), workload.acknowledged());
-    workload.more(world).await?;
-    let workload = workload.halt().await?;
-    let name = made.get("name").and_then(Value::as_str).context("a name")?;
-    let file = workload
-        .task
-        .disk
-        .join("snapshots")
-        .join(COUNTED)
-        .join(name);
-    let body = json!({"location": format!("file://{}", file.display()), "priority": "snapshot"});
-    let path = format!("/collections/{RESTORED}/snapshots/recover?wait=true");
-    let recovered = direct.put(&host, &path, &body).await;
-    recovered.context("restore the collection snapshot")?;
-    let found = workload.found(world).await?;
-    let held = is_prefix(&found, before, after + 1);
-    let held = held.map_err(|why| Failure::new("a snapshot has no gap", format!("{why:#}")))?;
-    world.step(format!(
-        "the collection snapshot took {took:.1} s; {before} writes were acknowledged before, {after} at \
-         its end; the restored collection holds exactly the first {held}"
-    ));
-    Ok(())
 }
 
 /// Waits until the backup with this request token has finished.

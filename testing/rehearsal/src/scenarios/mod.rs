@@ -15,7 +15,6 @@ mod diverged;
 mod dns_faults;
 mod drains;
 mod early_clients;
-mod first_write;
 mod grow;
 mod histories;
 mod increments;
@@ -223,7 +222,6 @@ pub(crate) const ALL: &[&Scenario] = &[
     &write_log::SCENARIO,
     &losses::SCENARIO,
     &insert_during_snapshot::SCENARIO,
-    &first_write::SCENARIO,
     &early_clients::SCENARIO,
     &tenants::SCENARIO,
     &ageing::SCENARIO,

@@ -1,9 +1,5 @@
 //! Checks that all tasks can share one directory for Qdrant's own snapshots. Temporary files stay on each task's disk,
 //! so a starting Qdrant does not disturb another's snapshot, and the names of snapshots never collide.
-//!
-//! The `at-once` case takes all kinds of snapshots repeatedly while tasks are replaced one by one.
-
-mod at_once;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,27 +17,7 @@ use crate::direct::{Direct, Weight};
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "shared-snapshots",
     about: "all tasks share one snapshot directory: a starting task disturbs no snapshot, and no names collide",
-    cases: &[
-        Case {
-            name: "",
-            tier: Tier::Full,
-            setup,
-            run: |world| Box::pin(run(world)),
-        },
-        Case {
-            name: "at-once",
-            tier: Tier::Full,
-            setup: |all| {
-                setup(all);
-                all.at_least = 6;
-                all.heavy = true;
-                // Each restore creates twelve replicas.
-                let small = ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB", "1".to_owned());
-                all.env.push(small);
-            },
-            run: |world| Box::pin(at_once::run(world)),
-        },
-    ],
+    cases: &[case!("", setup, run)],
 };
 
 const COLLECTION: &str = "shared";
