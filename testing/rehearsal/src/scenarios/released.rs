@@ -55,7 +55,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             },
             run: |world| Box::pin(total_loss(world)),
         },
-        case!("too-old", setup_too_old, too_old).in_the_gate(),
+        // Not in the gate, which would have to build one more release with all its dependencies.
+        case!("too-old", setup_too_old, too_old),
     ],
 };
 
