@@ -470,10 +470,8 @@ impl BackupStore {
     ) -> Result<FileWriter, FileError> {
         let key = key(backup, BackupFolderEntry::ShardFile(index, shard, peer))
             .map_err(StoreError::from)?;
-        let (shared, longest) = (&self.shared, PACK.max(self.shared.files));
-        let call = Call::new(Op::WriteBlob, key.as_str(), longest).with_queue_timeout(longest);
-        let target = WriteDestination::Repository(Arc::clone(&shared.restic), local);
-        FileWriter::begin(&shared.written, call, target, key, self.niceness).await
+        let target = WriteDestination::Repository(Arc::clone(&self.shared.restic), local);
+        self.begin_write(&self.shared.written, target, key).await
     }
 
     /// Starts writing a shard of a client's snapshot into the repository. `name` appears in errors.
@@ -481,10 +479,19 @@ impl BackupStore {
     /// # Errors
     /// As [`BackupStore::begin_shard_upload`].
     pub(super) async fn begin_shard_import(&self, name: Key) -> Result<FileWriter, FileError> {
-        let (shared, longest) = (&self.shared, PACK.max(self.shared.files));
+        let target = WriteDestination::Import(Arc::clone(&self.shared.restic));
+        self.begin_write(&self.shared.imported, target, name).await
+    }
+
+    async fn begin_write(
+        &self,
+        pool: &Pool,
+        target: WriteDestination,
+        name: Key,
+    ) -> Result<FileWriter, FileError> {
+        let longest = PACK.max(self.shared.files);
         let call = Call::new(Op::WriteBlob, name.as_str(), longest).with_queue_timeout(longest);
-        let target = WriteDestination::Import(Arc::clone(&shared.restic));
-        FileWriter::begin(&shared.imported, call, target, name, self.niceness).await
+        FileWriter::begin(pool, call, target, name, self.niceness).await
     }
 
     /// Opens a file from this backup's manifest, in the backup's directory or in the repository. Returns `None` if it
